@@ -16,7 +16,7 @@ from peer.core.tick_report import TickReport
 from peer.governance.pinning import format_root_fingerprint
 from peer.knowledge.mentoring import relations
 from peer.mail.send import send_items
-from peer.membership.join import join_by_code, join_network
+from peer.membership.join import join_network
 from peer.stewards import halts
 from peer.stewards.admission import admit_peer
 from peer.stewards.charters import add_goal
@@ -135,12 +135,6 @@ class DemoNetwork:
         """Have the steward invite a peer to a squad, and return the invitation code."""
         code, _ = create_invitation(self.signing, name, ttl_ms, squad=squad)
         return str(code)
-
-    def join_by_invitation(self, name: str, code: str) -> LocalPeer:
-        """Let the peer with this name join with its invitation code, and return it."""
-        join_by_code(self.home, self.share, code, self.clock, self._entropies[name])
-        self.peers[name] = self._open_peer(name, self._entropies[name])
-        return self.peers[name]
 
     def close(self) -> None:
         """Close the databases of all peers."""

@@ -2,7 +2,7 @@
 
 FOLDER is the agent's identity directory. If the process dies, the next tick records the failure.
 After the turn it ticks the agents of its machine, so that a conversation between them does not wait
-for the scheduler.
+for the scheduler. Nor does the repetition of a failed turn.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from soma_protocol.records import replace
 
 _LOCK_ATTEMPTS = 100  # Other commands hold the lock briefly to test it.
 _LOCK_RETRY_MS = 20
+_MAX_RETRY_WAIT_MS = 15_000
 
 
 def main(folder: str, turn_id: int) -> None:
@@ -50,6 +51,18 @@ def main(folder: str, turn_id: int) -> None:
         with suppress(SomaError):  # The next scheduled tick reports it.
             tick_agent(peer)
             tick_unattended_agents(host)
+            if not lock.is_held(host.folder, lock.DAEMON_LOCK) and _wait_for_retry(peer):
+                tick_agent(peer)
+
+
+def _wait_for_retry(peer: LocalPeer) -> bool:
+    """Sleep until a failed cause is due, and return whether there is one."""
+    now_ms = peer.clock.wall_ms()
+    pending = peer.home.turns.list_causes("pending")
+    delays_ms = [cause.due_at - now_ms for cause in pending if cause.failures]
+    delays_ms = [delay_ms for delay_ms in delays_ms if 0 < delay_ms <= _MAX_RETRY_WAIT_MS]
+    sleep_ms(min(delays_ms, default=0))
+    return bool(delays_ms)
 
 
 def _run_turn(turn: RunningTurn) -> TurnResult:

@@ -297,7 +297,8 @@ NEXT_TURN_AT = IntKey("next_turn_at")  # By the schedule; 0 for never.
 SCHEDULED_AT = IntKey("scheduled_at")  # When that was computed.
 IDLE_TURNS = IntKey("idle_turns")  # The consecutive scheduled turns that did nothing.
 TURN_ITEM_CURSOR = IntKey("turn_item_cursor")  # The row id of the last item scanned for causes.
-TURN_INSIGHT_CURSOR = IntKey("turn_insight_cursor")  # The newest knowledge at the last briefing.
+BRIEFED_ROW_ID = IntKey("briefed_row_id")  # The newest knowledge at the last briefing.
+TURN_INSIGHT_CURSOR = IntKey("turn_insight_cursor")  # The same, for the last successful turn.
 TURN_CHARTER_DIGEST = TextKey("turn_charter_digest")  # Of the goals and values.
 
 # Owned by peer.views.

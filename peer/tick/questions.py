@@ -37,7 +37,7 @@ from peer.mail.send import ItemOptions, compose_item
 from peer.storage import state_keys
 from peer.tick import question_schedule
 from peer.tick.effects import MAX_AUTO_DEPTH
-from peer.turns.causes import accept_question
+from peer.turns.causes import accept_question, give_up_question
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.handler import FoundInsight, Received, is_direct_question
 from soma_protocol.messages import Answer, Body, Insight, Research
@@ -142,6 +142,8 @@ class _FollowUp:
             researcher = routing.select_researcher(peer, question.body, question, self.log)
             if researcher is not None:
                 self._send(question, ALL, Research(step="assign", peer=researcher))
+            elif is_agent_home(peer.home):
+                give_up_question(peer, question.id)
 
     def _may_have_remote_answer(self, question: QuestionHistory) -> bool:
         """Return whether to search the insights of other clusters for an own question."""

@@ -38,6 +38,7 @@ MAX_TEAMMATES = 20
 MAX_INSIGHT_BYTES = 2_000
 MAX_ENTRIES = 5  # For open questions, votes, tasks, and the earlier messages of a thread.
 MAX_RECENT_TURNS = 3
+MAX_RECENT_TURN_BYTES = 4_000  # As JSON. Beyond it, only the last and the continued turns remain.
 _LINE_CHARS = 120
 _PARAGRAPH_CHARS = 400
 _THREAD_CHARS = 1_500
@@ -61,6 +62,7 @@ class TurnMessage(JsonModel):
             an agent, or `automatic` for a notice that a program generated.
         re: The id of the message that it replies to, if any.
         history: The latest earlier messages of the conversation, each with `id`, `from` and `text`.
+        omitted_history: The number of messages that it leaves out after its first.
         attachments: The paths of its files.
     """
 
@@ -73,6 +75,7 @@ class TurnMessage(JsonModel):
     authority: str
     re: str | None = None
     history: Sequence[Row] = ()
+    omitted_history: int = 0
     attachments: Sequence[str] = ()
 
 
@@ -217,7 +220,8 @@ def _load_messages(
         thread = _keep_trusted(peer, peer.home.messages.list_thread(message.thread))
         earlier = [entry for entry in thread if entry.id not in shown_ids]
         # The first message states the subject of a long conversation.
-        earlier[1 : -MAX_ENTRIES + 1] = []
+        skipped_count = max(len(earlier) - MAX_ENTRIES, 0)
+        del earlier[1 : 1 + skipped_count]
         shown_ids.update(entry.id for entry in thread)
         fields = canonical.decode(message.data)
         paths = _save_files(peer, message, inputs) if inputs and fields.get("attachments") else ()
@@ -232,6 +236,7 @@ def _load_messages(
                 authority=_get_authority(peer, message),
                 re=fields.get("re"),
                 history=[_summarize_message(peer, entry, _THREAD_CHARS) for entry in earlier],
+                omitted_history=skipped_count,
                 attachments=paths or (),
             )
         )
@@ -364,7 +369,7 @@ def _select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row
             free_bytes -= len(text.encode()) + _LINE_CHARS // 3
             rows.append({"id": node.id, "from": peer.short_name(node.author), "text": text})
     with peer.home.transaction(durable=False):
-        peer.home.state.put(state_keys.TURN_INSIGHT_CURSOR, newest_row_id)
+        peer.home.state.put(state_keys.BRIEFED_ROW_ID, newest_row_id)
     return rows, len(nodes) - len(rows)
 
 
@@ -409,7 +414,7 @@ def _list_recent_turns(peer: LocalPeer, resumed_turns: set[int | None]) -> list[
         if not turn.is_postponed or peer.home.turns.list_sent_row_ids(turn)
     ]
     resumed = [turn for turn in turns[MAX_RECENT_TURNS:] if turn.id in resumed_turns]
-    return [
+    rows: list[Row] = [
         {
             "started_at": format_timestamp(turn.started_at),
             "outcome": turn.outcome,
@@ -422,6 +427,10 @@ def _list_recent_turns(peer: LocalPeer, resumed_turns: set[int | None]) -> list[
         }
         for turn in reversed([*turns[:MAX_RECENT_TURNS], *resumed[:MAX_ENTRIES]])
     ]
+    for row in rows[:-1]:
+        if len(json.dumps(rows)) > MAX_RECENT_TURN_BYTES and not row["is_continued"]:
+            rows.remove(row)
+    return rows
 
 
 def _list_received(peer: LocalPeer, turn: TurnRecord, max_chars: int) -> list[Row]:

@@ -85,6 +85,16 @@ def accept_question(peer: LocalPeer, question_id: str) -> bool:
     return cause is not None and cause.state in ("pending", "open")
 
 
+def give_up_question(peer: LocalPeer, question_id: str) -> None:
+    """Wake the agent once if no teammate is left to whom its published question can be routed."""
+    with peer.home.db.atomic():
+        _collect_items(peer)
+        awaited = peer.home.turns.find_cause("silence", question_id)
+        if awaited is not None and awaited.state == "awaited":
+            text = f"No agent can answer your question {question_id[:8]} for now."
+            activate_cause(peer, awaited._replace(text=text))
+
+
 def find_message(peer: LocalPeer, item_id: str) -> StoredMessage | None:
     """Return a stored item that still has its content, or None."""
     with suppress(NotFoundError):

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
+import stat
+from contextlib import suppress
 
 from peer.sandbox.files import open_untrusted_file
 from soma_protocol.errors import UsageError
@@ -27,8 +30,17 @@ def read_beginning(directory: str, name: str, max_bytes: int) -> str:
     return text if len(data) <= max_bytes else f"{text}\n[{name} continues; read the file for more]"
 
 
+def read_own_file(directory: str, name: str, max_bytes: int) -> str:
+    """Return the same as `read_beginning`, but a remark for a file that is a link."""
+    with suppress(OSError):
+        status = os.lstat(os.path.join(directory, name))
+        if stat.S_ISLNK(status.st_mode) or (stat.S_ISREG(status.st_mode) and status.st_nlink > 1):
+            return f"[{name} is a link, which is not followed; ask your owner to put a file there]"
+    return read_beginning(directory, name, max_bytes)
+
+
 def read_checklist(directory: str) -> str:
     """Return the agent's standing checklist, or "" if it has only headings and comments."""
-    text = read_beginning(directory, CHECKLIST_FILE, MAX_CHECKLIST_BYTES)
+    text = read_own_file(directory, CHECKLIST_FILE, MAX_CHECKLIST_BYTES)
     text = re.sub(r"(?s)<!--.*?-->", "", text).strip()
     return text if re.search(r"(?m)^\s*[^#\s]", text) else ""

@@ -1,8 +1,8 @@
 """Read the instructions, skills and notes in an agent's directory, for the prompt of any engine.
 
-No program loads these files by itself in a turn, so each reaches the model once. Imports and links
-are followed only within the directory, and `protection` keeps the engine from changing any file
-that was consulted here.
+In the sandbox, no program loads these files by itself, so each reaches the model once. Imports and
+links are followed only within the directory, and `protection` keeps the engine from changing any
+file that was consulted here.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from peer.core.text import one_line
 from peer.core.untrusted import REQUEST_MARGIN, quote_untrusted
 from peer.knowledge.markdown.references import MAX_REFERENCE_DEPTH, is_file_name, list_references
 from peer.sandbox.paths import has_prefix
-from peer.turns.directory import NOTES_FILE, read_beginning
+from peer.turns.directory import NOTES_FILE, read_beginning, read_own_file
 
 MAX_INSTRUCTION_BYTES = 48_000  # Of all files together.
 MAX_INSTRUCTION_FILES = 100
@@ -63,7 +63,7 @@ class Instructions:
         if self._skills:
             listing = quote_untrusted("\n".join(self._skills.values()), REQUEST_MARGIN)
             yield f"# Your skills; read a skill's file before you use it\n{listing}"
-        if notes := read_beginning(self._directory, NOTES_FILE, MAX_NOTES_BYTES):
+        if notes := read_own_file(self._directory, NOTES_FILE, MAX_NOTES_BYTES):
             yield f"# Your notes, from {NOTES_FILE}\n{quote_untrusted(notes)}"
 
     def _match(self, name: str, *patterns: str) -> list[str]:

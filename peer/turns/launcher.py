@@ -118,7 +118,7 @@ def end_dead_turn(peer: LocalPeer) -> None:
                 kill_leftover_processes(peer.folder, name, TURN_VARIABLE)
             with suppress(OSError):  # The next turn of an engine tries again, and reports it.
                 restore_directory(peer.folder)
-            end_turn(peer, turn.id, TurnResult(error=KILLED))
+            end_turn(peer, turn.id, TurnResult(error=KILLED, is_killed=True))
 
 
 def _count_running_turns(peer: LocalPeer) -> int:

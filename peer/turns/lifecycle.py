@@ -160,7 +160,8 @@ def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
             )
     if result.error:
         is_postponed = result.is_stopped or result.is_unavailable
-        updated = [] if is_postponed else [_fail_cause(peer, cause) for cause in given]
+        delay_ms = 0 if result.is_killed else RETRY_DELAY_MS  # Only a tick notices a kill.
+        updated = [] if is_postponed else [_fail_cause(peer, cause, delay_ms) for cause in given]
     with peer.home.transaction():
         for cause in updated:
             store.save_cause(cause)
@@ -191,6 +192,7 @@ def _record_end(
     elif not result.is_stopped:
         home.state.put_all({state_keys.AGENT_OUTAGE: None, state_keys.AGENT_RETRY_DELAY_MS: None})
     if not error:
+        home.state.put(state_keys.TURN_INSIGHT_CURSOR, home.state.get(state_keys.BRIEFED_ROW_ID))
         messages = filter(None, (_find_cause_message(peer, cause) for cause in given))
         home.messages.mark_read([message.row_id for message in messages], now_ms)
     has_acted = bool(home.turns.list_sent_row_ids(turn)) or _has_postponed(peer, turn)
@@ -264,13 +266,13 @@ def _list_resumed_questions(peer: LocalPeer, given: Sequence[Cause]) -> list[Cau
     ]
 
 
-def _fail_cause(peer: LocalPeer, cause: Cause) -> Cause:
+def _fail_cause(peer: LocalPeer, cause: Cause, delay_ms: int) -> Cause:
     """Return a cause after one more failure, and tell its sender if it is set aside."""
     failed = cause._replace(
         state="pending",
         failures=cause.failures + 1,
         is_isolated=True,
-        due_at=peer.clock.wall_ms() + RETRY_DELAY_MS,
+        due_at=peer.clock.wall_ms() + delay_ms,
     )
     if failed.failures < MAX_FAILURES:
         return failed

@@ -150,7 +150,8 @@ def _format_causes(briefing: TurnBriefing) -> Iterator[str]:
 def _format_message(message: TurnMessage) -> str:
     lines = [""]
     if message.history:
-        lines.append("Earlier in this conversation:")
+        gap = f" ({message.omitted_history} after the first are not shown)"
+        lines.append(f"Earlier in this conversation{gap if message.omitted_history else ''}:")
         lines += [
             quote_untrusted(f"{entry['id'][:8]} from {entry['from']}: {entry['text']}")
             for entry in message.history

@@ -7,8 +7,6 @@ cause without a task, which the next turn is told about, and never a task that n
 The guards against a loop that creates work are all in `add_task`. A refusal is stored as a cause
 that starts no turn. Too many repetitions hold that cause, as too long a chain holds the end of a
 task. Either tells the owner, and the agent adds no further task until `peer agent resume`.
-
-No other module of this package imports `peer.tasks`.
 """
 
 from __future__ import annotations

@@ -54,7 +54,7 @@ class HandlerView(Protocol):
 
     @property
     def has_agent(self) -> bool:
-        """Whether an agent is configured to answer questions."""
+        """Whether the local peer is an agent, which answers questions in its turns."""
 
     def may_search_for(self, address: str) -> bool:
         """Return whether a peer is within its hourly rate limit for knowledge searches."""

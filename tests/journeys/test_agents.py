@@ -115,7 +115,9 @@ def test_killed_turn_is_repeated_after_its_command_has_been_ended(laptop: Accoun
     """CAUSE-2."""
     command, runner = start_slow_turn(laptop)
     runner.kill()
-    wait_until(lambda: laptop("tick").exit_code == 0 and read_inbox(laptop) == ["42"])
+    wait_until(lambda: is_gone(runner))
+    laptop("tick")
+    wait_until(lambda: read_inbox(laptop) == ["42"])
     assert is_gone(command)
 
 
@@ -130,7 +132,8 @@ def test_stopped_turn_is_repeated_after_the_resumption(
     laptop("tick")
     assert [turn["outcome"] for turn in read_log(laptop, "slow")] == ["failed"]
     laptop(*(["resume"] if stop == ("halt",) else ["agent", "resume", "slow"]))
-    wait_until(lambda: laptop("tick").exit_code == 0 and read_inbox(laptop) == ["42"])
+    laptop("tick")
+    wait_until(lambda: read_inbox(laptop) == ["42"])
 
 
 def test_exit_code_75_pauses_the_agent_and_sets_nothing_aside(laptop: Account) -> None:
@@ -171,3 +174,10 @@ def test_machine_runs_a_bounded_number_of_turns(laptop: Account) -> None:
     assert states.count("busy") == MAX_RUNNING_TURNS
     (laptop.directory / "go").touch()
     wait_until(lambda: len(read_inbox(laptop)) == len(names))
+
+
+def test_failed_turn_is_repeated_without_a_further_tick(laptop: Account) -> None:
+    add_agent(laptop, "flaky", "--run", "[ -e failed ] && echo 42 || { touch failed; exit 1; }")
+    laptop("send", "flaky", "What is it?", "--kind", "question")
+    laptop("tick")
+    wait_until(lambda: read_inbox(laptop) == ["42"])

@@ -157,3 +157,13 @@ def test_persons_reply_to_an_answer_is_answered_too(make_team) -> None:
     team.api().reply(team.api().inbox()[0].id, "Per month?")
     team.run()
     assert team.read_inbox() == [("answer", "Per month?")]
+
+
+def test_agent_is_woken_when_no_teammate_can_answer_its_question(make_team) -> None:
+    team = make_team(
+        writing=lambda turn: turn.ask("all", "Birch's price?") if turn.messages else "No price.",
+        research=lambda turn: "UNKNOWN",
+    )
+    team.api().send("writing", "Draft a line.", kind="question")
+    team.run(6)
+    assert ("answer", "No price.") in team.read_inbox()

@@ -93,3 +93,14 @@ def test_search_finds_insights_and_own_summaries(make_team) -> None:
         team.api().send("research", "Search.")
         team.run()
     assert hits == [["insight"], ["insight", "turn"]]
+
+
+def test_repeated_turn_is_shown_the_same_new_insights(make_team) -> None:
+    def fail_once(turn: Turn) -> None:
+        assert turn.briefing.recent_turns
+
+    team = make_team(flaky=fail_once)
+    team.api().share("The backup log rotates at 03:00.")
+    team.api().send("flaky", "Hello.")
+    team.run(2)
+    assert [len(entry.insights) for entry in team.briefings["flaky"]] == [1, 1]

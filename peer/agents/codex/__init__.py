@@ -23,7 +23,6 @@ class Program(AgentProgram):
     protects_login = True
 
     model_pattern = "gpt-|codex|o[0-9]"
-    requires_all_schema_fields = True
 
     repository_paths = {
         "rules": ("AGENTS.md", "AGENTS.override.md"),

@@ -60,11 +60,6 @@ def get_display_name(locator: Locator, identity: Identity) -> str:
     return identity.address if len(find_peers(locator, identity.name)) > 1 else identity.name
 
 
-def get_peer_folder(locator: Locator, identity: Identity) -> str:
-    """Return the directory of a peer in this home."""
-    return paths.get_identity_dir(locator.home, "peers", identity.address, identity.network)
-
-
 def _select_peer(locator: Locator, previous: Connection | None) -> Identity:
     """Return the peer that `--as` names, or else the program's current one, or the machine's."""
     if previous is not None and not locator.is_name_explicit and locator.network is None:

@@ -149,7 +149,7 @@ def vote(peer: Peer, id: str, ballot: Literal["yes", "no"]) -> Iterator[str]:
 
 
 def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
-    """Optionally record what you did, for your next turns and your owner's log. It is not sent.
+    """Optionally record what you did, for your next turns and your owner's log.
 
     follow_up: a delay such as 30m, 2h or 1d, if you must be woken again without a message.
     """

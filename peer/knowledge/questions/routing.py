@@ -52,7 +52,7 @@ def select_first_responders(
 ) -> tuple[str, ...]:
     """Choose the peers that a new question lists in `preferred_peers` (ASKED-2).
 
-    That is the best peer with an answering agent. If there is none, it is the experts on the
+    That is the best agent. If there is none, it is the experts on the
     question's topics, or else the mentor.
 
     Args:

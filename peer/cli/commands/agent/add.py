@@ -109,12 +109,12 @@ def add_command(
     if given["role"] is not None:
         given["role"] = require_single_line(given["role"], "the role")
     host = _open_host(invocation, "add agents")
-    record_user_environment(host)  # Scheduled turns must find the same programs as this shell.
     plan = plan_agent(host, name, AgentOptions(**given))
     if plan.config != plan.previous or not plan.is_admitted:
         risks = _list_risks(plan.config)
         confirm_changes(_describe_agent(host, plan), risks, yes=yes, default=True, width=80)
     signing = None if plan.is_admitted else _open_steward(invocation, host, passphrase_file)
+    record_user_environment(host)  # Scheduled turns must find the same programs as this shell.
     added = add_agent(host, plan, signing)
     has_new_engines = given["engines"] or plan.previous is None
     login_warnings = list_login_warnings(host, plan.config) if has_new_engines else ()
