@@ -17,7 +17,7 @@ from soma_protocol.records import replace
 from tests.support.samples import CHARTER, NETWORK
 from tests.support.strategies import clusters, names, texts
 
-FORMER_EFFECTS = ("carry", "delegate", "engage", "enter", "remember", "settle")
+FORMER_EFFECTS = ("carry", "engage", "enter", "remember", "settle")
 words = st.from_regex(r"[a-z0-9][a-z0-9._/-]{0,10}", fullmatch=True).filter(
     lambda word: word not in FORMER_EFFECTS
 )
