@@ -257,6 +257,7 @@ def open_peer(
     watchdog: bool = False,
     home: Home | None = None,
     defer_key: bool = False,
+    host_settings: Settings | None = None,
 ) -> LocalPeer:
     """Open the peer that is stored in a directory.
 
@@ -268,21 +269,12 @@ def open_peer(
         watchdog: Whether to end the process if the shared folder hangs.
         home: The directory's database, if it is already open.
         defer_key: Whether to load the signing key, and report damage to it, only on first use.
+        host_settings: For an agent, the settings of its host, if they are already loaded.
     """
     clock = clock or SystemClock()
     entropy = entropy or SystemEntropy()
     share = open_share(identity.share, identity.name, entropy, home=get_home_root(folder))
-    settings = load_settings(folder, os.environ)
-    if host_folder := find_host_folder(folder):
-        # The host ticks an agent, runs all tasks and tells the user, whatever the environment says.
-        settings = replace(
-            settings,
-            schedule=load_settings(host_folder, os.environ).schedule,
-            work=replace(settings.work, worker="no"),
-            ping=Settings().ping,
-            notify=Settings().notify,
-            telegram=Settings().telegram,
-        )
+    settings = _load_peer_settings(folder, host_settings)
     home = home or open_home_in(folder)
     # During key rotation the key files can lag behind the database, which decides the signing key
     # (see `peer.delivery.key_state`).
@@ -311,6 +303,22 @@ def open_peer(
     if watchdog_share is not None:
         peer.set_stall_hint = watchdog_share.set_stall_hint
     return peer
+
+
+def _load_peer_settings(folder: str, host_settings: Settings | None) -> Settings:
+    """Return a peer's settings. An agent's host ticks it, runs its tasks and tells the user."""
+    settings = load_settings(folder, os.environ)
+    host_folder = find_host_folder(folder)
+    if host_folder is None:
+        return settings
+    return replace(
+        settings,
+        schedule=(host_settings or load_settings(host_folder, os.environ)).schedule,
+        work=replace(settings.work, worker="no"),
+        ping=Settings().ping,
+        notify=Settings().notify,
+        telegram=Settings().telegram,
+    )
 
 
 def load_announced_interval_ms(home: Home) -> int:

@@ -73,7 +73,13 @@ def open_host(agent: LocalPeer) -> Iterator[LocalPeer]:
 
 def open_hosted_agent(host: LocalPeer, folder: str) -> LocalPeer:
     """Open the agent in an identity directory. It shares its host's connection and watchdog."""
-    agent = open_peer(folder, read_identity(folder), clock=host.clock, entropy=host.entropy)
+    agent = open_peer(
+        folder,
+        read_identity(folder),
+        clock=host.clock,
+        entropy=host.entropy,
+        host_settings=host.settings,
+    )
     agent.raw_share = host.raw_share
     agent.should_continue = host.should_continue
     return agent

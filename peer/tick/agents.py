@@ -23,7 +23,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.home_peers import open_hosted_agent
 from peer.storage import state_keys, statistics
 from peer.tick.runner import announce_next_tick, run_monitored_tick
-from peer.turns.launcher import is_status_outdated, is_tick_needed
+from peer.turns.launcher import is_idle
 from soma_protocol.errors import ShareError, SomaError
 from soma_registry.batch import get_batching
 from soma_registry.changes import detect_changes
@@ -64,7 +64,7 @@ def tick_agents(
         agents.sort(key=lambda entry: entry[1].home.state.get(state_keys.LAST_TICK_AT))
         for position, (folder, agent) in enumerate(agents):
             with _report_error(report):
-                if position < max_idle_ticks or _has_work(agent, host.next_tick_ms):
+                if position < max_idle_ticks or _has_work(agent, host):
                     agent.next_tick_ms = stretch_interval_ms(host.next_tick_ms, len(agents))
                     report.linked[folder] = run_monitored_tick(agent)
                 else:
@@ -81,26 +81,24 @@ def _report_error(report: TickReport) -> Iterator[None]:
         report.problems.append(f"an agent's tick failed: {error}")
 
 
-def _has_work(agent: LocalPeer, host_interval_ms: int) -> bool:
+def _has_work(agent: LocalPeer, host: LocalPeer) -> bool:
     """Return whether an agent's tick could do more than renew a heartbeat that is still valid."""
     home = agent.home
     state = home.state
     age_ms = agent.clock.wall_ms() - state.get(state_keys.LAST_TICK_AT)
     if (
         state.get(state_keys.LAST_TICK_RESULT) != "ok"
-        or not 0 <= age_ms <= max(agent.next_tick_ms - host_interval_ms // 2, 0)
+        or not 0 <= age_ms <= max(agent.next_tick_ms - host.next_tick_ms // 2, 0)
         or state.get(state_keys.TURN_ITEM_CURSOR) != statistics.get_last_item_row_id(home.db)
-        or home.turns.list_causes("awaited")
         or home.messages.list_unacknowledged()
-        or is_tick_needed(agent)
-        or is_status_outdated(agent)
+        or not is_idle(agent)
     ):
         return True
-    members = sorted(get_authorization(agent).active_members - {agent.name})
+    members = sorted(get_authorization(host).active_members - {agent.name})
     feeds = home.received.get_feed_positions()
-    with get_batching(agent.share).snapshot(allow_cached=True):
+    with get_batching(host.raw_share).snapshot(allow_cached=True):
         scan = detect_changes(
-            agent.raw_share, agent.name, members, feeds, home.documents.get_digests()
+            host.raw_share, agent.name, members, feeds, home.documents.get_digests()
         )
     return bool(scan.change_digest)
 

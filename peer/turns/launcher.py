@@ -15,7 +15,7 @@ import subprocess
 from contextlib import suppress
 
 from peer.core import lock
-from peer.core.agent_config import find_host_folder, list_agent_folders
+from peer.core.agent_config import find_host_folder, list_agent_folders, load_agent_config
 from peer.core.caller import AGENT_MARKERS, TURN_VARIABLE
 from peer.core.local_peer import LocalPeer
 from peer.core.safe_call import call_safely
@@ -59,16 +59,24 @@ def update_agent(peer: LocalPeer) -> None:
     with peer.home.transaction(durable=False):
         if get_authorization(peer).may_act:
             collect_causes(peer)
-        peer.home.state.put(state_keys.AGENT_STATUS, _encode_status(peer))
+        status = canonical.encode(wire.dump(build_agent_status(peer)))
+        peer.home.state.put(state_keys.AGENT_STATUS, status)
 
 
-def is_status_outdated(peer: LocalPeer) -> bool:
-    """Return whether an agent's state differs from the one in its last heartbeat."""
-    return _encode_status(peer) != peer.home.state.get(state_keys.AGENT_STATUS)
-
-
-def _encode_status(peer: LocalPeer) -> bytes:
-    return canonical.encode(wire.dump(build_agent_status(peer)))
+def is_idle(peer: LocalPeer) -> bool:
+    """Return whether an agent has announced that it is idle, and nothing is due or awaited."""
+    state = peer.home.state
+    now_ms = peer.clock.wall_ms()
+    return (
+        canonical.decode(state.get(state_keys.AGENT_STATUS) or b"{}").get("state") == "idle"
+        and not state.get(state_keys.AGENT_PAUSED_AT)
+        and not 0 < state.get(state_keys.NEXT_TURN_AT) <= now_ms
+        and os.path.isdir(load_agent_config(peer.home).directory)
+        and all(
+            cause.state == "pending" and cause.due_at > now_ms and not cause.failures
+            for cause in peer.home.turns.list_causes("awaited", "pending")
+        )
+    )
 
 
 def is_tick_needed(peer: LocalPeer) -> bool:

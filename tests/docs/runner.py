@@ -147,6 +147,8 @@ class PageShell:
         command = replace_ids(step.text, self.id_map)
         if command.startswith(("peer setup", "peer uninstall")):
             command = re.sub(r"^peer \w+", r"\g<0> --yes", command)  # The reader answers a prompt.
+        elif command.startswith("peer agent add") and "--yes" not in command:
+            command += " --yes --no-sandbox"  # The same, and the pages run without the sandbox.
         expected = "\n".join(step.expected_lines)
         if is_interrupted := expected.endswith("^C"):
             command = f"INTERRUPTED=1 timeout --signal=INT 3 {command}"

@@ -71,8 +71,9 @@ class CommandPrompt:
                 self.environment.pop("PEER_HOME", None)
             case ["on_second_machine"]:
                 self.environment["PEER_HOME"] = str(self.home / "laptop")
-            case ["install_fake_claude_for_shop"]:
-                (self.home / "bin" / "claude.js").write_text(_CLAUDE_SCRIPT % json.dumps("Done."))
+            case ["install_fake_claude_for_shop" | "install_fake_claude", *results]:
+                script = _CLAUDE_SCRIPT % json.dumps(results[0] if results else "Done.")
+                (self.home / "bin" / "claude.js").write_text(script)
                 (self.home / "bin" / "claude.cmd").write_text('@node "%~dp0\\claude.js" %*\n')
             case ["create_shop_repository"]:
                 shop = self.directory / "shop"
@@ -117,6 +118,8 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
                 prompt.run_fixture(command)
             continue
         command = step.text.replace("peer setup", "peer setup --yes")  # The reader confirms.
+        if command.startswith("peer agent add"):
+            command += " --yes --no-sandbox"  # Windows has none.
         output = prompt.run_command(replace_ids(command, id_map))
         expected = "\n".join(step.expected_lines)
         assert not expected or output_matches(expected, output, id_map), f"> {step.text}\n{output}"
