@@ -56,7 +56,7 @@ def read_states(shop: RepositoryPeer, *tasks: Task) -> str:
 
 
 def land_in_clone(shop: RepositoryPeer) -> Task:
-    run_script(shop, "git clone . ../other")
+    run_script(shop, "git clone -c user.name=Kay -c user.email=kay@example.org . ../other")
     options = TaskOptions(engine="hand", repo=str(shop.repo.parent / "other"))
     return land(shop, {"b": "1\n"}, task=submit.add_task(shop.peer, "Other", options=options))
 
