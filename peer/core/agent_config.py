@@ -89,7 +89,7 @@ def find_host_folder(folder: str | None) -> str | None:
 
 def list_agent_folders(host_folder: str | None) -> list[str]:
     """Return the identity directories of the agents that a peer hosts, sorted by name."""
-    if host_folder is None:
+    if not host_folder:
         return []
     parent = os.path.dirname(host_folder)
     folders = (os.path.join(parent, name) for name in sorted(os.listdir(parent)))
