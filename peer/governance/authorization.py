@@ -263,7 +263,7 @@ class Authorization:
         return member.host if member else ""
 
     def list_agents(self) -> list[str]:
-        """Return the names of the active members that are agents, whoever owns them."""
+        """Return the names of the active members that are agents, regardless of their owner."""
         members = self.roster.members if self.roster else ()
         return [member.name for member in members if member.host and member.active]
 

@@ -2,7 +2,7 @@
 
 A task is submitted on the agent's host, so that the user handles it like any other. It runs on that
 machine, in the sandbox. Its cause is committed first, so a crash between the two databases leaves a
-cause without a task, which the next turn is told about, and never a task that nobody awaits.
+cause without a task, which the next turn is told about, and never a task without a cause.
 
 The guards against a loop that creates work are all in `add_task`. A refusal is stored as a cause
 that starts no turn. Too many repetitions hold that cause, as too long a chain holds the end of a

@@ -1,6 +1,6 @@
 """Five kinds of agents work together on two machines that share a directory.
 
-Nobody runs a tick by hand. The laptop has the service, and the server only cron. The model is
+No tick is run manually. The laptop has the service, and the server only cron. The model is
 scripted, but takes every fact from its request.
 """
 

@@ -202,7 +202,7 @@ def test_every_command_that_signs_or_decides_needs_the_user() -> None:
 
 
 @pytest.mark.integration
-def test_user_and_agent_share_one_task_list_and_other_peers_see_who_acted(tmp_path: Path) -> None:
+def test_user_and_agent_share_one_task_list_and_other_peers_see_the_actor(tmp_path: Path) -> None:
     """SESS-60."""
     cli = peer_cli.make_network(tmp_path)
     cli.add_steward_mailbox()

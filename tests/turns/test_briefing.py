@@ -65,7 +65,7 @@ def test_no_text_of_another_peer_can_pose_as_part_of_the_briefing(make_team) -> 
     assert not any(" @secret" in line for line in forged)
 
 
-def test_briefing_stays_small_and_counts_what_it_leaves_out(make_team) -> None:
+def test_briefing_stays_small_and_counts_omitted_entries(make_team) -> None:
     team = make_team(reader=lambda turn: "A long summary. " * 200)
     add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
     for _ in range(5):

@@ -56,7 +56,7 @@ def test_bad_message_is_set_aside_and_blocks_no_other(make_team) -> None:
     assert list_needs(team) == []
 
 
-def test_repeated_turn_is_told_what_the_failed_one_has_sent(make_team) -> None:
+def test_retry_briefing_lists_messages_sent_by_the_failed_turn(make_team) -> None:
     def handle(turn: Turn) -> None:
         if not turn.briefing.recent_turns:
             turn.send("core", "Half done.")

@@ -111,7 +111,7 @@ def raise_alert(
 
 
 def announce_work(peer: Peer, text: str, goal: str = "") -> Iterator[str]:
-    """Say what you work on over several turns, so that nobody repeats it. goal: a goal's id."""
+    """Announce work that spans several turns, to prevent duplicate work. goal: a goal's id."""
     announcement_id = _open_turn(peer).announce(text, goals=goal.split())
     yield f"Published as {announcement_id[:ID_CHARS]}."
 
