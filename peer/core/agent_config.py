@@ -40,6 +40,9 @@ class AgentConfig:
         mcp_servers: The directory's MCP servers that an engine may use, each as `NAME:HASH`.
         repositories: The absolute paths of the repositories in which it may add tasks.
         is_unconfined: Whether the user has accepted that an engine runs without a sandbox.
+        exports_insights: Whether its insights may cross links to other clusters.
+        linked_insights: The user's choice of whether it reads the insights of linked clusters, or
+            None to leave that to `reads_linked_insights`.
     """
 
     directory: str
@@ -56,6 +59,15 @@ class AgentConfig:
     mcp_servers: tuple[str, ...] = ()
     repositories: tuple[str, ...] = ()
     is_unconfined: bool = False
+    exports_insights: bool = True
+    linked_insights: bool | None = None
+
+    @property
+    def reads_linked_insights(self) -> bool:
+        """Whether its turns get linked clusters' insights. By default only sandboxed ones do."""
+        if self.linked_insights is not None:
+            return self.linked_insights
+        return bool(self.engines) and not self.is_unconfined
 
 
 def is_agent_home(home: Home) -> bool:
