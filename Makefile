@@ -113,7 +113,7 @@ docs: $(DEV)  ## Build the searchable site in build/site, and check its links
 	@echo 'to read and search it, run `$(BIN)/mkdocs serve`'
 
 sample-is-current: $(RUNTIME)  ## Check that sample_network/ is up to date
-	@fresh=$$(mktemp -d) && trap 'rm -rf "$$fresh"' EXIT && \
+	@fresh=$$(mktemp -d) && trap 'rm -rf "$$fresh"' EXIT && cp -R sample_network "$$fresh" && \
 	  $(BIN)/python -m peer.demo.sample "$$fresh/sample_network" >/dev/null && \
 	  { git --no-pager diff --no-index --stat -- sample_network "$$fresh/sample_network" || \
 	    { echo 'sample_network/ is out of date; run `make sample`' >&2; exit 1; }; }

@@ -6,11 +6,13 @@ import os
 import sys
 import tempfile
 from collections.abc import Callable
+from pathlib import Path
 
 from peer.platform.programs import find_program
 from peer.platform.shell import join_command
 from soma_protocol.errors import UsageError
 
+AGENTS_FOLDER = Path(__file__).with_name("agents")
 PrintLine = Callable[[str], None]
 
 

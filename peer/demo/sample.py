@@ -33,6 +33,7 @@ import tempfile
 from collections.abc import Sequence
 from dataclasses import replace
 
+from peer.demo.common import AGENTS_FOLDER
 from peer.demo.fixture import STEWARD, DemoNetwork, OffsetClock
 from peer.demo.sample_script import ROUND_LEAD_MS, SCRIPT_DURATION_MS, SampleScript
 from peer.storage.paths import IdentityRole, list_identities, save_identity
@@ -85,7 +86,9 @@ def derive_demo_seed(name: str) -> bytes:
 
 
 def write_share(folder: str) -> None:
-    """Generate the sample's shared folder at `folder`, replacing an earlier sample.
+    """Write the sample's shared folder and agents to `folder`, replacing those of an earlier one.
+
+    Other entries, such as the README, are kept.
 
     Raises:
         UsageError: The path holds something other than a sample network.
@@ -93,9 +96,12 @@ def write_share(folder: str) -> None:
     _check_replaceable(folder)
     with tempfile.TemporaryDirectory(prefix="soma-sample-") as scratch:
         _home, share = _run_script(scratch)
-        if os.path.isdir(folder):
-            shutil.rmtree(folder)
-        shutil.copytree(share, folder)
+        ignore = shutil.ignore_patterns("__pycache__")
+        shutil.copytree(AGENTS_FOLDER, os.path.join(share, "agents"), ignore=ignore)
+        for name in os.listdir(share):
+            if os.path.isdir(path := os.path.join(folder, name)):
+                shutil.rmtree(path)
+        shutil.copytree(share, folder, dirs_exist_ok=True)
 
 
 def write_home(home: str, copy: str) -> None:

@@ -1,0 +1,26 @@
+"""An agent that puts each question to all other agents, and reports their answers."""
+
+from peer import Turn
+
+
+def turn(turn: Turn) -> str:
+    """Pass on new questions, or report on an earlier one.
+
+    A turn never waits. Each answer starts a later turn, and so does the failure of a teammate.
+    The text that the last of these turns returns is sent as the answer.
+    """
+    states = {row["name"]: row["state"] for row in turn.briefing.team if row["is_agent"]}
+    questions = [message for message in turn.messages if message.kind == "question"]
+    for question in questions:
+        for name in states:
+            turn.ask(name, question.text)
+    if questions:
+        return f"Asked {', '.join(states)}." if states else "There is no other agent to ask."
+
+    report = []
+    for earlier_turn in turn.briefing.recent_turns:
+        for sent in earlier_turn["sent"] if earlier_turn["is_continued"] else ():
+            name, replies = sent["to"], sent["replies"]
+            silence = f"no answer; it is {states.get(name, 'gone')}"
+            report.append(f"{name}: {replies[-1]['text'] if replies else silence}")
+    return "\n".join(report) or "Nothing to report."
