@@ -85,6 +85,11 @@ def load_agent_config(home: Home) -> AgentConfig:
     return AgentConfig(**fields)
 
 
+def exports_insights(home: Home) -> bool:
+    """Return False if the peer with this database is an agent that keeps its insights local."""
+    return not is_agent_home(home) or load_agent_config(home).exports_insights
+
+
 def save_agent_config(home: Home, config: AgentConfig) -> None:
     """Store an agent's configuration. Requires a transaction."""
     fields = {name: getattr(config, name) for name in field_names(config)}

@@ -44,6 +44,21 @@ if TYPE_CHECKING:
 MAX_REMOTE_CLUSTERS = 1_000
 
 
+def list_open_links(roster: Roster | None) -> frozenset[str]:
+    """Return the directly linked clusters whose insights may enter turns on reputation alone.
+
+    Such a cluster has a pinned root and an active bridge, and needs no endorsements (LINK-32).
+    """
+    if roster is None or not roster.linked:
+        return frozenset()
+    roles = {role for member in roster.members if member.active for role in member.roles}
+    return frozenset(
+        link.cluster
+        for link in roster.linked
+        if LINK_ROLE_PREFIX + link.cluster in roles and not link.requires_endorsement
+    )
+
+
 def get_remote_member(peer: LocalPeer, address: str) -> Member | None:
     """Return the verified roster entry of a peer in another cluster, or None if there is none."""
     name, _, cluster = address.partition("@")

@@ -55,6 +55,8 @@ class AgentOptions:
     mcp_servers: tuple[str, ...] = ()
     repositories: tuple[str, ...] = ()
     is_unconfined: bool | None = None
+    exports_insights: bool | None = None
+    linked_insights: bool | None = None
 
 
 def build_agent_config(
@@ -160,12 +162,14 @@ def _list_scripts(config: AgentConfig) -> Iterator[str]:
 
 
 def _parse_limits(host: LocalPeer, options: AgentOptions) -> dict[str, Any]:
-    """Return the fields for those of the role, the schedule and the limits that are given."""
+    """Return the fields for those of the role, the schedule, limits and switches that are given."""
     fields: dict[str, Any] = {
         "role": options.role,
         "every": options.every,
         "max_turns": options.max_turns,
         "is_unconfined": options.is_unconfined,
+        "exports_insights": options.exports_insights,
+        "linked_insights": options.linked_insights,
     }
     if options.every is not None:
         validate_schedule(options.every, host.clock.wall_ms())

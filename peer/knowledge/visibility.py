@@ -10,10 +10,11 @@ The rules, in order:
 
 1. No reader sees a direct message.
 2. No reader sees an item that awaits approval, or that its author retracted or erased.
-3. A reader in another cluster does not see an item with the topic `local`, or an item that builds
-   on one at any depth: an answer, correction, derived insight, endorsement, dispute or retraction.
-   The lesson of a task is exempt once a person has endorsed it, unless it belongs to a squad.
-4. A reader in another cluster does not see an item that a charter's `forward` rule holds back.
+3. A reader in another cluster does not see an item with the topic `local`, an insight of a
+   repository, or an item that builds on one of those at any depth: an answer, correction, derived
+   insight, endorsement, dispute or retraction.
+4. A reader in another cluster does not see an item that a charter's `forward` rule holds back, or
+   the insights, answers and announcements of an agent that does not export.
 5. An answer repeats the text of the items that it cites, so it is hidden if one of them is.
 6. A squad's insight or question, and any item that builds on one, is hidden unless the local peer
    and every reader belong to that squad. This limits what agents get, but is not secrecy: every
@@ -25,9 +26,11 @@ decides whether it may be sent.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
+from peer.core.agent_config import exports_insights
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.goals import load_policy
@@ -38,8 +41,10 @@ from peer.storage import Home
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.paths import Identity
 from soma_protocol import canonical
-from soma_protocol.messages import Answer, Item, Question, Retraction
+from soma_protocol.messages import Announcement, Answer, Insight, Item, Question, Retraction
 from soma_protocol.relay import LOCAL_TOPIC, cluster_of
+
+_STATEMENT_KINDS = (Insight.kind, Answer.kind, Announcement.kind)
 
 
 def filter_visible(
@@ -64,7 +69,8 @@ def filter_visible(
     hidden |= peer.home.messages.find_withheld({*cited_ids, *(node.id for node in candidates)})
     hidden |= _find_retracted(peer, items)
     if any(is_external(peer, reader) for reader in readers):
-        hidden |= knowledge.find_topic_closure(LOCAL_TOPIC, find_released_lessons(peer))
+        hidden |= knowledge.find_local_closure(LOCAL_TOPIC)
+        hidden |= _find_unexported(peer, items)
         hidden |= _find_blocked_by_charter(peer, items)
     return [
         node for node in candidates if hidden.isdisjoint((node.id, *citations.get(node.id, ())))
@@ -123,23 +129,25 @@ def is_external(peer: LocalPeer, address: str) -> bool:
     return cluster_of(address) != peer.identity.cluster
 
 
-def find_released_lessons(peer: LocalPeer) -> set[str]:
-    """Return the ids of the lessons that may leave their cluster despite the topic `local`.
-
-    A person in the author's cluster must have endorsed them (LESSON-3).
-    """
-    knowledge = peer.home.knowledge
-    authors = peer.home.lessons.find_endorsed_insights(LOCAL_TOPIC)
-    links = knowledge.get_incoming_links(authors, ("supports",))
-    endorsements = knowledge.get_many([link.id for edges in links.values() for link in edges])
-    return {
-        lesson_id
-        for lesson_id, edges in links.items()
-        for link in edges
-        if cluster_of(link.author) == cluster_of(authors[lesson_id])
-        and link.author != authors[lesson_id]
-        and not canonical.decode(endorsements[link.id].data).get("auto")
+def _find_unexported(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
+    """Return the ids of the statements of agents that do not export, and of their tasks."""
+    agents = {
+        peer.full_address(neighbour.name)
+        for neighbour in peer.home.neighbours.all().values()
+        if neighbour.agent and not json.loads(neighbour.agent).get("exports_insights", True)
     }
+    if not exports_insights(peer.home):
+        agents.add(peer.address)
+    return {
+        node.id
+        for node in (nodes if agents else ())
+        if node.kind in _STATEMENT_KINDS and not agents.isdisjoint(_list_writers(node))
+    }
+
+
+def _list_writers(node: KnowledgeNode) -> list[str]:
+    body = canonical.decode(node.data).get("body", {})
+    return [node.author, *(body.get("contributors") or ())]
 
 
 def _list_citations(answer: KnowledgeNode) -> tuple[str, ...]:

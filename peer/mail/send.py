@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Literal
 
+from peer.core.agent_config import exports_insights
 from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import DEFAULT_STALL_HINT
 from peer.core.validation import (
@@ -183,7 +184,7 @@ def build_insight(
 
 
 def add_local_topic(topics: Iterable[str]) -> tuple[str, ...]:
-    """Return the topics of a squad's item with `local`, which bridges do not forward."""
+    """Return the topics of an item with `local`, which bridges do not forward."""
     other_topics = [topic for topic in topics if topic != LOCAL_TOPIC]
     return (*other_topics[: limits.topics_max - 1], LOCAL_TOPIC)
 
@@ -285,6 +286,8 @@ def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> Item:
     Raises:
         UsageError: The item is too large.
     """
+    if isinstance(body, Insight) and not exports_insights(peer.home):
+        body = replace(body, topics=add_local_topic(body.topics))
     head = _build_head(peer, body, options)
     try:
         return build_item(head, body)

@@ -275,8 +275,10 @@ def add_linked_root(draft: Roster, cluster: str, root: str) -> tuple[LinkedClust
         raise UsageError(
             f"invalid root fingerprint {root!r}; get it from `peer network show` in {cluster}"
         )
-    roots = {link.cluster: link.root for link in draft.linked or ()} | {cluster: fingerprint}
-    return tuple(LinkedCluster(cluster=name, root=root) for name, root in sorted(roots.items()))
+    links = {link.cluster: link for link in draft.linked or ()}
+    link = links.get(cluster, LinkedCluster(cluster=cluster, root=fingerprint))
+    links[cluster] = replace(link, root=fingerprint)
+    return tuple(links[name] for name in sorted(links))
 
 
 def unlink_cluster(signing: SigningSession, cluster: str) -> tuple[list[str], bool]:

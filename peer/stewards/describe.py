@@ -384,6 +384,9 @@ def _iter_statements(body: StewardBody) -> Iterator[Statement]:
             for link in body.linked or ():
                 label = f"root of the stewards who define the members of {link.cluster}"
                 yield Statement(("linked", link.cluster), label, format_fingerprint(link.root))
+                if link.requires_endorsement:
+                    label = f"insights from {link.cluster} reach agents only after an endorsement"
+                    yield Statement(("endorsement", link.cluster), label)
         case Root() | Delegation():
             yield from _iter_steward_statements(body)
 

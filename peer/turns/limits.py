@@ -98,8 +98,9 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
     # A retry does not end an outage, or the state would alternate for as long as that lasts.
     reason = ("" if is_running else find_obstacle(peer)) or _describe_outage(peer)
     state = "busy" if is_running else "idle"
+    config = load_agent_config(peer.home)
     return AgentStatus(
-        role=load_agent_config(peer.home).role,
+        role=config.role,
         state="paused" if reason else state,
         reason=one_line(reason, limits.line_chars_max) or None,
         last_turn_at=None if turn is None else turn.started_at,
@@ -107,6 +108,8 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
         daily_cost=compute_daily_cost(peer),
         failed_causes=len(store.list_causes("failed")),
         held_causes=len(store.list_causes("held")),
+        exports_insights=config.exports_insights,
+        reads_linked_insights=config.reads_linked_insights,
     )
 
 

@@ -125,6 +125,8 @@ def _summarize(name: str, machine: str, status: AgentStatus, *, is_local: bool) 
         daily_cost=status.daily_cost / 1e6,
         failed_causes=status.failed_causes,
         held_causes=status.held_causes,
+        exports_insights=status.exports_insights,
+        reads_linked_insights=status.reads_linked_insights,
     )
 
 

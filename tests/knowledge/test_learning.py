@@ -103,7 +103,7 @@ def test_lesson_of_a_repair_is_requested_once_and_shown_for_its_error(
     assert session.is_asked_at_stop()
     other = Session(session.peer, make_repository(tmp_path / "blog", "https://a.org/b"), "second")
     assert other.share("Another agent's fact.").triggers is None
-    assert "local" in session.share().topics
+    assert session.share().triggers is not None
     assert session.share("An unrelated fact.").triggers is None
     assert not session.is_asked_at_stop(stop_hook_active=True)
     assert LESSON in other.run("./bundle", ERROR.replace("41", "7").replace("kay", "runner"))

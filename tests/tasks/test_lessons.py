@@ -54,7 +54,7 @@ def test_local_task_of_a_mailbox_publishes_its_lesson_once_with_topics() -> None
     assert len(list_lessons(kay)) == 1
     network.run_rounds(3)
     [lesson] = list_lessons(kay)
-    assert (lesson["topics"], lesson["task"]) == (["plumbing", "local"], task.id)
+    assert (lesson["topics"], lesson["task"]) == (["plumbing"], task.id)
     [hit] = recall(network.peers["scout"], "damp valves")
     assert (hit.sender, hit.kind, hit.text) == ("kay", "insight", LESSON)
 
@@ -144,18 +144,13 @@ def test_submitter_outside_the_squad_recalls_the_lesson() -> None:
 
 
 @pytest.mark.integration
-def test_lesson_crosses_a_link_only_after_a_person_endorses_it() -> None:
-    """LESSON-3: the bridge has long dropped the lesson when the endorsement arrives."""
+def test_lesson_without_a_repository_or_squad_crosses_a_link() -> None:
     networks = make_linked_clusters("lab", "shop")
     lab, shop = networks
     submit.add_task(lab.peers["core"], "Repair the valve.")
     finish_tasks(lab.peers["core"])
     run_all_rounds(networks, 5)
-    [node] = homes.list_nodes(lab.peers["ada"], "insight")
-    for depth in (1, 0):
-        send_items(lab.peers["ada"], ["all"], [Endorsement()], re=node.id, depth=depth)
-        run_all_rounds(networks, 6)
-        assert len(homes.list_nodes(shop.peers["ada"], "insight")) == (depth == 0)
+    assert [node.text for node in homes.list_nodes(shop.peers["ada"], "insight")] == [LESSON]
 
 
 @pytest.mark.integration

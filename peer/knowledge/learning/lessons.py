@@ -18,12 +18,12 @@ from peer.core.untrusted import quote_untrusted
 from peer.knowledge.learning import REQUEST_PREFIX
 from peer.knowledge.learning.failures import is_retry
 from peer.knowledge.learning.privacy import mask_home_directory
+from peer.mail.send import add_local_topic
 from peer.sessions.repository import find_repository
 from peer.storage.knowledge.lesson_cues import CORRECTION, LessonCue
 from soma_protocol import limits
 from soma_protocol.messages import Insight, InsightTriggers
 from soma_protocol.records import replace
-from soma_protocol.relay import LOCAL_TOPIC
 
 MAX_CUES_ASKED = 3  # In one conversation.
 _ANSWER_WINDOW_MS = 10 * 60_000
@@ -125,7 +125,7 @@ def _list_open_requests(peer: LocalPeer) -> list[LessonCue]:
 
 
 def complete_lesson(peer: LocalPeer, body: Insight) -> tuple[Insight, list[LessonCue]]:
-    """Give an insight that answers a request its error trigger, and keep it in the cluster.
+    """Give an insight that answers a request its error trigger. A repository's stays local.
 
     Returns:
         The insight to publish, and the cues to close afterwards. Of several open requests, it
@@ -136,7 +136,7 @@ def complete_lesson(peer: LocalPeer, body: Insight) -> tuple[Insight, list[Lesso
         return body, []
     words = _list_words(body.text)
     cue = max(cues, key=lambda cue: (len(words & _list_words(cue.error)), bool(cue.error)))
-    topics = tuple(dict.fromkeys((*body.topics[: limits.topics_max - 1], LOCAL_TOPIC)))
+    topics = add_local_topic(body.topics) if body.repository else body.topics
     body = replace(body, text=mask_home_directory(body.text), topics=topics)
     if cue.error:
         triggers = body.triggers or InsightTriggers()

@@ -330,19 +330,21 @@ class KnowledgeStore(Store):
                 topics[row_id].append(topic)
         return topics
 
-    def find_topic_closure(self, topic: str, exempt_ids: Collection[str] = ()) -> set[str]:
-        """Return the ids of the items with a topic, and of all that link to them at any depth.
+    def find_local_closure(self, topic: str) -> set[str]:
+        """Return the ids of the items that stay in their cluster.
 
-        The items in `exempt_ids` are treated as if they did not have the topic.
+        These are the items with a topic, the insights of a repository, and all items that link to
+        one of those at any depth.
         """
         rows = self._db.read(
             "WITH RECURSIVE closure (id) AS ( SELECT node.id FROM node_topic JOIN node"
             " ON node.row_id = node_topic.node_row_id WHERE node_topic.topic = ?"
-            " AND node.id NOT IN (SELECT value FROM json_each(?)) UNION SELECT node.id"
-            " FROM closure JOIN edge ON edge.target = closure.id JOIN node"
+            " UNION SELECT id FROM node WHERE kind = 'insight'"
+            """ AND instr(data, CAST('"repository":' AS BLOB)) > 0"""
+            " AND json_extract(CAST(data AS TEXT), '$.body.repository') IS NOT NULL"
+            " UNION SELECT node.id FROM closure JOIN edge ON edge.target = closure.id JOIN node"
             " ON node.row_id = edge.source) SELECT id FROM closure",
             topic,
-            canonical.encode(sorted(exempt_ids)).decode(),
         )
         return {item_id for (item_id,) in rows}
 

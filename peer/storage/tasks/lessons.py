@@ -91,19 +91,6 @@ class LessonStore(Store):
             self._db.read("SELECT count(*) FROM lesson WHERE insight_id = ?", insight_id)[0][0]
         )
 
-    def find_endorsed_insights(self, topic: str) -> dict[str, str]:
-        """Return the authors, by id, of all peers' endorsed lessons with a topic and no squad."""
-        rows = self._db.read(
-            "SELECT node.id, node.author FROM node_topic JOIN node"
-            " ON node.row_id = node_topic.node_row_id WHERE node_topic.topic = ?"
-            " AND node.kind = 'insight' AND EXISTS (SELECT 1 FROM edge WHERE target = node.id"
-            " AND link = 'supports') AND json_extract(CAST(node.data AS TEXT),"
-            " '$.body.task') IS NOT NULL AND json_extract(CAST(node.data AS TEXT),"
-            " '$.body.squad') IS NULL",
-            topic,
-        )
-        return dict(rows)
-
     def delete(self, lesson: Lesson) -> None:
         """Delete a lesson."""
         sql = "DELETE FROM lesson WHERE task_row_id = ? AND attempt = ?"

@@ -12,8 +12,9 @@ the user's merge vouches for it instead (POOL-24).
 The user can still reject or cancel a result that has landed, until it is merged. Its lesson is then
 retracted.
 
-A lesson carries the topic `local`, so that bridges of any version keep it in the cluster. It also
-names the other peers whose text its agent has read, because each of them could have dictated it.
+The lesson of a repository or a squad carries the topic `local`, so that bridges of any version keep
+it in the cluster. A lesson names the other peers whose text its agent has read, because each of
+them could have dictated it.
 """
 
 from __future__ import annotations
@@ -99,11 +100,13 @@ def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
     names = dict.fromkeys([*contributors, *_list_recalled_outsiders(peer, sources)])
     contributors = tuple(sorted([*names][: limits.contributors_max]))
     repository = identify_task_repository(peer, task)
+    squad = _find_squad(peer, task)
+    topics = tuple(derive_task_topics(task, repository))
     body = Insight(
         text=lesson.text,
-        topics=(*derive_task_topics(task, repository), LOCAL_TOPIC),
+        topics=(*topics, LOCAL_TOPIC) if repository or squad or task.code.queue else topics,
         repository=repository,
-        squad=_find_squad(peer, task),
+        squad=squad,
         task=task.id,
         contributors=contributors or None,
     )

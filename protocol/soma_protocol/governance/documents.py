@@ -468,10 +468,15 @@ class Pool:
 
 @record(kw_only=True)
 class LinkedCluster:
-    """A remote cluster and the fingerprint of its root, whose stewards define its members."""
+    """A remote cluster and the fingerprint of its root, whose stewards define its members.
+
+    Attributes:
+        requires_endorsement: True if its insights reach agents only after a person's endorsement.
+    """
 
     cluster: ClusterName
     root: Annotated[str, Matches(r"[a-z2-7]{26}", 26)]
+    requires_endorsement: bool | None = None
 
 
 @record(kw_only=True)

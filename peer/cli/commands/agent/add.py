@@ -19,6 +19,7 @@ from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_count, format_exact_duration, format_usd
 from peer.formatting import output
+from peer.governance.authorization import get_authorization
 from peer.installation.agent_options import AgentOptions
 from peer.installation.hosted_agents import (
     AddedAgent,
@@ -89,6 +90,18 @@ _MAX_DAILY_TURNS = 100_000
     default=None,
     help="Accept that the engine runs with all of your rights",
 )
+@click.option(
+    "--export/--no-export",
+    "exports_insights",
+    default=None,
+    help="Let its insights cross links to other clusters  [default: yes]",
+)
+@click.option(
+    "--read-linked/--no-read-linked",
+    "linked_insights",
+    default=None,
+    help="Show it linked clusters' insights  [default: only in the sandbox]",
+)
 @YES_OPTION
 @passphrase_option
 def add_command(
@@ -123,6 +136,7 @@ def add_command(
     value = {field: getattr(plan.config, field) for field in field_names(plan.config)} | {
         "name": name,
         "host": host.name,
+        "reads_linked_insights": plan.config.reads_linked_insights,
         "changed": plan.config != plan.previous or not plan.is_admitted,
         "admitted": added.admit_command is None,
         "admit_command": added.admit_command,
@@ -219,6 +233,7 @@ def _describe_agent(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
         yield f"let it use the MCP servers {', '.join(servers)}"
     if config.repositories:
         yield f"let it add tasks in {', '.join(config.repositories)}"
+    yield from _describe_linked_sharing(host, plan)
     yield "wake it for messages from you and your team"
     if config.every != NEVER:
         schedule = f"at `{config.every}`" if " " in config.every else f"every {config.every}"
@@ -229,12 +244,36 @@ def _describe_agent(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
     yield f"limit it to {cost}{turns} a day, and each turn to {timeout}"
 
 
+def _describe_linked_sharing(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
+    """Yield whether the agent exports and reads insights, if there is a link or a choice."""
+    config = plan.config
+    previous = plan.previous or AgentConfig(directory="")
+    roster = get_authorization(host).roster
+    is_default = previous.exports_insights and config.exports_insights
+    if is_default and config.linked_insights is None and not (roster and roster.linked):
+        return
+    if not config.exports_insights:
+        yield "keep its insights from linked clusters (--export changes that)"
+        if plan.previous and previous.exports_insights:
+            yield "leave those that have already crossed a link where they are"
+    elif previous.exports_insights:
+        yield "export its insights to linked clusters (--no-export changes that)"
+    else:
+        yield "export its future insights, but none written under --no-export"
+    if config.reads_linked_insights:
+        yield "show it linked clusters' insights (--no-read-linked changes that)"
+    else:
+        yield "show it no insights of linked clusters (--read-linked changes that)"
+
+
 def _list_risks(config: AgentConfig) -> Iterator[str]:
     if config.engines and config.is_unconfined:
         yield "the engine runs WITHOUT the sandbox: a message can make it do all that you can"
     elif not config.engines:
         runner = "command" if config.command else "function"
         yield f"the {runner} runs WITHOUT the sandbox, with all of your rights"
+    if config.linked_insights and (config.is_unconfined or not config.engines):
+        yield "it reads text from other clusters WITHOUT the sandbox, and may act on it"
 
 
 def _format_added(plan: AgentPlan, added: AddedAgent) -> Iterator[str]:
