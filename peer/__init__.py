@@ -24,6 +24,13 @@ if TYPE_CHECKING:
     from peer.mail.send import Sent as Sent
     from peer.mail.trace import Event as Event
     from peer.mail.trace import Trace as Trace
+    from peer.simulation.agents.results import SimulationResult as SimulationResult
+    from peer.simulation.agents.run import simulate as simulate
+    from peer.simulation.agents.scenario import AgentGroup as AgentGroup
+    from peer.simulation.agents.scenario import Cluster as Cluster
+    from peer.simulation.agents.scenario import Fault as Fault
+    from peer.simulation.agents.scenario import OwnerMessage as OwnerMessage
+    from peer.simulation.agents.scenario import Scenario as Scenario
     from peer.storage.tasks.options import TaskOptions as TaskOptions
     from peer.tasks.submission.plan_file import Plan as Plan
     from peer.tasks.submission.plan_file import read_plan as read_plan
@@ -76,6 +83,15 @@ _MODULES = {
     "peer.mail.save_attachments": ("Saved",),
     "peer.mail.send": ("Sent",),
     "peer.mail.trace": ("Event", "Trace"),
+    "peer.simulation.agents.results": ("SimulationResult",),
+    "peer.simulation.agents.run": ("simulate",),
+    "peer.simulation.agents.scenario": (
+        "AgentGroup",
+        "Cluster",
+        "Fault",
+        "OwnerMessage",
+        "Scenario",
+    ),
     "peer.storage.tasks.options": ("TaskOptions",),
     "peer.tasks.submission.plan_file": ("Plan", "read_plan"),
     "peer.voting.proposals": ("ProposalStatus",),

@@ -90,6 +90,8 @@ class KnowledgeApi(PeerBase):
 
         if topic is not None:
             [topic] = validate_topics(topic)
+        if not self.folder:  # A simulated peer must not depend on this machine's embedding model.
+            hybrid = False
         session = self.home.agent_sessions.get(self.caller.session_id or 0)
         request = Query(
             text=query,
@@ -111,7 +113,7 @@ class KnowledgeApi(PeerBase):
         search = KnowledgeSearch(
             self.home,
             self.address,
-            SystemClock().wall_ms(),
+            (self._local.clock if self._local else SystemClock()).wall_ms(),
             partial(filter_for_agent, self.local) if self.caller.is_agent else None,
             squads=None if all_squads else squads,
             # Few searches find a correction, and the others need not open the `LocalPeer`.

@@ -222,9 +222,13 @@ def _call_function(agent: LocalPeer, turn: TurnRecord, function: TurnFunction) -
     caller = Caller(UNREGISTERED, program=TURN_PROGRAM)
     peer = Peer(agent.folder or "", agent.identity, local=replace(agent, caller=caller))
     peer.caller = caller
-    outcome = call_safely(function, Turn(peer, briefing, format_briefing(agent, briefing)))
-    if isinstance(outcome, Exception):
+    outcome: str | BaseException | None
+    try:
+        outcome = call_safely(function, Turn(peer, briefing, format_briefing(agent, briefing)))
+    except SystemExit as error:
+        outcome = error
+    if isinstance(outcome, BaseException):
         result = TurnResult(error=repr(outcome))
     else:
-        result = TurnResult(text=outcome or "")
+        result = TurnResult(text="" if outcome is None else str(outcome))
     lifecycle.end_turn(peer.local, turn.id, result)

@@ -26,6 +26,12 @@ def is_follow_up_due(peer: LocalPeer) -> bool:
     return not is_waiting or inputs != summarize_inputs(peer)
 
 
+def get_follow_up_ms(peer: LocalPeer) -> int:
+    """Return the wall-clock time of the next deadline of a question. A past time means none."""
+    _, at_ms, wait_ms = (peer.home.state.get(state_keys.QUESTION_FOLLOW_UP) or "- 0 0").split()
+    return int(at_ms) + int(wait_ms)
+
+
 def summarize_inputs(peer: LocalPeer) -> str:
     """Return a hash of everything but the time on which the next steps depend."""
     db = peer.home.db

@@ -84,7 +84,8 @@ def add_task(
         UsageError: No turn is running, an argument is invalid, or a guard refuses the task.
         HumanNeededError: Only the owner or a steward can allow the task.
     """
-    assert agent.folder is not None
+    if agent.folder is None:
+        raise UsageError("a simulation runs no tasks", "do the work in the turn")
     # A model may call several tools at once, and each call must see the tasks of the others.
     with lock.wait_for_lock(agent.folder, _TASKS_LOCK, lambda: None), open_host(agent) as host:
         turn = agent.home.turns.get_running_turn()

@@ -1,0 +1,133 @@
+"""Give each simulated agent a directory, and call its function as a real turn would.
+
+An agent that is named as `FILE:FUNCTION` runs a copy of the directory that holds the file, so that
+it cannot change the user's notes by accident. The file and the modules next to it are loaded again
+for every turn, because a real turn is a new process.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import traceback
+from collections.abc import Iterator
+from contextlib import chdir, contextmanager
+from fnmatch import fnmatch
+from pathlib import Path
+
+from peer.api.turn import Turn, TurnFunction, load_function
+from peer.core.safe_call import call_safely
+from soma_protocol.errors import UsageError
+
+MAX_DIRECTORY_BYTES = 20_000_000
+REPORT_INFIX = ".report."
+_MIN_FILE_BYTES = 4_096  # A smaller file counts as this much, which also limits their number.
+_SKIPPED_NAMES = (".?*", "__pycache__", "node_modules", "venv", f"*{REPORT_INFIX}*")
+
+
+def install_function(function: str | TurnFunction, directory: Path) -> TurnFunction:
+    """Create an agent's directory, and return a function that takes a turn in it.
+
+    Raises:
+        UsageError: The directory of a `FILE:FUNCTION` is too large or unreadable.
+    """
+    directory.mkdir(parents=True)
+    if isinstance(function, str):
+        _copy_directory(Path(function.rpartition(":")[0]).absolute().parent, directory)
+
+    def take_turn(turn: Turn) -> str | None:
+        with chdir(directory):
+            if not isinstance(function, str):
+                return function(turn)
+            with _forget_modules(directory):
+                return load_function(os.path.basename(function), str(directory))(turn)
+
+    return take_turn
+
+
+def check_function(function: str | TurnFunction, directory: Path) -> None:
+    """Load a `FILE:FUNCTION` on trial in a new directory, and raise `UsageError` if that fails."""
+    if callable(function):
+        return
+    path, _, name = function.rpartition(":")
+    if not name.isidentifier():
+        raise UsageError("it names no function", "write FILE:FUNCTION, such as agent.py:turn")
+    if not os.path.isfile(path):
+        raise UsageError(f"{path} does not exist", "correct the path")
+    install_function(function, directory)
+    outcome: object
+    with chdir(directory), _forget_modules(directory):
+        try:
+            outcome = call_safely(load_function, os.path.basename(function), str(directory))
+        except SystemExit as error:
+            outcome = error
+    if callable(outcome):
+        return
+    if isinstance(outcome, BaseException):
+        copy = str(directory / os.path.basename(path))
+        frames = traceback.extract_tb(outcome.__traceback__)
+        lines = [f":{frame.lineno}" for frame in frames if frame.filename == copy]
+        if lines or not isinstance(outcome, UsageError):
+            reason = f"{type(outcome).__name__}: {outcome}"
+            raise UsageError(f"cannot import {path}{''.join(lines[-1:])}: {reason}")
+    raise UsageError(f"{path} defines no function {name}", "correct the name")
+
+
+def hide_folder(text: str, folder: str) -> str:
+    """Return a text with the paths below a run's temporary folder made relative to it."""
+    return text.replace(folder + os.sep, "")
+
+
+def format_traceback(error: BaseException, folder: str) -> str:
+    """Return the traceback of an agent's exception, without the frames of the simulation."""
+    frames = error.__traceback__
+    while frames and os.path.dirname(frames.tb_frame.f_code.co_filename) == os.path.dirname(
+        __file__
+    ):
+        frames = frames.tb_next
+    return hide_folder("".join(traceback.format_exception(type(error), error, frames)), folder)
+
+
+def _copy_directory(source: Path, target: Path) -> None:
+    advice = "give the agent a directory of its own"
+    size = 0
+    paths = []
+    try:
+        for path in _iter_files(source):
+            paths.append(path)
+            size += max(path.stat().st_size, _MIN_FILE_BYTES)
+            if size > MAX_DIRECTORY_BYTES:
+                limit = f"{MAX_DIRECTORY_BYTES // 10**6} MB"
+                raise UsageError(f"{source} is too large to copy (over {limit})", advice)
+        for path in paths:
+            copy = target / path.relative_to(source)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(path, copy)
+    except OSError as error:
+        raise UsageError(f"cannot copy {error.filename} ({error.strerror})", advice) from error
+
+
+def _iter_files(directory: Path) -> Iterator[Path]:
+    for path in directory.iterdir():
+        if any(fnmatch(path.name, pattern) for pattern in _SKIPPED_NAMES):
+            continue
+        if path.is_dir():
+            yield from _iter_files(path)
+        elif path.is_file():
+            yield path
+
+
+@contextmanager
+def _forget_modules(directory: Path) -> Iterator[None]:
+    """Restore `sys.path` after a block, and unload the modules that came from a directory."""
+    search_path, known_names = [*sys.path], {*sys.modules}
+    try:
+        yield
+    finally:
+        for name in sys.modules.keys() - known_names:
+            spec = getattr(sys.modules[name], "__spec__", None)
+            paths = [spec.origin or "", *(spec.submodule_search_locations or ())] if spec else []
+            if any(Path(path).is_relative_to(directory) for path in paths):
+                del sys.modules[name]
+        sys.path[:] = search_path

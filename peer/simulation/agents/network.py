@@ -1,0 +1,128 @@
+"""Build a cluster of real peers whose homes and shared folder are in memory."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from peer.api.turn import TurnFunction
+from peer.core.agent_config import AgentConfig, save_agent_config
+from peer.core.config.settings import build_settings
+from peer.core.local_peer import LocalPeer
+from peer.membership.join import register_peer
+from peer.simulation.agents.scenario import START_MS, Cluster
+from peer.simulation.drive import Drive
+from peer.simulation.ledger import Ledger
+from peer.simulation.machine import VirtualClock
+from peer.simulation.rng import SeededRng
+from peer.simulation.steward import SimulatedSteward
+from peer.stewards.admission import (
+    add_linked_root,
+    apply_card,
+    fetch_applicant_card,
+    sign_next_roster,
+)
+from peer.stewards.charter_toml import CharterDraft
+from peer.stewards.charters import sign_draft
+from peer.stewards.signing import get_roster_and_draft
+from peer.storage import Home, state_keys
+from peer.storage.database import Database
+from peer.storage.paths import Identity
+from soma_protocol.governance.documents import Goal
+from soma_protocol.records import replace
+from soma_protocol.signing import Signer, root_fingerprint
+
+# A run must depend neither on this machine's time zone nor on its embedding model.
+_SETTINGS = build_settings({"schedule.zone": "UTC", "memory.semantic": "no", "memory.learn": "no"})
+
+
+def create_clock(get_time_ms: Callable[[], int]) -> VirtualClock:
+    """Return a clock that shows `START_MS` plus the simulated time."""
+    clock = VirtualClock(get_time_ms)
+    clock.offset_ms = START_MS + get_time_ms() - clock.wall_ms()
+    return clock
+
+
+@dataclass(eq=False)
+class Node:
+    """A simulated peer: an owner, an agent, or one of the two identities of a bridge.
+
+    Attributes:
+        roles: Its roles in the roster.
+        function: An agent's function.
+        due_ms: The simulated time of its next tick, or None if none is scheduled.
+    """
+
+    peer: LocalPeer
+    roles: tuple[str, ...]
+    function: TurnFunction | None = None
+    due_ms: int | None = None
+
+
+class SimulatedCluster:
+    """A new network with one cluster, its steward and its charter.
+
+    Attributes:
+        drive: The shared folder.
+        share: The view of it that all peers use.
+        nodes: The peers, by short name.
+    """
+
+    def __init__(self, cluster: Cluster, clock: VirtualClock, seed: int) -> None:
+        self.name = cluster.name
+        self.nodes: dict[str, Node] = {}
+        self._clock = clock
+        self._rng = SeededRng(seed, "cluster", cluster.name)
+        self.drive = Drive(clock.monotonic_ms, lambda duration_ms: None)
+        self.share = self.drive.mount("peers", self._rng)
+        self.share.skip = lambda count: True
+        view = self.drive.mount("steward", self._rng)
+        steward_seed = self._rng.randrange(2**53)
+        self._signing = SimulatedSteward(
+            view, clock, Ledger(), cluster.name, steward_seed, encrypted=True
+        ).signing
+        if cluster.goals or cluster.values:
+            goals = tuple(Goal(id=key, text=text) for key, text in cluster.goals.items())
+            sign_draft(self._signing, "*", CharterDraft(goals=goals, values=tuple(cluster.values)))
+
+    @property
+    def root(self) -> str:
+        """The fingerprint of the network's root."""
+        return root_fingerprint(self._signing.identity.network)
+
+    def add_node(self, name: str, *roles: str, config: AgentConfig | None = None) -> Node:
+        """Create a peer, which is an agent if it has a `config`, and let it ask to join."""
+        entropy = self._rng.fork("peer", name)
+        signer = Signer(entropy.random_bytes(32))
+        network = self._signing.identity.network
+        identity = Identity(
+            name=name, cluster=self.name, network=network, share="memory", key=signer.key
+        )
+        home = Home(Database(":memory:", create=True))
+        with home.transaction():
+            home.state.begin_epoch(entropy.random_bytes)
+            if config is not None:
+                save_agent_config(home, config)
+                home.state.put(state_keys.AGENT_ADDED_AT, self._clock.wall_ms())
+        register_peer(identity, home, self.share, signer, self._clock)
+        peer = LocalPeer(identity, home, self.share, signer, self._clock, entropy)
+        peer.settings = _SETTINGS
+        self.nodes[name] = Node(peer, roles)
+        return self.nodes[name]
+
+    def admit(self, nodes: Sequence[Node], linked_roots: Mapping[str, str]) -> None:
+        """Sign one roster that admits peers, and pins the roots of clusters, given by name."""
+        current, draft = get_roster_and_draft(self._signing, self._signing.load_catalog())
+        for cluster, root in linked_roots.items():
+            draft = replace(draft, linked=add_linked_root(draft, cluster, root))
+        members = [*draft.members]
+        for node in nodes:
+            card = fetch_applicant_card(self._signing, node.peer.name)
+            members.append(replace(apply_card(None, card, None), roles=node.roles))
+        members.sort(key=lambda member: member.name)
+        sign_next_roster(self._signing, current, draft, members=tuple(members))
+
+    def close(self) -> None:
+        """Free the homes."""
+        for node in self.nodes.values():
+            node.peer.home.close()

@@ -1,0 +1,132 @@
+"""The output of `simulate`. Names are `NAME@CLUSTER`, and times are seconds from the start."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from typing import Any, Literal
+
+
+@dataclass(frozen=True)
+class SimulatedTurn:
+    """One turn of an agent.
+
+    Attributes:
+        causes: The kind of each cause, such as `message` or `schedule`.
+        summary: The summary, or else the function's return value.
+        error: The reason for a failure, in one line.
+        traceback: The traceback, if the function raised an exception.
+    """
+
+    agent: str
+    time_s: int
+    causes: Sequence[str]
+    outcome: Literal["done", "failed"]
+    summary: str
+    error: str
+    traceback: str
+
+
+@dataclass(frozen=True)
+class SimulatedMessage:
+    """A note, question, answer or alert that an agent or an owner has sent.
+
+    Attributes:
+        to: The recipient, or `all`.
+        re: The id of the message that it replies to, if any.
+        is_automatic: Whether the peer wrote it by itself, as it does to report a failed message.
+    """
+
+    id: str
+    time_s: int
+    sender: str
+    to: str
+    kind: str
+    text: str
+    re: str | None
+    is_automatic: bool
+
+
+@dataclass(frozen=True)
+class SimulatedInsight:
+    """An insight that an agent has shared.
+
+    Attributes:
+        reached_s: The time at which it was published in each cluster, including its author's.
+    """
+
+    id: str
+    time_s: int
+    author: str
+    text: str
+    reached_s: dict[str, int]
+
+
+@dataclass(frozen=True)
+class SimulatedReputation:
+    """The reputation of an author in the eyes of one cluster's owner, once there is evidence.
+
+    Attributes:
+        score: The final score, from 0 to 1.
+        history: The time and the score of samples throughout the run.
+    """
+
+    cluster: str
+    author: str
+    score: float
+    history: Sequence[tuple[int, float]]
+
+
+@dataclass(frozen=True)
+class SimulatedFault:
+    """An outage of the scenario."""
+
+    text: str
+    time_s: int
+    until_s: int
+
+
+@dataclass(frozen=True)
+class SimulationResult:
+    """Everything that happened in a simulation, in order. It depends only on scenario and seed.
+
+    Attributes:
+        agents: The addresses of all agents.
+    """
+
+    seed: int
+    duration_s: int
+    clusters: Sequence[str]
+    agents: Sequence[str]
+    faults: Sequence[SimulatedFault]
+    turns: Sequence[SimulatedTurn]
+    messages: Sequence[SimulatedMessage]
+    insights: Sequence[SimulatedInsight]
+    reputations: Sequence[SimulatedReputation]
+
+    @property
+    def failed_turns(self) -> list[SimulatedTurn]:
+        """The turns that have failed."""
+        return [turn for turn in self.turns if turn.outcome == "failed"]
+
+    @property
+    def questions(self) -> list[SimulatedMessage]:
+        """The questions of the agents and owners."""
+        return [sent for sent in self.messages if sent.kind == "question" and not sent.is_automatic]
+
+    @property
+    def unanswered_questions(self) -> list[SimulatedMessage]:
+        """The questions to which no answer was sent. An automatic notice is not an answer."""
+        answered_ids = {
+            reply.re
+            for reply in self.messages
+            if reply.kind == "answer" or (reply.kind == "note" and not reply.is_automatic)
+        }
+        return [question for question in self.questions if question.id not in answered_ids]
+
+    def to_json(self) -> dict[str, Any]:
+        """Return all fields, the number of failed turns and the ids of unanswered questions."""
+        return asdict(self) | {
+            "failed_turns": len(self.failed_turns),
+            "unanswered_questions": [question.id for question in self.unanswered_questions],
+        }

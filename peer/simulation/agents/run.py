@@ -1,0 +1,366 @@
+"""Run a scenario: decide which peer acts next, and let it run the real tick and turn.
+
+Time jumps from one event to the next, and a turn takes no time. A peer ticks when a file arrives in
+its inbox, when a turn or a deadline is due, when its cluster has published an item that may start a
+turn, and otherwise once per heartbeat interval. It reads the other publications, such as insights,
+at its next tick, which always precedes its next turn. A bridge ticks after every publication.
+
+The seed determines the keys, the order of simultaneous ticks and the `random` module of each turn.
+"""
+
+from __future__ import annotations
+
+import heapq
+import json
+import os
+import random  # noqa: TID251 - It is seeded for the agents, and never read here.
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from functools import partial
+from itertools import count
+from pathlib import Path
+
+from peer.api.turn import Turn, TurnFunction, run_turn_in_process
+from peer.core.agent_config import AgentConfig
+from peer.core.caller import AGENT_MARKERS
+from peer.mail.send import build_message_body, send_items
+from peer.simulation.agents.functions import (
+    check_function,
+    format_traceback,
+    hide_folder,
+    install_function,
+)
+from peer.simulation.agents.network import Node, SimulatedCluster, create_clock
+from peer.simulation.agents.recorder import Recorder
+from peer.simulation.agents.results import SimulatedFault, SimulatedTurn, SimulationResult
+from peer.simulation.agents.scenario import (
+    BRIDGE_PREFIX,
+    OWNER,
+    START_MS,
+    AgentGroup,
+    Fault,
+    OwnerMessage,
+    Scenario,
+    locate_errors,
+    parse_time_ms,
+    validate_scenario,
+)
+from peer.simulation.agents.scenario_file import open_scenario
+from peer.simulation.rng import SeededRng
+from peer.simulation.run import speed_up_peers
+from peer.storage import state_keys
+from peer.tick.phases import run_tick
+from peer.tick.question_schedule import get_follow_up_ms
+from peer.turns.directory import CHECKLIST_FILE
+from peer.turns.lifecycle import may_begin_turn
+from soma_protocol.errors import ShareError
+from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, LINK_ROLE_PREFIX
+from soma_protocol.page import ALL
+
+DELIVERY_MS = 1_000  # From a write to the tick that it causes.
+BRIDGE_DELAY_MS = 60_000  # A bridge collects the publications of this time in one tick.
+REPUTATION_SAMPLES = 14
+# A publication of these kinds never starts a turn, and needs no prompt reaction.
+_PASSIVE_KINDS = frozenset(("insight", "endorsement", "dispute", "announcement", "relay"))
+_SCRIPTED_RANK = -1  # The scenario's events precede the ticks of the same time.
+
+ProgressCallback = Callable[[float, int], None]
+
+
+def simulate(
+    scenario: Scenario | str | os.PathLike[str],
+    *,
+    seed: int = 1,
+    on_progress: ProgressCallback | None = None,
+) -> SimulationResult:
+    """Run Python agents as real peers on a simulated clock, and return what has happened.
+
+    The functions run in this process, without a sandbox. An exception in one, including
+    `SystemExit`, is a failed turn. The peers exist only in memory. During the call, the working
+    directory, the `PEER_` variables and the state of `random` belong to the simulation, so do not
+    run two in one process at once.
+
+    Args:
+        scenario: A scenario, or the path of its TOML file.
+        seed: The same scenario and seed give the same result.
+        on_progress: Called repeatedly with the completed fraction of the time, from 0 to 1, and the
+            number of turns so far.
+
+    Raises:
+        UsageError: The scenario is invalid. For a file, the message starts with `FILE:LINE`.
+    """
+    with _isolate_process(seed) as folder, open_scenario(scenario) as opened:
+        validate_scenario(opened)
+        for index, group in enumerate(opened.agents):
+            with locate_errors("agents", index, "function"):
+                check_function(group.function, Path(folder, "trials", str(index)))
+        agent_count = sum(len(group.list_names()) for group in opened.agents)
+        with speed_up_peers(agent_count), closing(_Simulation(opened, seed, folder)) as simulation:
+            simulation.set_up()
+            return simulation.run(on_progress or (lambda fraction, turns: None))
+
+
+@contextmanager
+def _isolate_process(seed: int) -> Iterator[str]:
+    """Yield a temporary directory, and hide the user's home and the caller's session from peers."""
+    environment, random_state = dict(os.environ), random.getstate()
+    with tempfile.TemporaryDirectory(prefix="peer-simulate-", ignore_cleanup_errors=True) as folder:
+        try:
+            for name in environment:
+                if name.startswith("PEER_") or name in AGENT_MARKERS:
+                    del os.environ[name]
+            os.environ["PEER_HOME"] = os.path.join(folder, "home")
+            random.seed(seed)
+            yield os.path.realpath(folder)
+        finally:
+            os.environ.clear()
+            os.environ.update(environment)
+            random.setstate(random_state)
+
+
+class _Simulation:
+    """The clusters and the pending events of one run."""
+
+    def __init__(self, scenario: Scenario, seed: int, folder: str) -> None:
+        self._scenario = scenario
+        self._seed = seed
+        self._folder = folder
+        self._now_ms = 0
+        self._end_ms = parse_time_ms(scenario.duration)
+        self._heartbeat_ms = parse_time_ms(scenario.heartbeat)
+        self._order = SeededRng(seed, "order")
+        self._events: list[tuple[int, int, int, Callable[[], object]]] = []
+        self._event_numbers = count()
+        self._clusters: dict[str, SimulatedCluster] = {}
+        self._outages: Counter[str] = Counter()  # Active faults, by address or by cluster.
+        self._recorder = Recorder()
+        self._turns: list[SimulatedTurn] = []
+
+    def set_up(self) -> None:
+        """Create the clusters and links, and schedule the events."""
+        scenario = self._scenario
+        clock = create_clock(lambda: self._now_ms)
+        for index, entry in enumerate(scenario.clusters):
+            with locate_errors("clusters", index):
+                cluster = self._clusters[entry.name] = SimulatedCluster(entry, clock, self._seed)
+            cluster.share.on_write = partial(self._notice_write, cluster)
+            cluster.add_node(OWNER)
+        for first, second in scenario.links:
+            ends = [
+                self._clusters[here].add_node(BRIDGE_PREFIX + there, LINK_ROLE_PREFIX + there).peer
+                for here, there in ((first, second), (second, first))
+            ]
+            ends[0].linked[second], ends[1].linked[first] = ends[1], ends[0]
+        for cluster in self._clusters.values():
+            nodes = [*cluster.nodes.values()]
+            linked = [name for node in nodes for name in node.peer.linked]
+            cluster.admit(nodes, {name: self._clusters[name].root for name in linked})
+            self._start(nodes)
+        for group in scenario.agents:
+            self._schedule(parse_time_ms(group.joins), partial(self._join, group))
+        for fault in scenario.faults:
+            self._schedule(parse_time_ms(fault.at), partial(self._apply_fault, fault, 1))
+            if fault.until:
+                self._schedule(parse_time_ms(fault.until), partial(self._apply_fault, fault, -1))
+        for message in scenario.messages:
+            self._schedule(parse_time_ms(message.at), partial(self._send, message))
+        for number in range(1, REPUTATION_SAMPLES):
+            self._schedule(self._end_ms * number // REPUTATION_SAMPLES, self._sample_reputations)
+
+    def run(self, on_progress: ProgressCallback) -> SimulationResult:
+        """Run the events before the end in order, and return the result."""
+        while self._events and self._events[0][0] < self._end_ms:
+            self._now_ms, _, _, action = heapq.heappop(self._events)
+            action()
+            on_progress(self._now_ms / self._end_ms, len(self._turns))
+        self._now_ms = self._end_ms
+        self._sample_reputations()
+        on_progress(1, len(self._turns))
+        return SimulationResult(
+            seed=self._seed,
+            duration_s=self._end_ms // 1000,
+            clusters=[*self._clusters],
+            agents=[
+                f"{name}@{group.cluster}"
+                for group in self._scenario.agents
+                for name in group.list_names()
+            ],
+            faults=[
+                SimulatedFault(
+                    fault.describe(),
+                    parse_time_ms(fault.at) // 1000,
+                    min(parse_time_ms(fault.until or self._scenario.duration), self._end_ms)
+                    // 1000,
+                )
+                for fault in self._scenario.faults
+            ],
+            turns=self._turns,
+            messages=[*self._recorder.messages.values()],
+            insights=[*self._recorder.insights.values()],
+            reputations=self._recorder.list_reputations(),
+        )
+
+    def close(self) -> None:
+        """Free the homes of all peers."""
+        for cluster in self._clusters.values():
+            cluster.close()
+
+    # ---------------------------------------------------------------------------- scripted events
+
+    def _schedule(
+        self, at_ms: int, action: Callable[[], object], rank: int = _SCRIPTED_RANK
+    ) -> None:
+        heapq.heappush(self._events, (at_ms, rank, next(self._event_numbers), action))
+
+    def _start(self, nodes: Sequence[Node]) -> None:
+        """Run the first tick of new members, so that their teammates can know of them."""
+        for node in nodes:
+            node.peer.next_tick_ms = self._heartbeat_ms
+            run_tick(node.peer, tick_linked=None)
+            self._wake(node, 0 if node.peer.linked else None)
+
+    def _join(self, group: AgentGroup) -> None:
+        cluster = self._clusters[group.cluster]
+        cluster.drive.store.gone = False  # Faults affect the agents, and not the scenario's script.
+        nodes = []
+        for name in group.list_names():
+            directory = Path(self._folder, f"{name}@{group.cluster}")
+            function = install_function(group.function, directory)
+            if group.checklist:
+                (directory / CHECKLIST_FILE).write_text(group.checklist, encoding="utf-8")
+            config = AgentConfig(
+                directory=str(directory),
+                role=group.role,
+                function="simulated",
+                every=group.every,
+                max_turns=group.max_turns,
+                exports_insights=group.export,
+                linked_insights=group.read_linked,
+            )
+            nodes.append(cluster.add_node(name, AGENT_ROLE_PREFIX + OWNER, config=config))
+            nodes[-1].function = function
+        cluster.admit(nodes, {})
+        self._start([*nodes, cluster.nodes[OWNER]])
+        cluster.drive.store.gone = bool(self._outages[cluster.name])
+
+    def _send(self, message: OwnerMessage) -> None:
+        body = build_message_body(message.kind, message.text)
+        for group, address in self._scenario.find_agents(message.to):
+            owner = self._clusters[group.cluster].nodes[OWNER]
+            send_items(owner.peer, [owner.peer.short_name(address)], [body])
+            self._notice_items(owner)
+        if message.every:
+            self._schedule(
+                self._now_ms + parse_time_ms(message.every), partial(self._send, message)
+            )
+
+    def _apply_fault(self, fault: Fault, change: int) -> None:
+        """Begin a fault if `change` is 1, or end it if that is -1. Faults may overlap."""
+        if fault.link:
+            first, second = fault.link
+            targets = [f"{BRIDGE_PREFIX}{second}@{first}", f"{BRIDGE_PREFIX}{first}@{second}"]
+        elif fault.agent:
+            targets = [address for _, address in self._scenario.find_agents(fault.agent)]
+        else:
+            targets = [fault.folder]
+        self._outages.update(dict.fromkeys(targets, change))
+        for cluster in self._clusters.values():
+            cluster.drive.store.gone = bool(self._outages[cluster.name])
+            for node in cluster.nodes.values() if change < 0 else ():
+                if cluster.name in targets or node.peer.address in targets:
+                    self._wake(node, 0)
+
+    def _sample_reputations(self) -> None:
+        for cluster in self._clusters.values():
+            owner = cluster.nodes[OWNER]
+            self._tick(owner)
+            self._recorder.sample_reputations(owner.peer, self._now_ms // 1000)
+
+    # ---------------------------------------------------------------------------- ticks and turns
+
+    def _wake(self, node: Node, delay_ms: int | None) -> None:
+        """Have a peer tick within a delay, or with None at the next time that it needs to."""
+        at_ms = self._find_next_tick_ms(node) if delay_ms is None else self._now_ms + delay_ms
+        if node.due_ms is None or at_ms < node.due_ms:
+            node.due_ms = at_ms
+            self._schedule(at_ms, partial(self._run_if_due, node), self._order.randrange(1 << 32))
+
+    def _find_next_tick_ms(self, node: Node) -> int:
+        peer = node.peer
+        wall_times_ms = [get_follow_up_ms(peer)]
+        if node.function is not None:
+            if may_begin_turn(peer) and not self._outages[peer.identity.cluster]:
+                return self._now_ms + DELIVERY_MS
+            wall_times_ms.append(peer.home.state.get(state_keys.NEXT_TURN_AT))
+            wall_times_ms += [cause.due_at for cause in peer.home.turns.list_causes("pending")]
+        times_ms = [wall_ms - START_MS for wall_ms in wall_times_ms]
+        return min([self._now_ms + self._heartbeat_ms, *(t for t in times_ms if t > self._now_ms)])
+
+    def _notice_write(self, cluster: SimulatedCluster, path: str, data: bytes) -> None:
+        match path.split("/"):
+            case ["peers", name, "inbox", *_] if name in cluster.nodes:
+                self._wake(cluster.nodes[name], DELIVERY_MS)
+
+    def _notice_items(self, node: Node) -> None:
+        """Record a peer's new items, and wake the peers that react to its publications."""
+        time_s = self._now_ms // 1000
+        sent = self._recorder.record_sent(node.peer, time_s)
+        if node.peer.linked:
+            self._recorder.record_arrivals(node.peer, time_s)
+        kinds = {kind for kind, audience in sent if audience == ALL}
+        for other in self._clusters[node.peer.identity.cluster].nodes.values() if kinds else ():
+            if not kinds <= _PASSIVE_KINDS:
+                self._wake(other, DELIVERY_MS)
+            elif other.peer.linked and other is not node:
+                self._wake(other, BRIDGE_DELAY_MS)
+
+    def _run_if_due(self, node: Node) -> None:
+        if node.due_ms != self._now_ms:
+            return  # An earlier tick has taken the place of this one.
+        node.due_ms = None
+        if self._outages[node.peer.address]:
+            return  # The end of the fault wakes it.
+        if self._tick(node) and node.function is not None:
+            self._take_turn(node, node.function)
+        self._wake(node, None)
+
+    def _tick(self, node: Node) -> bool:
+        """Tick a peer, with the other identity of a bridge. Return whether its folder worked."""
+        has_ticked = False
+        with suppress(ShareError):
+            run_tick(node.peer)
+            has_ticked = True
+        self._notice_items(node)
+        for cluster, remote in node.peer.linked.items():
+            self._notice_items(self._clusters[cluster].nodes[remote.name])
+        return has_ticked
+
+    def _take_turn(self, node: Node, function: TurnFunction) -> None:
+        """Run an agent's turn if one is due."""
+        agent = node.peer
+        tracebacks = []
+
+        def call(turn: Turn) -> str | None:
+            random.seed(f"{self._seed} {agent.address} {self._now_ms}")
+            try:
+                return function(turn)
+            except (Exception, SystemExit) as error:
+                tracebacks.append(format_traceback(error, self._folder))
+                raise
+
+        if not may_begin_turn(agent) or (turn := run_turn_in_process(agent, call)) is None:
+            return
+        self._turns.append(
+            SimulatedTurn(
+                agent=agent.address,
+                time_s=self._now_ms // 1000,
+                causes=[cause["kind"] for cause in json.loads(turn.causes)],
+                outcome="done" if turn.outcome == "done" else "failed",
+                summary=hide_folder(turn.summary, self._folder),
+                error=hide_folder(turn.error, self._folder),
+                traceback="".join(tracebacks),
+            )
+        )
+        self._notice_items(node)
