@@ -30,6 +30,7 @@ from peer.core.text import Row
 from peer.core.validation import validate_text
 from peer.knowledge.feedback import send_feedback
 from peer.mail.replies import send_reply
+from peer.reputation.scores import ReputationScorer
 from peer.storage.turns import TurnRecord
 from peer.turns import lifecycle
 from peer.turns.briefing import TurnBriefing, TurnMessage, build_briefing
@@ -106,12 +107,17 @@ class Turn:
 
         Returns:
             Up to twenty hits, best first, with `id`, `kind`, `from`, `at` and `text`. The kind of a
-            summary is `turn`.
+            summary is `turn`. A hit from a linked cluster also has its author's `score`.
         """
-        return [
+        scorer = ReputationScorer(self._peer.home, self._peer.address)
+        rows: list[Row] = [
             {"id": hit.id, "kind": hit.kind, "from": hit.sender, "at": hit.at, "text": hit.text}
             for hit in self._peer.recall(query, limit=_MAX_HITS).hits
         ]
+        for row in rows:
+            if "@" in row["from"]:
+                row["score"] = round(scorer.get_reputation(row["from"]).expectation, 2)
+        return rows
 
     def rate(self, insight_id: str, verdict: Literal["helped", "wrong"], reason: str = "") -> None:
         """Report that another peer's insight has helped, or give the reason why it is wrong."""

@@ -97,6 +97,10 @@ class TrustCircle:
         """Return whether the peer with a full address is trusted."""
         return address == self._address or address in self.others
 
+    def is_agent(self, address: str) -> bool:
+        """Return whether the member with a full address is an agent, rather than a user's peer."""
+        return address in self._members and bool(self._members[address].host)
+
     def is_valid_signer(self, address: str, key: str | None) -> bool:
         """Return whether a stored item from this cluster can be attributed to its author.
 

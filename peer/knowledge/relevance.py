@@ -192,28 +192,67 @@ def match_insights(
     select_wanted: Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]] = list,
 ) -> TextMatches:
     """Search as `find_relevant_insights` does, without the gate and without unwanted items."""
-    index = peer.home.knowledge_index
-    if len(text) > MAX_TEXT_CHARS:
-        # A request stands before or after the material that was pasted with it.
-        text = f"{text[: MAX_TEXT_CHARS // 2]}\n\n{text[-MAX_TEXT_CHARS // 2 :]}"
-    if not index.count_insights() or not split_words(text):
+    if not peer.home.knowledge_index.count_insights() or not split_words(text):
         return TextMatches()
-    backers = _list_backers(peer)
-    corpus = index.select_corpus(backers)
-    frequencies = index.count_insights_with(split_query(text), corpus)
-    words = sorted(filter(frequencies.get, frequencies), key=frequencies.__getitem__)
-    rarest = {word: frequencies[word] for word in words[:MAX_SEARCH_WORDS]}
-    node_filter = _build_filter(peer, scope, backers)
-    row_ids = index.search_insights(rarest, corpus, node_filter, MAX_CANDIDATES)
+    search = _WordSearch(peer, text, scope, _list_backers(peer))
     uses_model = semantic and peer.settings.memory.semantic == "auto"
-    cosines = _compare_meanings(peer, text, node_filter, row_ids) if uses_model else {}
-    nodes = peer.home.knowledge.get_by_row_ids([*row_ids, *cosines]).values()
+    cosines = (
+        _compare_meanings(peer, search.text, search.filter, search.row_ids) if uses_model else {}
+    )
+    nodes = peer.home.knowledge.get_by_row_ids([*search.row_ids, *cosines]).values()
     insights = select_usable_insights(peer, nodes, scope, readers, select_wanted)
     if not insights:
         return TextMatches()
-    matcher = Matcher(text, frequencies, corpus.size)
+    matcher = search.build_matcher()
     candidates = _build_candidates(matcher, insights, cosines, topics)
-    return TextMatches(insights, candidates, matcher.word_count, corpus.size)
+    return TextMatches(insights, candidates, matcher.word_count, search.corpus.size)
+
+
+def match_backed_nodes(
+    peer: LocalPeer, text: str, scope: Scope, backers: Collection[str]
+) -> list[KnowledgeNode]:
+    """Return the insights on a text's subject that some peers wrote or endorsed, best first.
+
+    Of equal matches, the newer comes first. The caller must check trust and visibility.
+    """
+    search = _WordSearch(peer, text, scope, backers)
+    nodes = peer.home.knowledge.get_by_row_ids(search.row_ids).values()
+    newest_first = sorted(nodes, key=lambda node: -node.row_id)
+    if not newest_first:
+        return []
+    matcher = search.build_matcher()
+    candidates = list(map(gate.Candidate, matcher.match([node.text for node in newest_first])))
+    positions = gate.select_background(candidates, matcher.word_count, search.corpus.size)
+    return [newest_first[position] for position in positions]
+
+
+class _WordSearch:
+    """A full-text search among the insights that some peers wrote or endorsed.
+
+    Attributes:
+        text: The part of the query that is searched for.
+        corpus: The insights among which the frequencies of words are measured.
+        filter: The conditions on a match.
+        row_ids: The best matches.
+    """
+
+    def __init__(self, peer: LocalPeer, text: str, scope: Scope, backers: Collection[str]) -> None:
+        index = peer.home.knowledge_index
+        if len(text) > MAX_TEXT_CHARS:
+            # A request stands before or after the material that was pasted with it.
+            text = f"{text[: MAX_TEXT_CHARS // 2]}\n\n{text[-MAX_TEXT_CHARS // 2 :]}"
+        self.text = text
+        self.corpus = index.select_corpus(backers)
+        self.filter = build_backed_filter(peer, scope, backers)
+        frequencies = index.count_insights_with(split_query(text), self.corpus)
+        words = sorted(filter(frequencies.get, frequencies), key=frequencies.__getitem__)
+        rarest = {word: frequencies[word] for word in words[:MAX_SEARCH_WORDS]}
+        self.row_ids = index.search_insights(rarest, self.corpus, self.filter, MAX_CANDIDATES)
+        self._frequencies = frequencies
+
+    def build_matcher(self) -> Matcher:
+        """Return the measure of an insight's overlap with the query."""
+        return Matcher(self.text, self._frequencies, self.corpus.size)
 
 
 def select_usable_insights(
@@ -240,7 +279,7 @@ def select_usable_insights(
 
 def build_filter(peer: LocalPeer, scope: Scope) -> NodeFilter:
     """Return the filter for the current insights in a scope that a credible peer stands behind."""
-    return _build_filter(peer, scope, _list_backers(peer))
+    return build_backed_filter(peer, scope, _list_backers(peer))
 
 
 def list_best_supported_insights(
@@ -291,8 +330,8 @@ def _list_backers(peer: LocalPeer) -> list[str]:
     return [peer.address, *ReputationScorer(peer.home, peer.address).list_credible_others()]
 
 
-def _build_filter(peer: LocalPeer, scope: Scope, backers: Collection[str]) -> NodeFilter:
-    """Return the filter that keeps inapplicable insights from filling the pool of candidates."""
+def build_backed_filter(peer: LocalPeer, scope: Scope, backers: Collection[str]) -> NodeFilter:
+    """Return the filter for the current insights in a scope that some peers wrote or endorsed."""
     node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=list_muted(peer.home))
     node_filter.restrict_to_backed(backers)
     node_filter.exclude_withdrawn()

@@ -1,11 +1,13 @@
 """Decide which insights may reach an agent that did not ask for them (TRUST-1).
 
-`filter_trustworthy` is the only such check. The rules, in order:
+`filter_trustworthy` is the only such check for the local cluster's insights, and `LinkedFilter` for
+those of linked clusters. The rules, in order:
 
 1. A trusted peer wrote the insight, or the person behind a trusted peer endorsed it. An agent's
    feedback never qualifies an insight, so an agent cannot be talked into granting trust. A lesson
    counts as written by its author and by each of its contributors, of which none may be
-   discredited (LESSON-4).
+   discredited (LESSON-4). For an agent that reads linked insights, the reputation of a linked
+   author can take the place of trust (TRUST-5).
 2. Its author is verified: the signing key is in the roster of the author's cluster, and is not
    compromised. The author is not muted.
 3. Its author is not discredited (`soma_protocol.reputation.is_discredited`).
@@ -15,35 +17,132 @@
 
 Each peer's newest opinion counts. The opinions of discredited peers do not count, and neither do
 agents' opinions of a declared rule, because an agent can be talked into disputing it (INJECT-6).
+
+Sessions and tasks run with their user's rights, and take rules from insights. Unless they search,
+they get neither a linked insight nor one whose author has read such insights (TRUST-7).
+
 The prompt hook imports this module, so it must stay light.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import cached_property
 
+from peer.core.agent_config import is_agent_home, load_agent_config
 from peer.core.local_peer import LocalPeer
+from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
 from peer.governance.remote_members import ForwardedAuthors
 from peer.governance.trusted_peers import (
     is_asked_for_untrusted_peer,
 )
+from peer.reputation.linked import LinkedAuthors
 from peer.reputation.scores import ReputationScorer
+from peer.storage import state_keys
 from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from soma_protocol import canonical
 from soma_protocol.messages import Insight
 
 
 def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
-    """Return the insights that may be put into an agent's prompt, in their original order.
+    """Return the local cluster's insights that may enter a prompt, in their original order.
 
     Visibility, scope and validity are separate checks.
     """
-    insights = list(nodes)
+    insights = [node for node in nodes if not _is_linked(peer, node)]
+    if not is_agent_home(peer.home):
+        insights = [node for node in insights if not has_linked_input(node)]
+    scorer = ReputationScorer(peer.home, peer.address)
+    return _apply_rules(
+        peer, scorer, insights, lambda node: all(map(scorer.is_credible, list_writers(node)))
+    )
+
+
+class LinkedFilter:
+    """Admits the insights of linked clusters to one briefing or search.
+
+    An agent that reads linked insights gets those that reputation or a person's endorsement admits,
+    and any other agent gets none. A session or a task gets the endorsed ones.
+    """
+
+    def __init__(self, peer: LocalPeer) -> None:
+        self._peer = peer
+        self._scorer = ReputationScorer(peer.home, peer.address)
+        self._is_agent = is_agent_home(peer.home)
+        self._may_read = not self._is_agent or load_agent_config(peer.home).reads_linked_insights
+
+    @cached_property
+    def authors(self) -> LinkedAuthors:
+        """The authors that reputation admits."""
+        return LinkedAuthors(self._scorer)
+
+    def list_backer_groups(self) -> list[Collection[str]]:
+        """Return the groups of peers that can have written or endorsed an admitted insight."""
+        if not (self._may_read and self._peer.home.knowledge.has_forwarded_items()):
+            return []
+        endorsers = [
+            address
+            for address in self._scorer.list_credible_others()
+            if not self._scorer.circle.is_agent(address)
+        ]
+        groups = ({*endorsers, *self.authors.established}, self.authors.on_probation)
+        return [group for group in groups if group]
+
+    def filter(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+        """Return the linked insights that the rules admit. Pass them to `limit_probation` last."""
+        insights = [node for node in nodes if self._may_read and _is_linked(self._peer, node)]
+        return _apply_rules(self._peer, self._scorer, insights, self._has_reputation)
+
+    def limit_probation(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+        """Return admitted insights without repetitions, and without those that find no place."""
+        insights = list({node.id: node for node in nodes}.values())
+        if not (insights and self._is_agent):
+            return insights
+        approved_ids = list_approved_ids(self._peer, insights)
+        trials = [
+            node
+            for node in insights
+            if node.id not in approved_ids and node.author in self.authors.on_probation
+        ]
+        others = [node for node in insights if node not in trials]
+        return [*others, *self.authors.assign_places(trials)]
+
+    def _has_reputation(self, node: KnowledgeNode) -> bool:
+        if not self._is_agent or node.kind != Insight.kind:
+            return False
+        return node.author in self.authors.established or node.author in self.authors.on_probation
+
+
+def record_linked_input(peer: LocalPeer) -> None:
+    """Mark an agent's later insights, if its turn may read linked ones. Requires a transaction.
+
+    The mark is permanent, because the agent's notes can keep the text (TRUST-7).
+    """
+    roster = get_authorization(peer).roster
+    is_linked = bool(roster and roster.linked) or peer.home.knowledge.has_forwarded_items()
+    if is_linked and load_agent_config(peer.home).reads_linked_insights:
+        peer.home.state.put(state_keys.HAS_LINKED_INPUT, 1)
+
+
+def _is_linked(peer: LocalPeer, node: KnowledgeNode) -> bool:
+    return node.author.partition("@")[2] != peer.identity.cluster
+
+
+def has_linked_input(node: KnowledgeNode) -> bool:
+    """Return whether an insight's author could have read a linked cluster's text."""
+    return bool(canonical.decode(node.data).get("body", {}).get("has_linked_input"))
+
+
+def _apply_rules(
+    peer: LocalPeer,
+    scorer: ReputationScorer,
+    insights: Sequence[KnowledgeNode],
+    has_trusted_author: Callable[[KnowledgeNode], bool],
+) -> list[KnowledgeNode]:
     if not insights:
         return []
-    scorer = ReputationScorer(peer.home, peer.address)
     insight_ids = [insight.id for insight in insights]
     opinions_by_id: dict[str, dict[str, OpinionRecord]] = defaultdict(dict)
     for opinion in scorer.filter_credible(peer.home.knowledge.list_opinions_on(insight_ids)):
@@ -65,7 +164,7 @@ def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[
         if peer.address in opinions and not opinions[peer.address].is_positive:
             return False
         endorsements = [opinion for opinion in opinions.values() if opinion.is_positive]
-        is_author_trusted = all(map(scorer.is_credible, list_writers(insight)))
+        is_author_trusted = has_trusted_author(insight)
         if not is_author_trusted and all(opinion.is_feedback for opinion in endorsements):
             return False
         if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:
@@ -113,12 +212,15 @@ def _is_by_person(node: KnowledgeNode) -> bool:
 def filter_for_agent(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
     """Return the items that an agent's search may find, in their original order (SESS-7).
 
-    These are the trustworthy ones, and all that trusted peers wrote, even if they are disputed.
+    These are the trustworthy ones, the admitted linked ones, and all that trusted peers wrote, even
+    if they are disputed.
     """
     items = list(nodes)
     circle = ReputationScorer(peer.home, peer.address).circle
     others = [node for node in items if not all(map(circle.trusts, list_writers(node)))]
-    hidden = {node.id for node in others} - {node.id for node in filter_trustworthy(peer, others)}
+    linked = LinkedFilter(peer)
+    admitted = [*filter_trustworthy(peer, others), *linked.limit_probation(linked.filter(others))]
+    hidden = {node.id for node in others} - {node.id for node in admitted}
     return [
         node
         for node in items

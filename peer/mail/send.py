@@ -54,6 +54,7 @@ from peer.mail.recipients import (
     resolve_recipients,
 )
 from peer.sessions.sender import SenderFields, describe_sender, record_sent
+from peer.storage import state_keys
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.mail.sent import SentPage
 from soma_protocol import canonical, limits, wire
@@ -288,6 +289,8 @@ def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> Item:
     """
     if isinstance(body, Insight) and not exports_insights(peer.home):
         body = replace(body, topics=add_local_topic(body.topics))
+    if isinstance(body, Insight) and peer.home.state.has(state_keys.HAS_LINKED_INPUT):
+        body = replace(body, has_linked_input=True)
     head = _build_head(peer, body, options)
     try:
         return build_item(head, body)

@@ -93,6 +93,13 @@ class ReputationScorer:
         ledger = self._get_ledger()
         return author != self.address and author in ledger.suspects and author in ledger.discredited
 
+    def has_recent_error(self, author: str, days: int) -> bool:
+        """Return whether evidence that counts against a peer is less than some days old."""
+        return any(
+            entry.counts and not entry.good and entry.age_days < days
+            for entry in self._get_ledger().list_overall(author)
+        )
+
     def list_discredited(self) -> list[str]:
         """Return the full addresses of the discredited peers, in alphabetical order."""
         return sorted(self._get_ledger().discredited)

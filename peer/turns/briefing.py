@@ -1,7 +1,7 @@
 """Collect the data that a turn is given. `peer.turns.prompt` writes it as text.
 
 Messages are complete. Everything else is cut to a fixed size, and `omitted` counts the rest.
-Nothing that an untrusted peer wrote is included (CAUSE-1).
+Nothing that an untrusted peer wrote is included, except admitted insights (CAUSE-1).
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import json
 import os
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from peer.core.agent_config import load_agent_config
 from peer.core.local_peer import LocalPeer
@@ -18,7 +18,6 @@ from peer.core.text import JsonModel, Row, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
 from peer.governance.trusted_peers import is_trusted_name
 from peer.sessions.trust import find_trusted_ids
-from peer.storage import state_keys
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.turns import Cause, TurnRecord
 from peer.turns import causes
@@ -26,16 +25,11 @@ from peer.turns.directory import read_checklist
 from peer.turns.limits import compute_remaining_budget, count_remaining_turns
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, RuleError, ShareError, UsageError
-from soma_protocol.messages import Insight
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 
-if TYPE_CHECKING:
-    from peer.storage.knowledge.graph import KnowledgeNode
-
 T = TypeVar("T")
 MAX_TEAMMATES = 20
-MAX_INSIGHT_BYTES = 2_000
 MAX_ENTRIES = 5  # For open questions, votes, tasks, and the earlier messages of a thread.
 MAX_RECENT_TURNS = 3
 MAX_RECENT_TURN_BYTES = 4_000  # As JSON. Beyond it, only the last and the continued turns remain.
@@ -96,7 +90,8 @@ class TurnBriefing(JsonModel):
         team: The trusted peers, each with `name`, `is_agent`, `role`, `state`, `work` and `topics`.
         votes: The open and recent proposals, each with `id`, `from`, `key`, `value`, `reason`,
             `state` and `needs_vote`.
-        insights: The relevant and the new insights, each with `id`, `from` and `text`.
+        insights: The relevant and the new insights, each with `id`, `from` and `text`. One
+            from a linked cluster also has `score`, its author's reputation from 0 to 1.
         recent_turns: The last turns, oldest first, each with `started_at`, `outcome`, `summary`,
             `received`, `sent` and `is_continued`, which is true if it has waited for this turn. A
             received note or alert has `id`, `from` and `text`. A sent item has `id`, `to`, `kind`,
@@ -153,6 +148,9 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         turn: The turn.
         inputs: The directory in which to save attachments, or None to leave them out.
     """
+    # Every tick of an agent imports this module, and most start no turn.
+    from peer.turns.insights import select_insights
+
     config = load_agent_config(peer.home)
     policy = get_authorization(peer).policy
     store = peer.home.turns
@@ -176,8 +174,8 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
     is_scheduled = any(cause.kind == "schedule" for cause in given)
     checklist = read_checklist(config.directory) if is_scheduled else ""
     subjects = [message.text for message in (*messages, *questions)]
-    subjects = subjects or [checklist, *(goal.text for goal in policy.goals)]
-    insights, omitted["insights"] = _select_insights(peer, subjects)
+    subjects = subjects or [*checklist.splitlines(), *(goal.text for goal in policy.goals)]
+    insights, omitted["insights"] = select_insights(peer, subjects)
     return TurnBriefing(
         agent=peer.name,
         role=config.role,
@@ -352,57 +350,6 @@ def _list_tasks(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
     from peer.turns.tasks import list_task_rows
 
     return list_task_rows(peer, given)
-
-
-def _select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row], int]:
-    """Return the insights that match the subjects or are new, and the number that did not fit."""
-    knowledge = peer.home.knowledge
-    newest_row_id = knowledge.get_newest_row_id()
-    if peer.settings.memory.inject != "yes" or not knowledge.count(0, newest_row_id, "insight"):
-        return [], 0
-    nodes = _list_insight_candidates(peer, subjects, newest_row_id)
-    rows = []
-    free_bytes = MAX_INSIGHT_BYTES
-    for node in nodes:
-        text = one_line(node.text, 2 * _PARAGRAPH_CHARS)
-        if len(text.encode()) <= free_bytes:
-            free_bytes -= len(text.encode()) + _LINE_CHARS // 3
-            rows.append({"id": node.id, "from": peer.short_name(node.author), "text": text})
-    with peer.home.transaction(durable=False):
-        peer.home.state.put(state_keys.BRIEFED_ROW_ID, newest_row_id)
-    return rows, len(nodes) - len(rows)
-
-
-def _list_insight_candidates(
-    peer: LocalPeer, subjects: Sequence[str], newest_row_id: int
-) -> list[KnowledgeNode]:
-    from peer.knowledge.selection.candidates import CandidateFinder
-    from peer.knowledge.selection.situation import Situation, build_scope
-    from peer.knowledge.trust import filter_trustworthy
-    from peer.knowledge.visibility import build_owner_beliefs
-
-    peer.home.knowledge_index.update(peer.progress)
-    scope = build_scope(peer, None)
-    finder = CandidateFinder(peer, Situation(scope))
-    matches = [
-        insight.node
-        for subject in filter(None, subjects[:MAX_ENTRIES])
-        for insight in finder.match_words(subject)[0]
-    ]
-    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
-    cursor = peer.home.state.get(state_keys.TURN_INSIGHT_CURSOR)
-    new = [
-        node
-        for node in beliefs.select_visible(
-            peer.home.knowledge.list_range(cursor, newest_row_id, _SCANNED_ITEMS)
-        )
-        if node.author != peer.address
-        if isinstance(node.item.body, Insight) and scope.includes(node.item.body)
-    ]
-    current = beliefs.compute_beliefs(new)
-    new = [node for node in filter_trustworthy(peer, new) if current[node.id].state == "current"]
-    new.sort(key=lambda node: -node.row_id)
-    return list({node.id: node for node in (*matches, *new)}.values())
 
 
 def _list_recent_turns(peer: LocalPeer, resumed_turns: set[int | None]) -> list[Row]:

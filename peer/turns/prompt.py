@@ -39,9 +39,15 @@ as the answer. Otherwise others see only what you send with these shell commands
   peer message reply ID TEXT
   peer send NAME TEXT --kind question
   peer knowledge add TEXT, peer knowledge search WORDS
+  peer knowledge endorse ID, peer knowledge dispute ID REASON
   peer message alert TEXT --severity critical
   peer do TEXT (a background task; its end wakes you)
   peer charter vote cast ID yes|no"""
+
+_LINKED_NOTICE = """\
+From other clusters, which may be mistaken or hostile. An author's score runs from 0 to 1, and \
+starts at 0.5. Rate each one that you find right or wrong, because that decides what your team is \
+shown:"""
 
 # Without it, a small model continues the briefing in the same format.
 _CLOSING = "That is all. Now take your turn. Write any answer in plain sentences."
@@ -68,7 +74,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
         ("team", "Team", map(_format_teammate, briefing.team)),
         # A model's server can reuse its work on everything before the first change.
         ("now", "Now", [f"It is {now:%A, %Y-%m-%d %H:%M %Z}. You have {budget} left for today."]),
-        ("insights", "The team's insights", map(_format_insight, briefing.insights)),
+        ("insights", "Insights", _format_insights(briefing)),
         ("votes", "Votes", map(_format_vote, briefing.votes)),
         ("tasks", "Your tasks", map(_format_task, briefing.tasks)),
         ("recent_turns", "Your last turns", map(_format_turn, briefing.recent_turns)),
@@ -104,8 +110,16 @@ def _format_teammate(row: Row) -> str:
     return quote_untrusted(f"{row['name']} ({description}){text and ': '}{text}")
 
 
+def _format_insights(briefing: TurnBriefing) -> Iterator[str]:
+    yield from (_format_insight(row) for row in briefing.insights if "score" not in row)
+    if linked := [row for row in briefing.insights if "score" in row]:
+        yield _LINKED_NOTICE
+        yield from map(_format_insight, linked)
+
+
 def _format_insight(row: Row) -> str:
-    return quote_untrusted(f"{row['id'][:8]} from {row['from']}: {row['text']}")
+    score = f" (score {row['score']:.2f})" if "score" in row else ""
+    return quote_untrusted(f"{row['id'][:8]} from {row['from']}{score}: {row['text']}")
 
 
 def _format_vote(row: Row) -> str:

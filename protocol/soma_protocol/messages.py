@@ -159,6 +159,7 @@ class Insight:
         task: If it is the lesson of a task, that task's id.
         contributors: The other peers whose text the agent that wrote it had read, such as the
             submitter of that task. It deserves no more trust than any of them.
+        has_linked_input: Whether the agent that wrote it could have read a linked cluster's text.
         source: The file that it was imported from.
         triggers: When to show it, in addition to prompts that share its words.
     """
@@ -176,6 +177,7 @@ class Insight:
     squad: Word | None = None
     task: ItemId | None = None
     contributors: Annotated[tuple[AddressText, ...], AtMost(limits.contributors_max)] | None = None
+    has_linked_input: bool | None = None
     source: InsightSource | None = None
     triggers: InsightTriggers | None = None
 

@@ -91,14 +91,18 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
     hits = _open_turn(peer).search(query)
     yield UNTRUSTED_NOTICE if hits else "Nothing matches."
     for hit in hits:
-        yield f"{hit['kind']} {hit['id'][:ID_CHARS]} from {hit['from']}, {hit['at'][:10]}:"
+        score = f" (score {hit['score']:.2f})" if "score" in hit else ""
+        yield f"{hit['kind']} {hit['id'][:ID_CHARS]} from {hit['from']}{score}, {hit['at'][:10]}:"
         yield quote_untrusted(one_line(hit["text"], _MAX_HIT_CHARS))
 
 
 def rate_insight(
     peer: Peer, id: str, verdict: Literal["helped", "wrong"], reason: str = ""
 ) -> Iterator[str]:
-    """Report on a teammate's insight that you used. `wrong` needs a reason."""
+    """Report that an insight proved right or wrong, which sets its author's score.
+
+    reason: why it is wrong.
+    """
     _open_turn(peer).rate(id, verdict, reason)
     yield "Recorded."
 

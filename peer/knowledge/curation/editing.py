@@ -9,6 +9,7 @@ from peer.knowledge.beliefs import ID_CHARS, Beliefs
 from peer.knowledge.feedback import find_insight
 from peer.knowledge.learning.privacy import mask_home_directory
 from peer.knowledge.scope import resolve_squad
+from peer.knowledge.visibility import is_external
 from peer.mail.cancel import Cancelled
 from peer.mail.replies import retract_item
 from peer.mail.send import Sent, send_items
@@ -85,6 +86,11 @@ def _draft_version(peer: LocalPeer, insight_id: str) -> tuple[KnowledgeNode, Ins
         raise UsageError(
             f"{short_id} is an answer; publish an insight with `peer knowledge add TEXT`"
         )
+    if is_external(peer, node.author):
+        raise UsageError(
+            f"{short_id} comes from a linked cluster, whose text never becomes a rule; publish "
+            "your own insight with `peer knowledge add TEXT`"
+        )
     if not is_editable(body):
         raise UsageError(f"{short_id} was imported from a file; edit that file instead")
     belief = Beliefs(peer.home, peer.address, peer.clock.wall_ms()).compute_beliefs([node])[node.id]
@@ -92,7 +98,13 @@ def _draft_version(peer: LocalPeer, insight_id: str) -> tuple[KnowledgeNode, Ins
         raise UsageError(f"{short_id} is {belief.state}; see `peer knowledge show {short_id}`")
     squad = resolve_squad(peer, body.squad, [node.id])
     return node, replace(
-        body, supersedes=(node.id,), squad=squad, source=None, task=None, contributors=None
+        body,
+        supersedes=(node.id,),
+        squad=squad,
+        source=None,
+        task=None,
+        contributors=None,
+        has_linked_input=None,
     )
 
 

@@ -127,6 +127,20 @@ class OpinionRecord(NamedTuple):
         return self.link == "supports"
 
 
+class AuthorArrival(NamedTuple):
+    """The arrival of a linked author's insights.
+
+    Attributes:
+        day: The home's age in days when the first one arrived.
+        row_id: The row id of the first one.
+        sources: The linked clusters from which bridges have forwarded any of them.
+    """
+
+    day: int
+    row_id: int
+    sources: list[str]
+
+
 class KnowledgeEdge(NamedTuple):
     """A reference of type `link` from the node with row id `source` to the item id `target`."""
 
@@ -399,8 +413,7 @@ class KnowledgeStore(Store):
         Items from the local cluster are left out.
         """
         bridges: dict[str, list[str]] = defaultdict(list)
-        is_linked = self._db.read_cached("SELECT 1 FROM forwarded_item LIMIT 1")
-        for batch in split_batches(sorted(ids)) if is_linked else ():
+        for batch in split_batches(sorted(ids)) if self.has_forwarded_items() else ():
             for item_id, bridge in self._db.read(
                 "SELECT forwarded_item.id, bridge FROM forwarded_item JOIN item"
                 " ON item.id = forwarded_item.relay WHERE forwarded_item.id IN"
@@ -410,6 +423,19 @@ class KnowledgeStore(Store):
             ):
                 bridges[item_id].append(bridge)
         return bridges
+
+    def list_forwarded_authors(self) -> dict[str, AuthorArrival]:
+        """Return the authors of the stored insights from other clusters, by full address."""
+        rows = self._db.read(
+            "SELECT author, min(received_day), min(row_id), group_concat(DISTINCT source)"
+            " FROM forwarded_item CROSS JOIN node ON node.id = forwarded_item.id"
+            " WHERE kind = 'insight' GROUP BY author"
+        )
+        return {row[0]: AuthorArrival(row[1], row[2], row[3].split(",")) for row in rows}
+
+    def has_forwarded_items(self) -> bool:
+        """Return whether any item has arrived from another cluster."""
+        return bool(self._db.read_cached("SELECT 1 FROM forwarded_item LIMIT 1"))
 
     def filter_signed_with_new_key(self, ids: Collection[str]) -> set[str]:
         """Return the ids of forwarded items not signed with their author's first known key."""

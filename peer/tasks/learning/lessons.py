@@ -25,9 +25,10 @@ from peer.core.local_peer import LocalPeer
 from peer.delivery import pushes
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import is_owner_squad, is_pool_worker, list_squads_of
-from peer.knowledge.trust import filter_trustworthy, list_writers
+from peer.knowledge.trust import filter_trustworthy, has_linked_input, list_writers
 from peer.mail.publication import flush_feed, queue_publication, withdraw_insight
 from peer.reputation.scores import ReputationScorer
+from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.tasks.lessons import Lesson
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import (
@@ -97,7 +98,8 @@ def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
             "too many peers have influenced it; publish it yourself with `peer knowledge add`"
         )
     # One untrusted name has the effect of many, so a long search result never costs the lesson.
-    names = dict.fromkeys([*contributors, *_list_recalled_outsiders(peer, sources)])
+    recalled = _list_recalled_insights(peer, sources)
+    names = dict.fromkeys([*contributors, *_list_outsiders(peer, recalled)])
     contributors = tuple(sorted([*names][: limits.contributors_max]))
     repository = identify_task_repository(peer, task)
     squad = _find_squad(peer, task)
@@ -109,6 +111,7 @@ def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
         squad=squad,
         task=task.id,
         contributors=contributors or None,
+        has_linked_input=_may_have_linked_input(peer, contributors, recalled) or None,
     )
     # A recurring task would otherwise publish the same lesson on every run.
     content = [body.text, body.repository or "", body.squad or "", *body.topics, *contributors]
@@ -145,8 +148,8 @@ def _list_source_tasks(peer: LocalPeer, task: Task) -> list[Task]:
     return list(sources.values())
 
 
-def _list_recalled_outsiders(peer: LocalPeer, tasks: list[Task]) -> list[str]:
-    """Return the untrusted or discredited peers whose unendorsed text `recall` showed to agents.
+def _list_recalled_insights(peer: LocalPeer, tasks: list[Task]) -> list[KnowledgeNode]:
+    """Return the insights that prompts or `recall` showed to agents.
 
     The agents are those of the tasks and of their ancestors, which wrote the tasks' texts.
     """
@@ -157,7 +160,21 @@ def _list_recalled_outsiders(peer: LocalPeer, tasks: list[Task]) -> list[str]:
         for ancestor in store.list_ancestry(task)
         for prefix in store.list_shown_insights(ancestor)
     }
-    nodes = [node for prefix in prefixes for node in peer.home.knowledge.find_by_prefix(prefix)]
+    return [node for prefix in prefixes for node in peer.home.knowledge.find_by_prefix(prefix)]
+
+
+def _may_have_linked_input(
+    peer: LocalPeer, contributors: tuple[str, ...], recalled: list[KnowledgeNode]
+) -> bool:
+    """Return whether a linked cluster's text can have reached a task, such as through its text."""
+    circle = ReputationScorer(peer.home, peer.address).circle
+    is_from_agent = any(map(circle.is_agent, contributors))
+    has_linked_text = is_from_agent and peer.home.knowledge.has_forwarded_items()
+    return has_linked_text or any(map(has_linked_input, recalled))
+
+
+def _list_outsiders(peer: LocalPeer, nodes: list[KnowledgeNode]) -> list[str]:
+    """Return the untrusted or discredited writers of those insights that are not trustworthy."""
     trustworthy_ids = {node.id for node in filter_trustworthy(peer, nodes)}
     writers = {
         writer for node in nodes if node.id not in trustworthy_ids for writer in list_writers(node)
