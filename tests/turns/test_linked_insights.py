@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from typing import Any
 
@@ -48,7 +49,7 @@ class LinkedTeam:
     def configure(self, name: str, **options: Any) -> None:
         home = self.lab.peers[name].home
         with home.transaction():
-            save_agent_config(home, AgentConfig(directory="/nonexistent", **options))
+            save_agent_config(home, AgentConfig(directory=os.path.dirname(__file__), **options))
 
     def sync(self) -> None:
         self.lab.clock.advance(1_000)
