@@ -206,7 +206,7 @@ def test_invented_and_muted_authors_are_not_shown() -> None:
 
 @pytest.mark.parametrize("is_task", [False, True])
 def test_linked_text_enters_a_session_or_task_only_through_a_search(is_task: bool) -> None:
-    """TRUST-7."""
+    """TRUST-7, FORMAT-5."""
     team = LinkedTeam("pia")
     rule = Insight(text=FACT, triggers=InsightTriggers(always=True))
     linked_id = team.publish("pia", rule)
