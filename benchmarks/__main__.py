@@ -40,7 +40,6 @@ BENCHMARKS = (
     "history",
     "neighbours",
     "links",
-    "forwarding",
     "backends",
     "git_remote",
     "pushes",

@@ -16,12 +16,10 @@ from soma_protocol.knowledge import OPINION_EDGES, IncomingEdge
 from soma_protocol.messages import Insight
 from soma_protocol.relay import (
     NO_SUPPORT,
-    ForwardingDecision,
     Support,
     cluster_of,
     compute_support,
-    decide_forwarding,
-    forwarding_weight,
+    is_held,
 )
 
 _OPPOSING_EDGES = ("refutes", "supersedes")
@@ -36,12 +34,11 @@ class Appraiser:
         stewards = map(peer.full_address, get_authorization(peer).mailboxes)
         self._address = peer.address
         self._stewards = set(stewards)
-        self._weights: dict[str, float] = {}
 
-    def decide_insight(
+    def should_hold(
         self, insight: KnowledgeNode, edges: list[IncomingEdge], bridges: list[str]
-    ) -> ForwardingDecision:
-        """Decide how soon an insight may be forwarded.
+    ) -> bool:
+        """Return whether an insight's disputes or its author's reputation keep it from crossing.
 
         Args:
             insight: The insight.
@@ -54,18 +51,20 @@ class Appraiser:
         if bridges:
             best = max(evidence.get_author_reputation(bridge).expectation for bridge in bridges)
             expectation = min(expectation, best)
-        endorsers = [edge for edge in edges if edge.link == "supports"]
-        return decide_forwarding(
-            expectation,
-            min(
-                self._beliefs.get_reputation(author).expectation,
-                evidence.get_reputation(author).expectation,
-            ),
-            self._get_weight(insight),
-            [self._get_weight(endorser) for endorser in endorsers],
-            [self._get_weight(edge) for edge in edges if edge.link in _OPPOSING_EDGES],
-            is_endorsed=self.measure_support(author, edges) > NO_SUPPORT,
+        overall = min(
+            self._beliefs.get_reputation(author).expectation,
+            evidence.get_reputation(author).expectation,
         )
+        disputes = [edge for edge in edges if edge.link in _OPPOSING_EDGES]
+        # Agents make mistakes, so one agent's dispute only accompanies the insight.
+        is_doubted = len(disputes) > 1 or any(map(self._is_deliberate, disputes))
+        support = self.measure_support(author, edges) if is_doubted else NO_SUPPORT
+        return is_held(expectation, overall, self.get_trust(author, insight.id), support)
+
+    def _is_deliberate(self, opinion: IncomingEdge) -> bool:
+        """Return whether an opinion comes from the bridge or from a person."""
+        node = self._knowledge.get(opinion.id)
+        return opinion.author == self._address or (node is not None and node.item.head.is_by_user)
 
     def measure_support(self, author: str, edges: list[IncomingEdge]) -> Support:
         """Weigh other peers' opinions on an author's insight.
@@ -97,15 +96,6 @@ class Appraiser:
         node = self._knowledge.get(item_id) if address in self._stewards else None
         return address == self._address or (node is not None and node.item.head.is_by_user)
 
-    def _get_weight(self, item: KnowledgeNode | IncomingEdge) -> float:
-        address = item.author
-        if self._is_fully_trusted(address, item.id):
-            return forwarding_weight(1.0)
-        if address not in self._weights:
-            lower_bound = self._beliefs.get_reputation(address).lower_bound
-            self._weights[address] = forwarding_weight(lower_bound)
-        return self._weights[address]
-
 
 def is_outdated(node: KnowledgeNode, edges: list[IncomingEdge], now_ms: int) -> bool:
     """Return whether an item has expired, or one of its edges shows that its author revised it."""
@@ -117,7 +107,7 @@ def is_outdated(node: KnowledgeNode, edges: list[IncomingEdge], now_ms: int) -> 
 
 
 def filter_exportable(link: Link, insights: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
-    """Return the source's insights that only a review or the budget keeps from crossing a link."""
+    """Return the source's insights that only the budget keeps from crossing a link."""
     remote = link.remote
     foreign = [node for node in insights if cluster_of(node.author) != link.peer.identity.cluster]
     nodes = filter_visible(remote, [link.peer.address], filter_unmuted(remote.home, foreign))
@@ -131,5 +121,5 @@ def filter_exportable(link: Link, insights: Iterable[KnowledgeNode]) -> list[Kno
         for node in nodes
         if node.id in ids
         and not is_outdated(node, edges[node.id], link.peer.clock.wall_ms())
-        and appraiser.decide_insight(node, edges[node.id], bridges[node.id]) != "held"
+        and not appraiser.should_hold(node, edges[node.id], bridges[node.id])
     ]

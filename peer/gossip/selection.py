@@ -11,8 +11,9 @@ by a question. The eligible items then share the link's budget in this order (LI
    half of the budget unused, so that it never blocks new items.
 
 Disputes and the items of step 2, except unpromising questions, may exceed the budget by half.
-`peer.gossip.priority` limits each member's use of that, and of step 2. Nothing here writes to a
-home; `peer.gossip.forward` commits the result.
+`peer.gossip.priority` limits each member's use of that and of step 2, and reserves half of the
+budget for established authors. Nothing here writes to a home; `peer.gossip.forward` commits the
+result.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from typing import NamedTuple
 from peer.core.local_peer import LocalPeer
 from peer.gossip.appraisal import Appraiser, is_outdated
 from peer.gossip.link import Link, get_target_id, has_body
-from peer.gossip.priority import PriorityQuota
+from peer.gossip.priority import PriorityQuota, Reserve
 from peer.gossip.questions.answers import AnswerSearch
 from peer.gossip.questions.branches import Router
 from peer.governance.muting import is_muted
@@ -35,7 +36,7 @@ from peer.storage.knowledge.relays import PendingForward
 from soma_protocol import DAY_MS
 from soma_protocol.knowledge import OPINION_EDGES, EdgeKind, IncomingEdge
 from soma_protocol.messages import Answer, Dispute, Endorsement, Insight, Question, Retraction
-from soma_protocol.relay import NO_SUPPORT, OPINION_KINDS, Support, cluster_of, count_review_ticks
+from soma_protocol.relay import NO_SUPPORT, OPINION_KINDS, Support, cluster_of
 
 BATCH_ITEMS = 1_000
 # A deferred item is dropped after this time. An insight that only lacks budget joins the backlog.
@@ -44,7 +45,7 @@ MAX_PENDING_MS = 7 * DAY_MS
 # link`.
 OVER_BUDGET = "the forwarding budget is exhausted"
 IN_BACKLOG = "older items use only half of the forwarding budget"
-_IN_REVIEW = "other peers get time to review the item before it is forwarded"
+_IN_RESERVE = "the rest of the budget is reserved for other authors"
 _HELD = "the item is disputed, or its author has a poor reputation"
 _AFTER_TARGET = "the item that it refers to must be forwarded first"
 _UNPUBLISHED = "the item's author has not published it yet"
@@ -102,6 +103,7 @@ class Selection:
         # The (insight id, kind) of each chosen opinion.
         self._chosen_sides: set[tuple[str, str]] = set()
         self._loaded: dict[str, KnowledgeNode] = {}
+        self._reserve = Reserve(link)
         self.router = router
         self.priority = PriorityQuota(link)
         self.due: dict[str, PendingForward] = {}
@@ -114,7 +116,7 @@ class Selection:
         limits = {OVER_BUDGET: self._link.budget, IN_BACKLOG: self._backlog_limit}
         reasons = [reason for reason, limit in limits.items() if self._used < limit]
         due = self._peer.home.relays.list_due(self._link.source, self._age_ms, reasons)
-        ranked = _rank_candidates(list(self._review_entries(due)))
+        ranked = _rank_candidates(list(self._check_entries(due)))
         by_id = {candidate.id: candidate for candidate in ranked}
         for candidate in ranked:
             is_urgent = candidate.is_awaited or (
@@ -136,7 +138,7 @@ class Selection:
             if self._peer.home.relays.filter_pending(self._link.source, [target_id]):
                 self.deferred[node.id] = self._age_ms + self._peer.next_tick_ms, _AFTER_TARGET
 
-    def _review_entries(self, entries: Sequence[PendingForward]) -> Iterator[_Candidate]:
+    def _check_entries(self, entries: Sequence[PendingForward]) -> Iterator[_Candidate]:
         """Yield the eligible insights and questions, and set the eligible opinions aside."""
         knowledge = self._remote.home.knowledge
         for start in range(0, len(entries), BATCH_ITEMS):
@@ -163,26 +165,20 @@ class Selection:
                     continue
                 elif node.kind in OPINION_KINDS:
                     self._opinions[node.id] = node
-                elif candidate := self._review_insight(node, edges[node.id], bridges[node.id]):
+                elif candidate := self._check_insight(node, edges[node.id], bridges[node.id]):
                     yield candidate
 
-    def _review_insight(
+    def _check_insight(
         self, node: KnowledgeNode, edges: list[IncomingEdge], bridges: list[str]
     ) -> _Candidate | None:
         """Return a visible insight or question if it may cross now; otherwise defer or drop it."""
         if self._is_obsolete(node, edges) or not self._is_on_route(node):
             return None
-        decision = self._appraiser.decide_insight(node, edges, bridges)
-        if decision == "held":
+        if self._appraiser.should_hold(node, edges, bridges):
             self._defer(node.id, _HELD, self._peer.next_tick_ms)
             return None
         is_answer = node.kind == Answer.kind and self._is_known(get_target_id(node))
         is_awaited = is_answer or self.router.is_promising(node.id)
-        at_origin = cluster_of(node.author) == self._link.source
-        review_ticks = 0 if is_awaited else count_review_ticks(decision, at_origin=at_origin)
-        if (remaining_ms := self._compute_review_left_ms(node, review_ticks)) > 0:
-            self.deferred[node.id] = self._age_ms + remaining_ms, _IN_REVIEW
-            return None
         support = self._appraiser.measure_support(node.author, edges)
         is_old = node.row_id <= self._start_row_id or self._is_overdue(node.id)
         return _Candidate(
@@ -222,21 +218,6 @@ class Selection:
             or (node.kind == Question.kind and bool(find_closed_ids(self._remote, [node])))
         )
 
-    def _compute_review_left_ms(self, node: KnowledgeNode, review_ticks: int) -> int:
-        """Return the rest of a review that began when the bridge received the item.
-
-        The author's timestamp is ignored, because backdating would skip the review.
-        """
-        interval_ms = self._peer.next_tick_ms
-        # Without the margin, a tick that starts slightly early would add a whole interval.
-        review_ms = review_ticks * interval_ms - interval_ms // 20
-        queued_ms = self._age_ms - self.due[node.id].since_ms
-        if queued_ms >= review_ms:
-            return 0
-        arrival_ms = self._remote.home.relays.get_arrival_ms(node.id)
-        stored_ms = self._remote.clock.wall_ms() - arrival_ms if arrival_ms else 0
-        return review_ms - max(queued_ms, stored_ms)
-
     def _try_prioritize(self, holder: LocalPeer, item_id: str, author: str) -> bool:
         """Return whether an item gets priority, which is free while half of the budget is left."""
         return self._used < self._backlog_limit or (
@@ -248,8 +229,15 @@ class Selection:
             self._choose(candidate.id, self._overdraft_limit, OVER_BUDGET)
         elif candidate.is_backlog:
             self._choose(candidate.id, self._backlog_limit, IN_BACKLOG)
-        else:
+        elif candidate.support.weight > 0 or self._has_room(candidate.author):
             self._choose(candidate.id, self._link.budget, OVER_BUDGET)
+        else:
+            self._choose(candidate.id, 0, _IN_RESERVE)
+
+    def _has_room(self, author: str) -> bool:
+        """Return False if the remaining budget is reserved for other authors."""
+        is_reserved = self._backlog_limit <= self._used < self._link.budget
+        return not is_reserved or self._reserve.has_room(author, self._used - self._backlog_limit)
 
     def _choose_retraction(self, node: KnowledgeNode) -> None:
         """Let one retraction follow its author's item, regardless of the budget and the policy."""
@@ -272,7 +260,7 @@ class Selection:
             if opinion_id not in self.due
             and (entry := relays.get_pending(self._link.source, opinion_id))
         ]
-        list(self._review_entries(waiting))
+        list(self._check_entries(waiting))
         get_trust = self._appraiser.get_trust
         for node in sorted(
             self._opinions.values(), key=lambda node: -get_trust(node.author, node.id)
@@ -285,6 +273,9 @@ class Selection:
             if side not in self._chosen_sides and not self._is_outranked(node, target_id):
                 self._chosen_sides.add(side)
                 limit = self._link.budget
+                is_earned = get_trust(node.author, node.id) > 0.5
+                if not (is_earned or self._has_room(node.author)):
+                    limit = 0
                 if (
                     node.kind == Dispute.kind
                     and self._used >= limit
@@ -317,6 +308,7 @@ class Selection:
         elif node := self._loaded.get(item_id) or self._remote.home.knowledge.get(item_id):
             self.chosen[item_id] = node
             self._used += 1
+            self._reserve.record(node.author)
 
     def _defer(self, item_id: str, reason: str, delay_ms: int) -> None:
         if not self._is_overdue(item_id):

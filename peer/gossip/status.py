@@ -16,7 +16,6 @@ from peer.core.shared_folder import fetch_marker
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.key_state import load_pending_key
 from peer.gossip.link import get_forwarding_budget
-from peer.gossip.review import select_insights_to_review
 from peer.governance.authorization import get_authorization
 from peer.governance.pinning import format_root_fingerprint
 from peer.governance.refresh import refresh_documents
@@ -50,8 +49,6 @@ class LinkStatus(JsonModel):
         other_bridges: Other bridges from the same source.
         error: The error that makes the shared folder unavailable, if any.
         active: Whether both directions are authorized, so that items are forwarded (LINK-8).
-        endorse_command: A command that endorses the queued insight most worth reviewing, which
-            speeds it up.
         local: Whether the bridge is in this home. If not, only its authorization is known.
         pin_command: The command that a steward of `cluster` must run before messages and receipts
             from `source` can be verified.
@@ -69,7 +66,6 @@ class LinkStatus(JsonModel):
     other_bridges: tuple[str, ...]
     error: str | None
     active: bool = False
-    endorse_command: str | None = None
     local: bool = True
     pin_command: str | None = None
     outage_since: str | None = None
@@ -348,14 +344,6 @@ def _build_status(
         other_bridges=tuple(name for name in bridges if name != peer.name),
         error=folder_error,
         outage_since=format_timestamp(outage.since_ms) if folder_error and outage else None,
-        endorse_command=next(
-            (
-                f"peer knowledge endorse {node.id[:8]} --as {remote.address}"
-                for remote in (remote_identities if queued else ())
-                for node in select_insights_to_review(remote, 1)
-            ),
-            None,
-        ),
     )
 
 

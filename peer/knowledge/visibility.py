@@ -14,7 +14,7 @@ The rules, in order:
    repository, or an item that builds on one of those at any depth: an answer, correction, derived
    insight, endorsement, dispute or retraction.
 4. A reader in another cluster does not see an item that a charter's `forward` rule holds back, or
-   the insights, answers and announcements of an agent that does not export.
+   the insights, questions, answers and announcements of an agent that does not export.
 5. An answer repeats the text of the items that it cites, so it is hidden if one of them is.
 6. A squad's insight or question, and any item that builds on one, is hidden unless the local peer
    and every reader belong to that squad. This limits what agents get, but is not secrecy: every
@@ -44,7 +44,7 @@ from soma_protocol import canonical
 from soma_protocol.messages import Announcement, Answer, Insight, Item, Question, Retraction
 from soma_protocol.relay import LOCAL_TOPIC, cluster_of
 
-_STATEMENT_KINDS = (Insight.kind, Answer.kind, Announcement.kind)
+_STATEMENT_KINDS = (Insight.kind, Question.kind, Answer.kind, Announcement.kind)
 
 
 def filter_visible(

@@ -17,7 +17,6 @@ from peer.core.local_peer import LocalPeer
 from peer.core.sections import Entry, Section
 from peer.core.text import JsonModel, Row, one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.gossip.review import select_insights_to_review
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import list_own_machines
 from peer.governance.trusted_peers import is_asked_for_untrusted_peer, is_trusted_name
@@ -76,11 +75,6 @@ SECTIONS: tuple[SectionSpec, ...] = (
     ),
     ("announcements", "You are working on", "peer knowledge feed NAME"),
     ("votes", "Open for your vote", "peer charter vote list"),
-    (
-        "to_review",
-        "Insights that you forward to other clusters; endorse or dispute those you can verify",
-        "peer network link list",
-    ),
     ("approvals", "Waiting for a steward's approval", "peer steward approvals"),
     ("own_questions", "Your unanswered questions", "peer knowledge feed NAME"),
     ("outbox", "Sent but not yet received", "peer message outbox"),
@@ -375,7 +369,6 @@ class _EntryCollector:
             "challenged": self._list_challenged_insights(),
             "announcements": self._list_announcements(),
             "votes": self._list_open_votes(),
-            "to_review": self._list_insights_to_review(),
             "approvals": self._list_pending_approvals(),
             "own_questions": self._list_own_questions(),
             "outbox": self._list_unacknowledged(),
@@ -515,13 +508,6 @@ class _EntryCollector:
                     proposal.id,
                     proposal.sender,
                     _to_single_line(f"{proposal.key} = {proposal.value}"),
-                )
-
-    def _list_insights_to_review(self) -> Iterator[BriefingEntry]:
-        if get_authorization(self._peer).linked_clusters:
-            for node in select_insights_to_review(self._peer):
-                yield self._make_node_entry(
-                    node, f"{node.kind} from {models.label_author(self._beliefs, node)}"
                 )
 
     def _list_pending_approvals(self) -> Iterator[BriefingEntry]:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from math import fsum
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError
@@ -34,7 +34,6 @@ from soma_protocol.messages import (
 from soma_protocol.page import ALL, Page, verify_page
 from soma_protocol.page import TYPE as PAGE
 from soma_protocol.records import record, replace
-from soma_protocol.reputation import Reputation
 
 if TYPE_CHECKING:
     from soma_protocol.peer_documents import Card, Receipt
@@ -228,66 +227,8 @@ def route_sort_key(link: str, destination: str, local_cluster: str) -> tuple[int
     return 2, 0
 
 
-ForwardingDecision = Literal["now", "soon", "later", "held"]
-# The bridge's tick intervals during which the author's cluster can dispute an insight.
-REVIEW_TICKS: Final = {"now": 0, "soon": 1, "later": 2}
 # Below this, an author's insights are held even if they were accurate. This stops colluding liars.
 MIN_OVERALL_REPUTATION = 0.25
-MIN_ENDORSEMENT_WEIGHT = 0.5  # The total endorser weight for immediate forwarding.
-
-
-def forwarding_weight(lower_bound: float) -> float:
-    """Return the weight, from 0 to 1, of a peer's opinion in forwarding decisions.
-
-    `lower_bound` is the lower bound of its reputation, and at 0.5 or below the weight is 0. The
-    discount formula is that of `soma_protocol.opinion.discount_stance`.
-    """
-    trust = max(0.0, 2 * lower_bound - 1)
-    return 2 * trust / (3 - trust)
-
-
-def decide_forwarding(
-    expectation: float,
-    overall: float,
-    author_weight: float,
-    endorser_weights: Iterable[float],
-    disputer_weights: Iterable[float],
-    *,
-    is_endorsed: bool = False,
-) -> ForwardingDecision:
-    """Decide whether an insight is forwarded `now`, `soon` or `later`, or is `held` back.
-
-    Args:
-        expectation: The author's reputation from its own insights.
-        overall: The author's reputation including its endorsements and disputes. The threshold is
-            lower, because honest reviewers also make mistakes.
-        author_weight: The author's forwarding weight.
-        endorser_weights: The forwarding weights of the peers that endorse the insight.
-        disputer_weights: The forwarding weights of the peers that dispute it.
-        is_endorsed: Whether its `Support` is positive, even if no endorser has any weight yet.
-    """
-    support = fsum(endorser_weights)
-    disputes = list(disputer_weights)
-    opposition = fsum(disputes)
-    if (
-        expectation < 0.5
-        or overall < MIN_OVERALL_REPUTATION
-        or opposition > author_weight + support
-    ):
-        return "held"
-    if support >= MIN_ENDORSEMENT_WEIGHT and not opposition:
-        return "now"
-    return "soon" if is_endorsed and not disputes else "later"
-
-
-def count_review_ticks(decision: ForwardingDecision, *, at_origin: bool) -> int:
-    """Return the tick intervals for which an insight that is not `held` waits for review (LINK-21).
-
-    Args:
-        decision: The result of `decide_forwarding`.
-        at_origin: Whether the insight is about to leave its author's cluster.
-    """
-    return REVIEW_TICKS[decision] if at_origin else 0
 
 
 class Support(NamedTuple):
@@ -316,17 +257,22 @@ def compute_support(endorser_trusts: Iterable[float], disputer_trusts: Iterable[
     return Support(fsum(endorsers) - fsum(disputers), len(endorsers) - len(disputers))
 
 
-def review_sort_key(disputer_trusts: Iterable[float], author: Reputation) -> tuple[int, float]:
-    """Return a sort key that puts the insights most worth reviewing first.
-
-    Insights with the most trusted disputers come first, because they are the likeliest to be false.
-    Ties go to the authors about whom there is the least evidence.
+def is_held(expectation: float, overall: float, author_trust: float, support: Support) -> bool:
+    """Return whether a bridge withholds an insight (LINK-21). Scores are from 0 to 1.
 
     Args:
-        disputer_trusts: The trust in each peer that disputes the insight. Values from 0.5 count.
-        author: The author's reputation from its own insights.
+        expectation: The author's reputation from its own insights.
+        overall: The author's reputation including its endorsements and disputes. The threshold is
+            lower, because honest raters also make mistakes.
+        author_trust: The trust in the author. If it has earned any, that counts like an endorser's.
+        support: The opinions of other peers.
     """
-    return -sum(trust >= 0.5 for trust in disputer_trusts), author.good + author.bad
+    weight = support.weight + max(2 * author_trust - 1, 0.0)
+    return (
+        expectation < 0.5
+        or overall < MIN_OVERALL_REPUTATION
+        or Support(weight, support.margin) < NO_SUPPORT
+    )
 
 
 def daily_forwarding_limit(link_count: int, bridge_count: int) -> int:

@@ -65,17 +65,12 @@ def small_budget(monkeypatch: pytest.MonkeyPatch) -> int:
     return 14
 
 
-@pytest.mark.parametrize(("endorser", "rounds"), [("to-eu", 3), ("core", 4), ("ada", 5), ("", 5)])
 @pytest.mark.integration
-def test_insight_is_held_only_at_its_origin_and_each_hop_takes_one_round(
-    endorser: str, rounds: int
-) -> None:
+def test_each_hop_of_an_insight_takes_one_round() -> None:
     """LINK-21, LINK-22."""
     lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
     insight = share(lab, "the valve sticks")
-    if endorser:
-        lab.send(endorser, ALL, Endorsement(), re=insight)
-    assert count_worst_rounds(networks, lambda: insight in list_insight_ids(plant)) == rounds
+    assert count_worst_rounds(networks, lambda: insight in list_insight_ids(plant)) == 3
 
 
 @pytest.mark.parametrize("side", [0, 1])
@@ -91,13 +86,41 @@ def test_tick_of_either_identity_forwards_in_both_directions(side: int) -> None:
         assert [message.text for message in read_inbox(network.peers["core"])] == [text]
 
 
-def test_retraction_at_the_end_of_the_review_stops_the_insight() -> None:
-    lab, region = networks = make_linked_clusters("lab", "eu")
+@pytest.mark.parametrize(
+    ("depths", "crosses"), [((1,), True), ((0,), False), ((1, 1), False)], ids=str
+)
+def test_dispute_of_a_person_or_of_two_agents_holds_an_insight(
+    depths: tuple[int, ...], crosses: bool
+) -> None:
+    """LINK-21. An item with a depth is automatic, like an agent's rating."""
+    lab = Network(("ada", "core", "scout"), cluster="lab")
+    region = Network(("core",), cluster="eu", seed=2)
     insight = share(lab, "the valve sticks")
-    run_all_rounds(networks, 2)
-    lab.send("ada", ALL, Retraction(), re=insight)
-    region.run_rounds(2)
-    assert not list_insight_ids(region)
+    lab.run_rounds(1)
+    for name, depth in zip(("core", "scout"), depths, strict=False):
+        send_items(lab.peers[name], [ALL], [Dispute(reason="no")], re=insight, depth=depth)
+    add_bridge(lab, region)
+    run_all_rounds([lab, region], 3)
+    assert (insight in list_insight_ids(region)) == crosses
+
+
+@pytest.mark.integration
+def test_flood_of_new_identities_leaves_budget_for_an_established_author(small_budget: int) -> None:
+    """LINK-34."""
+    newcomers = [f"new{number}" for number in range(small_budget + 1)]
+    lab = Network(("ada", *newcomers), cluster="lab")
+    region = Network(("core",), cluster="eu", seed=2)
+    add_bridge(lab, region)
+    run_all_rounds([lab, region], 1)
+    share(lab, "the valve sticks")
+    lab.tick("to-eu")
+    lab.clock.advance(DAY_MS)
+    for name in newcomers:
+        share(lab, f"noise of {name}", name)
+    run_all_rounds([lab, region], 1)
+    facts = share_many(lab, small_budget // 4)
+    run_all_rounds([lab, region], 1)
+    assert facts <= list_insight_ids(region)
 
 
 @pytest.mark.integration

@@ -104,10 +104,19 @@ class RelayStore(Store):
         )
         return 0 if row is None else int(row[0])
 
-    def list_forwarded(self, bridge: str, source: str, since_day: int) -> set[str]:
-        """Return the ids of the items that `count_forwarded` counts for the same arguments."""
-        sql = "SELECT id FROM forwarded_item WHERE bridge = ? AND day >= ? AND source = ?"
-        return {row[0] for row in self._db.read(sql, bridge, since_day, source)}
+    def list_forwarded_authors(
+        self, bridge: str, source: str, since_day: int
+    ) -> list[tuple[str, int]]:
+        """Return the author and the day of each item that a bridge has forwarded, oldest first."""
+        rows = self._db.read(
+            "SELECT node.author, forwarded_item.day FROM forwarded_item JOIN node"
+            " ON node.id = forwarded_item.id WHERE bridge = ? AND forwarded_item.day >= ?"
+            " AND source = ? ORDER BY forwarded_item.day, node.row_id",
+            bridge,
+            since_day,
+            source,
+        )
+        return [(author, day) for author, day in rows]
 
     def get_last_forward_ms(self, bridge: str) -> int | None:
         """Return the wall-clock time at which a bridge's latest forwarded page arrived, or None."""
@@ -294,11 +303,6 @@ class RelayStore(Store):
             for item_id, source in self._db.read(sql, *batch):
                 sources.setdefault(item_id, set()).add(source)
         return sources
-
-    def get_arrival_ms(self, item_id: str) -> int | None:
-        """Return the wall-clock time at which an item of this cluster was stored, or None."""
-        row = self._db.read_one("SELECT stored_at FROM item WHERE id = ?", item_id)
-        return None if row is None else int(row[0])
 
     # Alerts. They are not knowledge, so forwarded ones are stored in the table `item`.
 

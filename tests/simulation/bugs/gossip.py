@@ -10,7 +10,7 @@ BUGS = (
         "Forwards items that another bridge has already forwarded.",
         (
             Edit(
-                "peer.gossip.selection:Selection._review_entries",
+                "peer.gossip.selection:Selection._check_entries",
                 "get_many(missing_ids)",
                 "get_many(batch)",
             ),

@@ -257,5 +257,3 @@ def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
                 f"  messages and receipts from {end.source} are rejected; a steward runs: "
                 f"{end.pin_command}"
             )
-        if end.endorse_command is not None:
-            yield f"  to forward a waiting item sooner, endorse it: {end.endorse_command}"
