@@ -44,7 +44,7 @@ BENCHMARKS = (
     "git_remote",
     "pushes",
     "simulation",
-    "spread",
+    "simulated_agents",
     "routing",
     "sketches",
 )

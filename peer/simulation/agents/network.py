@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from peer.api.turn import TurnFunction
 from peer.core.agent_config import AgentConfig, save_agent_config
@@ -13,7 +14,7 @@ from peer.membership.join import register_peer
 from peer.simulation.agents.scenario import START_MS, Cluster
 from peer.simulation.drive import Drive
 from peer.simulation.ledger import Ledger
-from peer.simulation.machine import VirtualClock
+from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
 from peer.simulation.rng import SeededRng
 from peer.simulation.steward import SimulatedSteward
 from peer.stewards.admission import (
@@ -26,12 +27,12 @@ from peer.stewards.charter_toml import CharterDraft
 from peer.stewards.charters import sign_draft
 from peer.stewards.signing import get_roster_and_draft
 from peer.storage import Home, state_keys
-from peer.storage.database import Database
 from peer.storage.paths import Identity
 from soma_protocol.governance.documents import Goal
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, root_fingerprint
 
+MAX_OPEN_HOMES = 128  # Each takes a few megabytes.
 # A run must depend neither on this machine's time zone nor on its embedding model.
 _SETTINGS = build_settings({"schedule.zone": "UTC", "memory.semantic": "no", "memory.learn": "no"})
 
@@ -57,6 +58,37 @@ class Node:
     roles: tuple[str, ...]
     function: TurnFunction | None = None
     due_ms: int | None = None
+
+
+class HomePool:
+    """Keeps the homes of the latest active agents in memory, and the others in files."""
+
+    def __init__(self, folder: Path) -> None:
+        folder.mkdir()
+        self._folder = folder
+        self._open_nodes: dict[Node, None] = {}  # The least recently used one comes first.
+        self._saved_nodes: set[Node] = set()
+
+    def load(self, node: Node) -> None:
+        """Make a peer's home usable until the next call. Only those of agents are ever closed."""
+        if node.function is None:
+            return
+        if node in self._saved_nodes:
+            self._saved_nodes.remove(node)
+            node.peer.home = restore_home((self._folder / node.peer.address).read_bytes())
+        self._open_nodes.pop(node, None)
+        self._open_nodes[node] = None
+        if len(self._open_nodes) > MAX_OPEN_HOMES:
+            self._save(next(iter(self._open_nodes)))
+
+    def _save(self, node: Node) -> None:
+        home = node.peer.home
+        assert isinstance(home.db, ObservedDatabase)
+        (self._folder / node.peer.address).write_bytes(home.db.serialize_image())
+        home.close()
+        del self._open_nodes[node]
+        self._saved_nodes.add(node)
+        del node.peer.home  # This frees its caches.
 
 
 class SimulatedCluster:
@@ -98,7 +130,7 @@ class SimulatedCluster:
         identity = Identity(
             name=name, cluster=self.name, network=network, share="memory", key=signer.key
         )
-        home = Home(Database(":memory:", create=True))
+        home = Home(ObservedDatabase())
         with home.transaction():
             home.state.begin_epoch(entropy.random_bytes)
             if config is not None:
@@ -125,4 +157,5 @@ class SimulatedCluster:
     def close(self) -> None:
         """Free the homes."""
         for node in self.nodes.values():
-            node.peer.home.close()
+            if hasattr(node.peer, "home"):  # A `HomePool` may have closed it.
+                node.peer.home.close()

@@ -32,7 +32,7 @@ from peer.simulation.agents.functions import (
     hide_folder,
     install_function,
 )
-from peer.simulation.agents.network import Node, SimulatedCluster, create_clock
+from peer.simulation.agents.network import HomePool, Node, SimulatedCluster, create_clock
 from peer.simulation.agents.recorder import Recorder
 from peer.simulation.agents.results import SimulatedFault, SimulatedTurn, SimulationResult
 from peer.simulation.agents.scenario import (
@@ -78,9 +78,9 @@ def simulate(
     """Run Python agents as real peers on a simulated clock, and return what has happened.
 
     The functions run in this process, without a sandbox. An exception in one, including
-    `SystemExit`, is a failed turn. The peers exist only in memory. During the call, the working
-    directory, the `PEER_` variables and the state of `random` belong to the simulation, so do not
-    run two in one process at once.
+    `SystemExit`, is a failed turn. The peers exist only in memory and in temporary files. During
+    the call, the working directory, the `PEER_` variables and the state of `random` belong to the
+    simulation, so do not run two in one process at once.
 
     Args:
         scenario: A scenario, or the path of its TOML file.
@@ -131,10 +131,12 @@ class _Simulation:
         self._end_ms = parse_time_ms(scenario.duration)
         self._heartbeat_ms = parse_time_ms(scenario.heartbeat)
         self._order = SeededRng(seed, "order")
+        self._positions = {entry.name: index for index, entry in enumerate(scenario.clusters)}
         self._events: list[tuple[int, int, int, Callable[[], object]]] = []
         self._event_numbers = count()
         self._clusters: dict[str, SimulatedCluster] = {}
         self._outages: Counter[str] = Counter()  # Active faults, by address or by cluster.
+        self._homes = HomePool(Path(folder, "homes"))
         self._recorder = Recorder()
         self._turns: list[SimulatedTurn] = []
 
@@ -217,6 +219,7 @@ class _Simulation:
     def _start(self, nodes: Sequence[Node]) -> None:
         """Run the first tick of new members, so that their teammates can know of them."""
         for node in nodes:
+            self._homes.load(node)
             node.peer.next_tick_ms = self._heartbeat_ms
             run_tick(node.peer, tick_linked=None)
             self._wake(node, 0 if node.peer.linked else None)
@@ -241,6 +244,7 @@ class _Simulation:
             )
             nodes.append(cluster.add_node(name, AGENT_ROLE_PREFIX + OWNER, config=config))
             nodes[-1].function = function
+            self._homes.load(nodes[-1])
         cluster.admit(nodes, {})
         self._start([*nodes, cluster.nodes[OWNER]])
         cluster.drive.store.gone = bool(self._outages[cluster.name])
@@ -285,7 +289,10 @@ class _Simulation:
         at_ms = self._find_next_tick_ms(node) if delay_ms is None else self._now_ms + delay_ms
         if node.due_ms is None or at_ms < node.due_ms:
             node.due_ms = at_ms
-            self._schedule(at_ms, partial(self._run_if_due, node), self._order.randrange(1 << 32))
+            # A cluster's peers tick together, so that they can share the cache of verified files.
+            position = self._positions[node.peer.identity.cluster]
+            rank = (position << 32) + self._order.randrange(1 << 32)
+            self._schedule(at_ms, partial(self._run_if_due, node), rank)
 
     def _find_next_tick_ms(self, node: Node) -> int:
         peer = node.peer
@@ -322,6 +329,7 @@ class _Simulation:
         node.due_ms = None
         if self._outages[node.peer.address]:
             return  # The end of the fault wakes it.
+        self._homes.load(node)
         if self._tick(node) and node.function is not None:
             self._take_turn(node, node.function)
         self._wake(node, None)
