@@ -10,7 +10,7 @@ from benchmarks.history import network_with_history
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from peer.api.peer import Peer
 from peer.core.local_peer import LocalPeer
-from peer.web import pages
+from peer.web import messages, network, pages, team
 from peer.web.models import PageBuilder, PageRequest
 from peer.web.server import stream_changes
 
@@ -21,9 +21,9 @@ FACTOR = 1.5
 IDLE_SECONDS = 20
 MAX_CPU_PERCENT = 0.2
 PAGE_BUILDERS = {
-    "Now": pages.build_overview_page,
-    "Messages": pages.build_conversations_page,
-    "Network": pages.build_network_page,
+    "Team": team.build_team_page,
+    "Messages": messages.build_messages_page,
+    "Network": network.build_network_page,
 }
 TARGETS = (
     f"with {MANY:,} messages, a page takes at most {FACTOR} times as long as with {FEW}",

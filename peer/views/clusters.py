@@ -39,6 +39,7 @@ class ClusterStatus(JsonModel):
         health: `halted`; `critical` if such an alert is open; `degraded` if a member is not alive;
             `ok`; or `unknown` without a current summary.
         via: The clusters between the local one and this one.
+        links: The clusters to which its roster has a link, if that roster is known.
         problem: The reason why a summary of this cluster was rejected.
         signer: The bridge that signed the summary.
         age_s: The age of the summary.
@@ -53,6 +54,7 @@ class ClusterStatus(JsonModel):
     summary: SummaryState
     health: Health = "unknown"
     via: tuple[str, ...] = ()
+    links: tuple[str, ...] = ()
     problem: str | None = None
     signer: str | None = None
     age_s: int | None = None
@@ -110,6 +112,8 @@ def build_cluster_report(peer: LocalPeer) -> ClusterReport:
     statuses = []
     for name in sorted(routes, key=lambda name: name.split(".")[::-1]):
         fields: Row = {"via": routes[name], "problem": rejections.get(name)}
+        if roster := directory.get_roster(name):
+            fields["links"] = tuple(sorted(list_links(roster)))
         state: SummaryState
         if name == peer.identity.cluster:
             state = "local"

@@ -161,7 +161,7 @@ def _run_signed(peer: Peer, form: Form, command: str, target: str) -> str:
 
 
 def _get_return_path(form: Form, default: str) -> str:
-    """Return the overview page's path if the form was submitted there, otherwise `default`."""
+    """Return the opening page's path if the form was submitted there, otherwise `default`."""
     return "/" if form.get("back") == "/" else default
 
 

@@ -128,11 +128,16 @@ def describe_state(task: TaskSummary) -> str:
     return _PHASE_LABELS.get(phase, phase)
 
 
+def is_silent(neighbour: Neighbour) -> bool:
+    """Return whether a neighbour's heartbeat is so old that it has probably stopped."""
+    return neighbour.state in ("dead", "suspect")
+
+
 def describe_liveness(neighbour: Neighbour, now_ms: int) -> str:
     """Describe a neighbour's liveness in a few words, such as "seen 5 min ago"."""
     if neighbour.last_seen_s is None:
         return "never seen"
-    if neighbour.state in ("dead", "suspect"):
+    if is_silent(neighbour):
         last_seen = _to_local_datetime(now_ms - neighbour.last_seen_s * 1000)
         return f"no heartbeat since {_format_relative_time(last_seen, _to_local_datetime(now_ms))}"
     if neighbour.state == "halted":

@@ -7,7 +7,8 @@ from collections.abc import Callable, Mapping
 from peer.api.peer import Peer
 from peer.tasks.dispatch.team_work import list_active_work
 from peer.views.network import build_peer_rows
-from peer.web.clusters import load_report
+from peer.web.network import load_report
+from peer.web.team import load_team
 
 JsonHandler = Callable[..., object]  # Takes the peer, the query and the path parameters.
 Query = Mapping[str, str]
@@ -35,6 +36,7 @@ def _parse_int_param(query: Query, name: str, default: int) -> int:
 
 JSON_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("status", lambda peer, query: peer.status()),
+    ("team", lambda peer, query: load_team(peer)),
     (
         "peers",
         lambda peer, query: build_peer_rows(peer.local, peer.peers(), list_active_work(peer.local)),

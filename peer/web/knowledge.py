@@ -1,9 +1,10 @@
-"""The dashboard's list of insights, and the page that shows one with its use."""
+"""The dashboard's list and graph of insights, and the page that shows one with its path and use."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import pairwise
 
 from peer.api.peer import Peer
 from peer.core.text import Row
@@ -12,16 +13,22 @@ from peer.knowledge.beliefs import RATED_KINDS
 from peer.knowledge.curation.activity import describe_activity, list_learned, list_recently_used
 from peer.knowledge.curation.similar import find_similar
 from peer.knowledge.models import KnowledgeItem
+from peer.knowledge.provenance import InsightExplanation
 from peer.knowledge.scope import describe_repository
-from peer.web import charts, filters
+from peer.reputation.scores import ReputationScorer
+from peer.web import filters
+from peer.web.graphs import Drawing, Edge, Node, draw_graph
 from peer.web.models import Page, PageRequest
+from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError
 
 MAX_HITS = 30
 MAX_LISTED = 100
 MAX_TOPICS = 30
-MAX_OPINIONS_PER_SIDE = 8
-_OPPOSING_LINKS = ("refutes", "supersedes")
+MAX_DRAWN_INSIGHTS = 15
+_INSIGHT_CHARS = 58
+_NAME_CHARS = 26
+_TONES = {"supports": "good", "refutes": "bad", "supersedes": "bad"}
 _LISTS = {"learned": list_learned, "used": list_recently_used}
 
 
@@ -60,23 +67,105 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     return Page("knowledge.html", "Knowledge", title, values)
 
 
+def build_graph_page(peer: Peer, request: PageRequest) -> Page:
+    """Build the page that draws the newest insights, on all topics or on the query's `topic`."""
+    topic = request.query.get("topic", "")
+    graph = peer.graph([topic] if topic else [], limit=MAX_DRAWN_INSIGHTS + 1)
+    insight_ids = [node["id"] for node in graph["nodes"] if node["kind"] == "insight"]
+    drawing = (
+        _draw_knowledge(peer, graph, insight_ids[:MAX_DRAWN_INSIGHTS]) if insight_ids else None
+    )
+    values = {
+        "topic": topic,
+        "topics": dict(list(peer.topics().items())[:MAX_TOPICS]),
+        "drawing": drawing,
+        "limit": MAX_DRAWN_INSIGHTS if insight_ids[MAX_DRAWN_INSIGHTS:] else None,
+    }
+    return Page("knowledge_graph.html", "Knowledge", "Knowledge graph", values)
+
+
+def _draw_knowledge(peer: Peer, graph: Row, insight_ids: Sequence[str]) -> Drawing:
+    """Draw some insights of `Peer.graph` between their authors and raters, and their topics."""
+    scorer = ReputationScorer(peer.home, peer.address)
+    rows = {row["id"]: row for row in graph["nodes"]}
+    nodes = {}
+    for insight_id in insight_ids:
+        row = rows[insight_id]
+        caveat = "contested" if row["contested"] else ""
+        caveat = caveat if row["state"] == "current" else row["state"]
+        detail = f"certainty {row['certainty']:.2f}" + (f", {caveat}" if caveat else "")
+        path = f"/knowledge/{insight_id}"
+        tone = "faint" if caveat else ""
+        nodes[insight_id] = Node(insight_id, row["label"], detail, path, tone, _INSIGHT_CHARS)
+    edges = []
+    for edge in sorted(graph["edges"], key=lambda edge: edge["link"] in _TONES):
+        source, target, link = edge["from"], edge["to"], edge["link"]
+        if link == "authored-by":
+            source, target = target, source
+        kinds = rows[source]["kind"], rows[target]["kind"]
+        tone = _TONES.get(link, "")
+        if kinds[0] == "peer" and target in insight_ids:
+            nodes[source] = _describe_peer(peer, scorer, source, rows[source]["label"])
+        elif kinds[1] == "topic" and source in insight_ids:
+            name = rows[target]["label"]
+            nodes[target] = Node(target, name, "", f"/knowledge/graph?topic={name}", "topic")
+        elif not (source in insight_ids and target in insight_ids):
+            continue
+        edges.append(Edge(source, target, tone, affects_layout=kinds[0] != kinds[1]))
+    return draw_graph(list(nodes.values()), edges, in_columns=True)
+
+
+def _describe_peer(
+    peer: Peer, scorer: ReputationScorer, node_id: str, label: str, role: str = ""
+) -> Node:
+    """Return the node of a peer with its reputation. `label` may end in "(unverified)"."""
+    name, _, mark = label.partition(" ")
+    address = peer.local.full_address(name)
+    if address == peer.address:
+        return Node(node_id, name, f"{role}you", tone="peer", max_chars=_NAME_CHARS)
+    if mark:  # A bridge may have invented the author, and must not borrow a member's reputation.
+        return Node(node_id, "unverified", label, tone="peer bad", max_chars=len(label))
+    detail = f"{role}reputation {scorer.get_reputation(address).expectation:.2f}"
+    tone = "peer bad" if scorer.is_discredited(address) else "peer"
+    return Node(node_id, name, detail, f"/knowledge?by={name}", tone, _NAME_CHARS)
+
+
+def trace_insight(peer: Peer, insight: InsightExplanation) -> tuple[list[Node], list[Edge]]:
+    """Return an insight's path: its sources' authors, its author, the bridges and the raters.
+
+    Only the last bridge has signed the list of the earlier ones.
+    """
+    scorer = ReputationScorer(peer.home, peer.address)
+    origin = peer.local.full_address(insight.sender.partition(" ")[0]).partition("@")[2]
+    route = [_describe_peer(peer, scorer, "author", insight.sender, "author, ")]
+    if insight.via:
+        route.append(Node("origin", origin, "its cluster"))
+        relays = peer.home.relays.list_first_relays(insight.id)
+        for address in canonical.decode(relays[0])["body"].get("path", ()) if relays else ():
+            route.append(Node(f"bridge {len(route)}", address, "bridge, as reported", tone="faint"))
+        route.append(_describe_peer(peer, scorer, "bridge", insight.via[0], "bridge, "))
+    route.append(Node("here", peer.identity.cluster, "your cluster", tone="here"))
+    nodes = list(route)
+    edges = [Edge(source.id, target.id) for source, target in pairwise(route)]
+    for name in dict.fromkeys(row["from"] for row in insight.sources):
+        if name not in (None, insight.sender):
+            nodes.append(_describe_peer(peer, scorer, f"source {name}", name, "source, "))
+            edges.append(Edge(nodes[-1].id, "author"))
+    ratings = {row["from"]: row["link"] for row in insight.opinions if row["link"] in _TONES}
+    for name, link in ratings.items():
+        tone = _TONES[link]
+        nodes.append(Node(f"rater {name}", name, OPINION_LABELS[link], tone=f"peer {tone}"))
+        edges.append(Edge("here", nodes[-1].id, tone))
+    return nodes, edges
+
+
 def build_insight_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page that shows an insight with its uses, endorsements, disputes and sources."""
+    """Build the page that shows an insight with its path, uses, ratings and sources."""
     insight = peer.why(request.path["id"])
-    supporters: list[charts.OpinionLine] = []
-    opponents: list[charts.OpinionLine] = []
-    for opinion in insight.opinions:
-        side = opponents if opinion["link"] in _OPPOSING_LINKS else supporters
-        if len(side) < MAX_OPINIONS_PER_SIDE:
-            weight = max(opinion["support"], opinion["dispute"])
-            # The chart shortens names, which would cut off the mark.
-            name = "unverified" if opinion["from"].endswith("(unverified)") else opinion["from"]
-            side.append((name, OPINION_LABELS[opinion["link"]], weight))
-    chart = charts.draw_insight_support(insight.belief, insight.disbelief, supporters, opponents)
     links = dict(_link_items(peer, [*insight.sources, *insight.replaced_by, *insight.derived]))
     values = {
         "insight": insight,
-        "chart": chart,
+        "drawing": draw_graph(*trace_insight(peer, insight), in_columns=False),
         "links": links,
         "activity": describe_activity(peer.local, [insight.id]).get(insight.id),
         "similar": find_similar(peer.local, insight.id) if insight.state == "current" else [],

@@ -38,13 +38,14 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from peer.api.peer import Peer
+from peer.core.agent_config import list_agent_folders
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.task_paths import LOG, TASKS_DIR, TRANSCRIPT
 from peer.daemon.upgrade import is_installation_replaced
 from peer.formatting.output import encode_json
 from peer.platform.web import allow_port_reuse
 from peer.storage import open_home_in
-from peer.storage.paths import Identity
+from peer.storage.paths import DATABASE_FILE, Identity
 from peer.web import actions, auth, json_api, pages, review
 from peer.web.changes import read_preview
 from peer.web.models import FormHandler, FormResult, PageBuilder, PageRequest
@@ -399,8 +400,9 @@ async def stream_changes(
     poll_sync: Callable[[], str] = str,
     session: str | None = None,
 ) -> AsyncIterator[str]:
-    """Yield a server-sent event immediately, and then whenever the home or a task's log changes.
+    """Yield a server-sent event immediately, and then whenever the displayed data may have changed.
 
+    That data is in the home, in the databases of the hosted agents and in a task's log.
     A browser allows only six connections per host, so a hidden page closes its stream.
 
     Args:
@@ -421,15 +423,23 @@ async def stream_changes(
             if (problem := poll_sync()) != sent_problem:
                 sent_problem = problem
                 yield f"event: sync\ndata: {problem}\n\n"
-            current = home.db.get_data_version(), [_get_file_size(path) for path in paths]
+            # Open connections to a hundred agents would exceed the usual limit on open files.
+            databases = [
+                os.path.join(agent_folder, DATABASE_FILE + suffix)
+                for agent_folder in list_agent_folders(folder)
+                for suffix in ("", "-wal")
+            ]
+            current = home.db.get_data_version(), list(map(_stat_file, (*paths, *databases)))
             if current != previous:
                 previous = current
                 yield _CHANGED
             await asyncio.sleep(POLL_INTERVAL_S)
 
 
-def _get_file_size(path: str) -> int:
+def _stat_file(path: str) -> tuple[int, int] | None:
+    """Return a file's size and modification time, or None if it is missing or empty."""
     try:
-        return os.stat(path).st_size
-    except OSError:  # Only task pages have a log.
-        return 0
+        stat = os.stat(path)
+    except OSError:
+        return None
+    return (stat.st_size, stat.st_mtime_ns) if stat.st_size else None

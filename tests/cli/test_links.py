@@ -84,7 +84,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     assert into_lab["last_forwarded_at"]
     assert into_lab["remaining_allowance"] == 2_798, "the endorsement crosses with its insight"
     page = WebClient(lab).log_in().get("/network")
-    assert ">linked<" in page
+    assert '<path class="arrow' in page
     assert "plant → lab.eu" in page
 
 

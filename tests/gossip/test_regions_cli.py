@@ -106,7 +106,7 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
     assert max(map(len, ada("network", "clusters").stdout.splitlines())) <= 80
     # The steward's mailbox has never ticked.
     dashboard = WebClient(world.steward, "kay@world").log_in()
-    page = ParsedPage(dashboard.get("/clusters"))
+    page = ParsedPage(dashboard.get("/network"))
     assert text in page.text
     assert page.active_content == []
     assert [row["name"] for row in dashboard.json("clusters")["clusters"]] == CLUSTERS

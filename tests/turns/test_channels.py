@@ -146,7 +146,7 @@ def test_answers_appear_in_the_dashboard_without_a_reload(tmp_path) -> None:
         cli("agent", "add", name, str(tmp_path / name), "--role", role, "--run", command, "--yes")
     cli("agent", "pause", "writing")
     with open_dashboard(cli, cli("status", "--json").json["peer"]) as browser:
-        browser.visit(browser.find("#agents a").get_dom_attribute("href"))
+        browser.visit("/agents/research")
         browser.find("#text").send_keys("What does Birch charge?")
         browser.press("Send")
         browser.wait_until(lambda: "answer 42" in browser.read("#thread"))
@@ -156,5 +156,5 @@ def test_answers_appear_in_the_dashboard_without_a_reload(tmp_path) -> None:
         browser.check_layout("agent-conversation")
         browser.visit("/")
         assert "Tracks competitors" in browser.read("#agents")
-        assert "research" not in browser.read("#peers")
-        browser.check_layout("agent-overview")
+        assert "answer 42" in browser.read("#conversations")
+        browser.check_layout("team")

@@ -24,7 +24,8 @@ from peer.views.models import ActionKind, make_action_item
 from peer.views.report import build_report
 from peer.views.status import list_neighbours
 from peer.web.models import PageRequest
-from peer.web.pages import build_overview_page, render_page
+from peer.web.pages import render_page
+from peer.web.team import build_team_page
 from peer.worker.loop import run_slot
 from soma_protocol.messages import Question, Severity
 from tests.support import homes
@@ -56,7 +57,7 @@ def assert_views_agree(peer: LocalPeer, *kinds: ActionKind) -> None:
         assert (all_clear in "\n".join(lines)) == (not items)
 
     request = PageRequest({}, {})
-    page = build_overview_page(api, request)
+    page = build_team_page(api, request)
     assert page.values["action_items"] + page.values["warnings"] == items
     assert ("No problems" in render_page(api, lambda *_: page, request)) == (not items)
 

@@ -54,7 +54,7 @@ def browser(cli: PeerCli) -> Iterator[Browser]:
 def list_page_paths(browser: Browser) -> list[str]:
     """Return the path of every page, including an insight and a thread found through links."""
     paths = ["/", "/messages", "/messages/new", "/tasks", "/knowledge", "/network", "/spending"]
-    paths.append("/clusters")
+    paths.append("/knowledge/graph")
     browser.visit("/knowledge")
     paths.append(
         browser.find("#insights .rows a").get_attribute("href").removeprefix(browser.base_url)
@@ -69,7 +69,7 @@ def test_every_dashboard_page_fits_phone_and_desktop_without_console_errors(
 ) -> None:
     for path in list_page_paths(browser):
         browser.visit(path)
-        browser.check_layout(path.strip("/").replace("/", "-")[:20] or "overview")
+        browser.check_layout(path.strip("/").replace("/", "-")[:20] or "team")
     assert browser.console_messages == []
 
 
@@ -98,7 +98,7 @@ def test_live_update_shows_question_and_preserves_typed_reply(
 def test_dashboard_task_view_updates_live_until_the_task_is_done(
     cli: PeerCli, browser: Browser
 ) -> None:
-    browser.visit("/")
+    browser.visit("/tasks")
     browser.find("body").send_keys("/")  # This key focuses the task field.
     browser.driver.switch_to.active_element.send_keys("sleep 1 second")
     browser.find("form.main-form button").click()

@@ -197,16 +197,16 @@ def test_dashboard_of_an_empty_network_explains_how_to_add_peers(tmp_path: Path)
     cli("init", "share", "--as", "kay", "--no-passphrase", "--every", "never")
     cli("tick")
     page = WebClient(cli).log_in().get("/")
-    assert "no other peers yet" in page
-    assert "peer setup" in page
+    assert "peer agent add" in page
     assert "peer member invite server --mine" in page
-    for path in ("/messages", "/messages/new", "/knowledge", "/network"):
+    for path in ("/messages", "/messages/new", "/knowledge", "/knowledge/graph", "/network"):
         WebClient(cli).log_in().get(path)
+    assert 'id="work"' not in page
     cli("do", "--wait", "noop")
-    assert 'id="activity"' in WebClient(cli).log_in().get("/")
+    assert 'id="work"' in WebClient(cli).log_in().get("/")
 
 
-def test_large_cluster_is_drawn_as_grid_with_only_dead_peers_named(
+def test_large_cluster_lists_its_dead_peers_first_and_the_others_on_request(
     kay: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     template = Neighbour(
@@ -230,10 +230,8 @@ def test_large_cluster_is_drawn_as_grid_with_only_dead_peers_named(
 
     monkeypatch.setattr(RuntimeApi, "peers", lambda peer: neighbours)
     monkeypatch.setattr(RuntimeApi, "status", status)
-    page = kay.get("/")
-    assert "2 of 300 peers are not responding." in page
-    assert page.count("<circle") == 300
-    assert (">w7<" in page, ">w9<" in page) == (True, False)
+    assert "2 peers are not responding." in kay.get("/")
+    assert ">w7<" in kay.get("/network")
     assert "298 of 300 peers online" in kay.get("/network")
     assert ">w9<" not in kay.get("/network")
     assert ">w9<" in kay.get("/network?all")
@@ -272,10 +270,10 @@ def test_viewing_a_message_marks_it_read_unless_it_is_a_question_or_a_browser_pr
 
 
 @pytest.mark.integration
-def test_pool_appears_on_the_overview_and_the_network_page(cli: PeerCli, kay: WebClient) -> None:
+def test_pool_appears_on_the_network_page(cli: PeerCli, kay: WebClient) -> None:
     cli("member", "invite", "burst", "--workers", "2")
     tick_peer(cli)
-    assert all("Pool burst" in kay.get(path) for path in ("/", "/network"))
+    assert "Pool burst" in kay.get("/network")
     assert cli("member", "list", "--as", "kay", "--json").json[-1]["pool"]["size"] == 2
 
 
@@ -393,8 +391,7 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
 
 @pytest.mark.integration
 def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebClient) -> None:
-
-    page = kay.get("/")
+    page = kay.get("/tasks")
     form_id = kay.find_form_id(page, "/do")
     for _ in range(2):  # Simulate a double click.
         body = kay.post("/do", form=form_id, text="echo <b>hello</b>", review="on")

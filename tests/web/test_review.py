@@ -114,7 +114,7 @@ def test_plan_page_shows_dependencies_and_a_question_can_be_answered(
         (parser.id, "needs_input"),
         (tasks[HOSTILE].id, "waiting"),
     ]
-    assert page.count('<path class="s-edge"') == 1
+    assert page.count('<path class="arrow') == 1
     web.get("/plans/unknown", 404)
     assert_is_inert(web.get(f"/tasks/{parser.id}"))
     web.post(f"/tasks/{parser.id}/answer", form="a", text="Use euros.")
