@@ -84,6 +84,9 @@ def build_messages_page(peer: Peer, request: PageRequest) -> Page:
         if message.trust != "own" or (message.to == peer.name and not message.is_by_local_user)
     ]
 
+    own_names = {peer.name: "you", "all": "all peers"}
+    recipients = [own_names.get(message.to, message.to) for message in thread[:1]]
+
     def name_author(message: Message) -> str:
         is_by_user = message.sender_label == peer.name if agent else message.is_by_local_user
         return "you" if is_by_user else message.sender_label
@@ -97,7 +100,7 @@ def build_messages_page(peer: Peer, request: PageRequest) -> Page:
         "thread": thread[-MAX_THREAD_MESSAGES:],
         "message_count": len(thread),
         "name_author": name_author,
-        "participants": list(dict.fromkeys(map(name_author, thread))),
+        "participants": list(dict.fromkeys([*map(name_author, thread), *recipients])),
         "reply_to": received[-1] if received and not agent else None,
         "trace": trace,
     }

@@ -65,7 +65,7 @@ def _read_agent(
 ) -> tuple[list[TurnSummary], list[Row]]:
     """Return an agent's latest turns and conversations, newest first, if this home has them."""
     with open_home_peer(peer.local, peer.local.full_address(agent.name)) as local:
-        if local is None:
+        if local is None or not agent.is_local:
             return [], []
         messages = Mailbox(local.home, local.identity).list_conversations(None, MAX_CONVERSATIONS)
         conversations = [describe_conversation(message, agent.name) for message in messages]

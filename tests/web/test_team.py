@@ -14,8 +14,6 @@ from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.web_client import ParsedPage, WebClient
 
-pytestmark = pytest.mark.integration
-
 HOSTILE = '"><img src=x onerror=alert(1)>'
 
 
@@ -29,11 +27,11 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 
 def take_turn(machine: Machine, name: str, function: TurnFunction, micro_usd: int = 0) -> None:
     """Let an agent take its due turn, and publish the result."""
-    machine("tick", "--all")
+    machine("tick")
     with machine.open(name) as agent:
         assert run_turn_in_process(agent, function)
         homes.charge_last_turn(agent, "stub", 1, micro_usd)
-    machine("tick", "--all")
+    machine("tick")
 
 
 def ask_research(turn: Turn) -> str:
@@ -45,7 +43,7 @@ def test_opening_page_agrees_with_status_about_the_agents_of_both_machines(lapto
     server = laptop.invite("server", "--mine")
     server.add_agent("backup", "--role", "Checks the backups")
     laptop("member", "admit", "backup")
-    server("tick", "--all")
+    server("tick")
     laptop("charter", "goal", "add", "grow", "Reach 1,000 subscribers.")
     laptop("charter", "value", "add", "consent", "Never buy address lists.")
     laptop("send", "backup", "Is the backup complete?")
@@ -78,15 +76,17 @@ def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Mac
     laptop("send", "writing", "Draft a line.")
     take_turn(laptop, "writing", ask_research)
     laptop("send", "research", "A note.", "--as", "writing")
-    laptop("tick", "--all")
+    laptop("tick")
     web = WebClient(laptop).log_in()
     rows = [row for row in web.json("team")["conversations"] if "research" in row["names"]]
+    assert all(row["path"].endswith("?agent=research") for row in rows)
     assert sorted(row["text"] for row in rows) == [HOSTILE, "A note."]
     for row in rows:
         page = web.get(row["path"])
         assert row["text"] in ParsedPage(page).text
         assert ParsedPage(page).active_content == []
         assert "/reply" not in page
+    assert len(laptop("inbox", "--as", "research", "--json").json) == 2
     assert laptop.take_turn("research") == [HOSTILE, "A note."]
     laptop("join", str(laptop.share), "--name", "guest", "--every", "never")
     laptop("member", "admit", "guest")
@@ -96,7 +96,7 @@ def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Mac
 
 def test_event_stream_reports_a_turn_of_an_agent_but_not_a_page_view(laptop: Machine) -> None:
     laptop("send", "writing", "Draft a line.")
-    laptop("tick", "--all")
+    laptop("tick")
     web = WebClient(laptop).log_in()
     web.get("/")
 
