@@ -24,6 +24,7 @@ from peer.turns import launcher
 from peer.turns.causes import MAX_CHAIN_TURNS
 from peer.turns.limits import PAUSED_BY_USER, build_agent_status
 from peer.views.models import ActionItem, AgentSummary, make_action_item
+from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.peer_documents import AgentStatus
 from soma_protocol.records import record, replace
@@ -86,7 +87,9 @@ def _list_remote_agents(peer: LocalPeer, host: str) -> Iterator[AgentSummary]:
             status = AgentStatus(**json.loads(neighbour.agent))
             if neighbour.state in ("suspect", "dead"):
                 reason = f"{member.host} has stopped writing its heartbeat"
-                status = replace(status, state="offline", reason=reason)
+                is_outdated = (status.last_turn_at or 0) < peer.clock.wall_ms() - DAY_MS
+                daily_cost = 0 if is_outdated else status.daily_cost
+                status = replace(status, state="offline", reason=reason, daily_cost=daily_cost)
         yield _summarize(member.name, member.host, status, is_local=False)
 
 

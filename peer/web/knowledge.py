@@ -29,6 +29,7 @@ MAX_DRAWN_INSIGHTS = 15
 _INSIGHT_CHARS = 58
 _NAME_CHARS = 26
 _TONES = {"supports": "good", "refutes": "bad", "supersedes": "bad"}
+_RATING_LABELS = {"supports": "endorsed", "refutes": "disputed", "supersedes": "replaced"}
 _LISTS = {"learned": list_learned, "used": list_recently_used}
 
 
@@ -124,7 +125,7 @@ def _describe_peer(
     if address == peer.address:
         return Node(node_id, name, f"{role}you", tone="peer", max_chars=_NAME_CHARS)
     if mark:  # A bridge may have invented the author, and must not borrow a member's reputation.
-        return Node(node_id, "unverified", label, tone="peer bad", max_chars=len(label))
+        return Node(node_id, label, role.rstrip(", "), tone="peer bad", max_chars=len(label))
     detail = f"{role}reputation {scorer.get_reputation(address).expectation:.2f}"
     tone = "peer bad" if scorer.is_discredited(address) else "peer"
     return Node(node_id, name, detail, f"/knowledge?by={name}", tone, _NAME_CHARS)
@@ -151,11 +152,14 @@ def trace_insight(peer: Peer, insight: InsightExplanation) -> tuple[list[Node], 
         if name not in (None, insight.sender):
             nodes.append(_describe_peer(peer, scorer, f"source {name}", name, "source, "))
             edges.append(Edge(nodes[-1].id, "author"))
-    ratings = {row["from"]: row["link"] for row in insight.opinions if row["link"] in _TONES}
-    for name, link in ratings.items():
-        tone = _TONES[link]
-        nodes.append(Node(f"rater {name}", name, OPINION_LABELS[link], tone=f"peer {tone}"))
-        edges.append(Edge("here", nodes[-1].id, tone))
+    for link, tone in _TONES.items():
+        opinions = (row for row in insight.opinions if row["link"] == link)
+        if raters := list(dict.fromkeys(row["from"] for row in opinions)):
+            names = ", ".join(raters)
+            detail = names if len(names) <= _NAME_CHARS else "listed below"
+            label = f"{_RATING_LABELS[link]} by {len(raters)}"
+            nodes.append(Node(link, label, detail, "#ratings", tone, _NAME_CHARS))
+            edges.append(Edge("here", link, tone))
     return nodes, edges
 
 
@@ -167,6 +171,7 @@ def build_insight_page(peer: Peer, request: PageRequest) -> Page:
         "insight": insight,
         "drawing": draw_graph(*trace_insight(peer, insight), in_columns=False),
         "links": links,
+        "opinion_labels": OPINION_LABELS,
         "activity": describe_activity(peer.local, [insight.id]).get(insight.id),
         "similar": find_similar(peer.local, insight.id) if insight.state == "current" else [],
         "describe_repository": describe_repository,
