@@ -24,7 +24,7 @@ INPUTS  := $(CREATED) pyproject.toml constraints.txt
 
 LATEST      := build/latest
 EXTRA_TESTS := tests/knowledge/test_embedding.py tests/storage/test_vectors.py tests/contract \
-               tests/simulation/test_plots.py tests/knowledge/test_recall.py \
+               tests/knowledge/test_recall.py \
                tests/cli/knowledge/test_recall.py tests/registry/test_nats.py tests/web/test_dashboard.py \
                tests/integrations/test_mcp_server.py tests/integrations/test_a2a.py \
                tests/integrations/test_notifications.py
@@ -64,7 +64,7 @@ test-slow: model networks  ## Run the slow tests, 100 simulations, and property 
 test-latest:  ## Test the integrations with the newest allowed dependencies
 	$(PYTHON) -m venv --clear $(LATEST)
 	$(LATEST)/bin/python -m pip --disable-pip-version-check install --quiet \
-	  -e '.[dev,embed,nats,plot]'
+	  -e '.[dev,embed,nats]'
 	$(LATEST)/bin/python -m peer knowledge index --download-only
 	$(LATEST)/bin/python -m pytest -n $(TESTERS) --dist worksteal $(EXTRA_TESTS)
 
@@ -206,7 +206,7 @@ check: static test test-integration  ## Run every check that a change must pass
 
 constraints:  ## Pin the newest allowed dependencies in constraints.txt
 	rm -rf build/pins && $(PYTHON) -m venv build/pins
-	build/pins/bin/python -m pip --disable-pip-version-check install --quiet '.[dev,bench,plot]'
+	build/pins/bin/python -m pip --disable-pip-version-check install --quiet '.[dev,bench]'
 	{ sed '/^[^#]/,$$d' constraints.txt; \
 	  build/pins/bin/python -m pip freeze --exclude soma-network; } > build/constraints.txt
 	mv build/constraints.txt constraints.txt && rm -rf build/pins

@@ -16,11 +16,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import lru_cache
 from itertools import islice
+from math import prod
 from statistics import fmean
 from typing import NamedTuple
 from unittest.mock import patch
 
 from benchmarks import corpus, questions
+from benchmarks.hierarchy import WARM_UP_ROUNDS, Hierarchy
 from benchmarks.measure import print_verdict
 from benchmarks.questions import Pair
 from benchmarks.relevance import find_answer, open_reader, search_texts
@@ -28,10 +30,8 @@ from peer.gossip.link import Link
 from peer.knowledge import matching
 from peer.knowledge.questions.asking import ask_question
 from peer.mail.send import send_items
-from peer.simulation.hierarchy import WARM_UP_ROUNDS, Hierarchy
 from peer.simulation.instance import Instance
 from peer.simulation.run import speed_up_peers
-from peer.simulation.spread import Experiment
 from soma_protocol.messages import Insight
 from soma_protocol.page import ALL
 from soma_protocol.routing import sketch
@@ -131,11 +131,10 @@ def measure_routing(
     Returns:
         The outcomes, and the number of items that crossed a link by the destination's depth.
     """
-    experiment = Experiment(shape, cluster_peers=2, insights=0)
     rng = random.Random(SEED)
     # The cache must be large, because every bridge verifies documents of every cluster.
-    with speed_up_peers(experiment.clusters**2), _exhaust_budgets(), _share_results():
-        network = Hierarchy(experiment, SEED)
+    with speed_up_peers(prod(shape) ** 2), _exhaust_budgets(), _share_results():
+        network = Hierarchy(shape, SEED)
         members = [
             member for world in network.worlds.values() for member in world.instances.values()
         ]

@@ -9,7 +9,7 @@ One more run has 100 agents in a single cluster.
 
 from __future__ import annotations
 
-import random  # noqa: TID251 - The simulation seeds it.
+import random
 import resource
 import time
 from concurrent.futures import ProcessPoolExecutor
@@ -91,7 +91,9 @@ def measure_day(cluster_count: int, cluster_agents: int) -> Cost:
     started_s = time.process_time()
     result = simulate(scenario)
     if result.failed_turns or result.unanswered_questions:
-        raise RuntimeError(f"the run failed: {[*result.failed_turns, *result.unanswered_questions]}")
+        raise RuntimeError(
+            f"the run failed: {[*result.failed_turns, *result.unanswered_questions]}"
+        )
     return Cost(
         len(result.turns),
         len(result.messages),

@@ -33,7 +33,7 @@ def main() -> int:
     from peer.cli import main
     from peer.platform import restrict_own_search_path
 
-    # Libraries such as webbrowser and matplotlib look up programs by name themselves.
+    # Libraries such as webbrowser look up programs by name themselves.
     restrict_own_search_path()
     try:
         return main()

@@ -35,7 +35,7 @@ COMMANDS = {
         "join": "Add a peer on this machine and ask to be admitted",
         "connect": "Connect Claude Code, Codex or another agent",
         "member": "List, invite and remove members",
-        "network": "Create, move, show or simulate a network; link clusters",
+        "network": "Create, move or show a network; link clusters",
         "config": "Show and change the settings and the schedule of a peer",
     },
     "Agents, messages and knowledge": {
@@ -67,6 +67,7 @@ COMMANDS = {
     },
     "More": {
         "demo": "Watch a scripted team work in a new folder",
+        "simulate": "Run your Python agents on a simulated clock",
         "help": "Explain a command, or list them all",
     },
 }

@@ -53,7 +53,6 @@ ALIASES = {
     "clusters": "network clusters",
     "inspect": "network inspect",
     "link": "network link",
-    "simulate": "network simulate",
     "attention": "status attention",
     "log": "status log",
     "metrics": "status metrics",

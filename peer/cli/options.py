@@ -30,7 +30,7 @@ R = TypeVar("R")
 _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 # The commands that an agent may run, by group. Every other command needs the user.
 _AGENT_COMMANDS = {
-    "": "demo do doctor help hook inbox mcp send tick work",
+    "": "demo do doctor help hook inbox mcp send simulate tick work",
     "agent": "briefing engines list sessions skills",
     "charter": "diff goal pending show value vote",
     "charter goal": "list",
@@ -46,7 +46,6 @@ _AGENT_COMMANDS = {
     "message": "alert cancel erase outbox reply save search show thread trace",
     "network": "clusters link show",
     "network link": "list",
-    "network simulate": "hierarchy levels run",
     "squad": "list skill",
     "squad skill": "list show",
     "status": "attention metrics report show spend",
@@ -61,7 +60,7 @@ _NAMING_COMMANDS = ("connect", "init", "join", "network create", "setup")
 # or may be meant to keep a joiner out.
 _COMMANDS_THAT_SKIP_JOINS = (
     *("join", "setup", "tick", "run", "uninstall", "config", "help", "demo"),
-    *("hook", "mcp", "work", "member revoke", "network simulate", "steward reset"),
+    *("hook", "mcp", "work", "member revoke", "simulate", "steward reset"),
 )
 
 

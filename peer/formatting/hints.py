@@ -46,7 +46,7 @@ _PEERLESS_COMMANDS = (
     "member import",
     "help",
     "demo",
-    "network simulate",
+    "simulate",
     "config completion",
 )
 

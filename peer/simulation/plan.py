@@ -1,6 +1,6 @@
 """Simulation plans: the complete input of a run. Equal plans give byte-identical runs.
 
-A plan is a scenario, a seed and optional overrides. The options of `peer network simulate` override
+A plan is a scenario, a seed and optional overrides. The command-line options override
 numbers. The minimiser (`tests/simulation/tools/minimise.py`) leaves out faults, messages and peers
 to shorten a failing run.
 """
@@ -42,7 +42,7 @@ class Scenario:
     """The validated description of a simulated network, its traffic and its faults.
 
     Attributes:
-        name: The built-in name or file path, as passed to `peer network simulate`.
+        name: The built-in name or file path, as passed to `python -m tests.simulation run`.
         description: A one-line description.
         peers: The minimum and maximum number of peers.
         ticks: The number of rounds with faults.
@@ -177,11 +177,12 @@ class Plan:
         return self.messages is None or slot in self.messages
 
     def format_command(self) -> str:
-        """Return the `peer network simulate` command that repeats the run.
+        """Return the `python -m tests.simulation run` command that repeats the run.
 
         It omits the restrictions that were added to shrink a failing run.
         """
-        argv = ["peer network simulate", quote_argument(self.scenario.name), f"--seed {self.seed}"]
+        argv = ["python -m tests.simulation run", quote_argument(self.scenario.name)]
+        argv.append(f"--seed {self.seed}")
         argv += [f"--peers {self.peers}"] if self.peers is not None else []
         argv += [f"--ticks {self.ticks}"] if self.ticks is not None else []
         if self.faults is not None:

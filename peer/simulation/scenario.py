@@ -70,7 +70,7 @@ def load_scenario(name_or_path: str) -> Scenario:
     if name_or_path not in (available := list_scenarios()):
         raise UsageError(
             f"unknown scenario {name_or_path[:80]!r}{_suggest_match(name_or_path, available)}; "
-            "list them with `peer network simulate run --list`, or pass a file ending in .toml"
+            "list them with `python -m tests.simulation list`, or pass a file ending in .toml"
         )
     file = files("peer.simulation").joinpath("scenarios", f"{name_or_path}.toml")
     return parse_scenario(file.read_text(encoding="utf-8-sig"), name_or_path)
@@ -110,7 +110,7 @@ def validate_fault_name(name: str, source: str) -> str:
     if name not in (available := faults.load_faults()):
         raise UsageError(
             f"{source}: unknown fault {name[:80]!r}{_suggest_match(name, available)}; "
-            "list them with `peer network simulate run --list`"
+            "list them with `python -m tests.simulation list`"
         )
     return name
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 MAX_BROAD_EXCEPTS = 3
 MAX_DIRECTORY_MODULES = 32
 PACKAGE_DIRECTORIES = ("peer", "protocol/soma_protocol", "registry/soma_registry")
-SLOW_LIBRARIES = {"croniter", "matplotlib", "mcp", "nats", "numpy", "pydantic"}
+SLOW_LIBRARIES = {"croniter", "mcp", "nats", "numpy", "pydantic"}
 CORE_EXCLUDED_LIBRARIES = {"jinja2", "mcp", "psutil", "pydantic", "starlette", "uvicorn"}
 
 

@@ -60,11 +60,11 @@ def find_unknown_word(line: str) -> str | None:
     while isinstance(command, click.Group) and words:
         if not re.match("[a-z-]", words[0]):
             return None  # The subcommand is a placeholder.
-        default = "run" if command.name == "simulate" else vars(command).get("_default")
+        default = vars(command).get("_default")
         context = click.Context(command)
         if words[0] in command.list_commands(context):
             command = command.get_command(context, words.pop(0))
-        elif default and (words[0].startswith("-") or command.name in ("simulate", "handoff")):
+        elif default and (words[0].startswith("-") or command.name == "handoff"):
             command = command.get_command(context, default)
         elif words[0].startswith("-"):
             break

@@ -1,193 +1,154 @@
-"""`peer network simulate`: verdicts, statistics and reproducibility."""
+"""`peer simulate`: the report, reproducibility, and the refusal of bad scenarios."""
 
 from __future__ import annotations
 
-import os
-import pty
-import subprocess
-from contextlib import suppress
-from importlib.util import find_spec
+import json
+import re
+import shutil
 from pathlib import Path
 
 import pytest
 
-from tests.support.peer_cli import PeerCli
+from tests.support.peer_cli import ROOT, PeerCli
 
-SMALL = ("simulate", "--peers", "3", "--ticks", "6", "--seed", "4")
-# With too few quiet rounds, the last messages are never processed.
-UNSETTLED_SCENARIO = """
-description = "No time to settle."
-peers = 3
-ticks = 4
-quiet = 1
-drive = "synced"
-[traffic]
-note = 400
+AGENT = """\
+import random
+from pathlib import Path
+
+import words
+
+START = random.random()
+
+
+def turn(turn):
+    print("This is not JSON.")
+    with Path(__file__).with_name("NOTES.md").open("a") as notes:
+        notes.write("x")
+    if "crash" in turn.messages[0].text:
+        raise ValueError("<script>")
+    if turn.messages[0].authority == "owner":
+        turn.share(f"The {random.choice(words.ALL)} needs {START} units.")
+        turn.ask("all", "What does the cache need?")
+    return f"{Path('NOTES.md').read_text()} {random.random()} {turn.prompt}"
+"""
+SCENARIO = """\
+duration = "3h"
+clusters = [{name = "main"}, {name = "far"}]
+links = [
+  ["main", "far"],
+]
+
+[[agents]]
+name = "scout"
+function = "agent.py:turn"
+count = 3
+read_linked = true
+
+[[agents]]
+name = "remote"
+cluster = "far"
+function = "agent.py:turn"
+
+[[messages]]
+to = "scout"
+text = "What is new?"
+at = "1h"
+
+[[messages]]
+to = "remote"
+text = "Please crash."
+
+[[faults]]
+folder = "far"
+at = "2h"
 """
 
 
 @pytest.fixture
 def peer(tmp_path: Path) -> PeerCli:
-    """Return a CLI without a home or a network."""
+    """Return a CLI without a home, in a directory with a scenario and its agent."""
+    (tmp_path / "agent.py").write_text(AGENT)
+    (tmp_path / "words.py").write_text("ALL = ['cache', 'queue']")
+    (tmp_path / "broken.py").write_text("\nimport no_such_module\n")
+    (tmp_path / "exits.py").write_text("raise SystemExit(0)")
+    (tmp_path / "team.toml").write_text(SCENARIO)
     return PeerCli(tmp_path)
 
 
 @pytest.mark.integration
-def test_simulate_needs_and_creates_no_home(peer: PeerCli) -> None:
-    result = peer(*SMALL)
-    assert result.stdout.startswith("every guarantee held: five-at-home, seed 4\n")
-    assert "3 peers, 18 rounds of 6 hours" in result.stdout
-    assert (
-        "replay    peer network simulate five-at-home --seed 4 --peers 3 --ticks 6\n"
-        in result.stdout
-    )
-    assert result.stderr == ""
-    assert not list(peer.base.iterdir())
-
-
-@pytest.mark.slow
-def test_simulate_json_is_reproducible_from_replay_command(peer: PeerCli) -> None:
-    first = peer(*SMALL, "--faults", "all=30", "--json")
-    assert first.stderr == ""
-    value = first.json
-    assert (value["ok"], value["seed"], value["scenario"]) == (True, 4, "five-at-home")
-    assert len(value["names"]) >= 3
-    assert len(value["rounds"]) == 18
-    assert not [key for key in value if "elapsed" in key or "seconds" in key]
-    args = value["replay"].split()
-    assert args[0] == "peer"
-    assert peer(*args[1:], "--json").stdout == first.stdout
-    other = peer("simulate", "--peers", "3", "--ticks", "6", "--seed", "5", "--json")
-    assert other.json["digest"] != value["digest"]
-
-
-@pytest.mark.slow
-def test_simulate_faults_option_injects_only_named_faults(peer: PeerCli) -> None:
-    outcome = peer(*SMALL, "--faults", "kill=200,torn=200", "--json").json
-    assert {injection["fault"] for injection in outcome["injected_faults"]} == {"kill", "torn"}
-    off = peer("simulate", "steward-on-holiday", "--ticks=12", "--faults", "none", "--json")
-    assert off.json["injected_faults"] == [], "scripted faults are disabled too"
-    assert off.json["replay"].endswith("--faults none")
-
-
-def test_simulate_list_option_shows_scenarios_faults_and_checkers(peer: PeerCli) -> None:
-    value = peer("simulate", "--list", "--json").json
-    assert {"random-faults", "office-of-fifty"} <= {row["name"] for row in value["scenarios"]}
-    assert {"kill", "torn"} <= {row["name"] for row in value["faults"]}
-    assert value["checkers"]
-    assert all(row["description"] for rows in value.values() for row in rows)
-    stdout = peer("simulate", "--list").stdout
-    assert all(row["name"] in stdout for rows in value.values() for row in rows)
+def test_seed_gives_the_same_report_in_every_process_and_nothing_else_is_written(
+    peer: PeerCli,
+) -> None:
+    peer.warm = False
+    names = {path.name for path in peer.base.iterdir()}
+    outputs = []
+    for hash_seed in ("1", "2"):
+        run = peer(
+            "simulate", "team.toml", "--seed", "7", "--json", env={"PYTHONHASHSEED": hash_seed}
+        )
+        outputs.append((run.json, (peer.base / "team.report.html").read_text(encoding="utf-8")))
+        assert "100 %" in run.stderr
+    assert outputs[0] == outputs[1]
+    result, page = outputs[0]
+    assert Path(result.pop("report")).samefile(peer.base / "team.report.html")
+    assert json.loads((peer.base / "team.report.json").read_text()) == result
+    assert {path.name for path in peer.base.iterdir()} - names == {
+        "team.report.html",
+        "team.report.json",
+    }
+    assert result["failed_turns"] == 3
+    assert result["insights"][0]["reached_s"].keys() == {"main", "far"}
+    assert 'agent.py", line 14' in result["turns"][0]["traceback"]
+    assert "<svg" in page
+    assert not re.search("<script|https?://", page)
 
 
 @pytest.mark.integration
-def test_simulation_that_violates_a_guarantee_exits_1_and_prints_a_replay_command(
-    peer: PeerCli,
-) -> None:
-    (peer.base / "restless.toml").write_text(UNSETTLED_SCENARIO)
-    result = peer("simulate", "restless.toml", "--seed", "3", code=1)
-    verdict, violation, *_ = result.stdout.splitlines()
-    assert verdict == "A GUARANTEE WAS VIOLATED: restless.toml, seed 3"
-    assert "round 4" in violation
-    assert "replay    peer network simulate restless.toml --seed 3\n" in result.stdout
+def test_sample_scenario_has_no_failure_and_ranks_the_liar_last(peer: PeerCli) -> None:
+    shutil.copytree(ROOT / "sample_network" / "agents", peer.base / "agents")
+    result = peer("simulate", "agents/team.toml", "--json").json
+    assert not result["failed_turns"]
+    assert min(result["reputations"], key=lambda row: row["score"])["author"] == "liar@partner"
 
 
 @pytest.mark.parametrize(
-    ("args", "expected"),
+    ("old", "new", "line"),
     [
-        (("--faults", "kil"), "did you mean 'kill'"),
-        (("--faults", "kill=many"), "0 to 1000"),
-        (("--faults", "kill=1001"), "0 to 1000"),
-        (("--faults", "none,kill"), "unknown fault 'none'"),
-        (("--faults", ""), "unknown fault ''"),
-        (("--peers", "0"), "from 1 to 1000"),
-        (("--peers", "many"), "peer network simulate run --help"),
-        (("--ticks", "0"), "from 1 to"),
-        (("--seed", "-1"), "from 0 to"),
-        (("five-at-hom",), "did you mean 'five-at-home'"),
-        (("mine.toml",), "cannot be read"),
-        (("levels", "--peers", "1"), "from 2 to"),
-        (("levels", "--peers", "nan"), "from 2 to"),
-        (("levels", "--peers", "1e13"), "from 2 to"),
-        (("levels", "--bridges", "0"), "from 1 to 20"),
-        (("levels", "--shape", "600", "--bridges", "2"), "reduce --shape or --bridges"),
-        (("hierarchy", "--shape", "3x0"), "such as 3x9"),
-        (("hierarchy", "--shape", "30x30"), "peer network simulate levels"),
-        (("hierarchy", "--insights", "1000"), "peer network simulate levels"),
-        (("hierarchy", "--bridges", "6"), "increase --cluster-peers"),
+        ("count = 3", "count = ", 10),
+        ("count = 3", "cuont = 3", 10),
+        ("count = 3", 'count = "3"', 10),
+        ("count = 3", "count = 0", 10),
+        ("count = 3", 'every = "often"', 10),
+        ('"3h"', "3", 1),
+        ('"3h"', '"3 hours"', 1),
+        ('["main", "far"]', '["main", "near"]', 4),
+        ('{name = "far"}', '{name = "main"}', 2),
+        ('{name = "far"}', '{name = "far", values = ["a\\nb"]}', 2),
+        ('name = "scout"\n', "", 7),
+        ('"scout"', '"No name"', 8),
+        ('"remote"', '"owner"', 14),
+        ('"remote"\ncluster = "far"', '"scout-2"', 14),
+        ('cluster = "far"', 'cluster = "near"', 15),
+        ('"agent.py:turn"', "7", 9),
+        ("agent.py:turn", "agent.py", 9),
+        ("agent.py:turn", "missing.py:turn", 9),
+        ("agent.py:turn", "agent.py:missing", 9),
+        ("agent.py:turn", "agent.py:START", 9),
+        ("agent.py:turn", "broken.py:turn", 9),
+        ("agent.py:turn", "exits.py:turn", 9),
+        ('to = "remote"', 'to = "stranger"', 24),
+        ('at = "1h"', 'at = "4h"', 21),
+        ('at = "1h"', "at = 10:00:00", 21),
+        ('folder = "far"', 'folder = "far"\nagent = "scout"', 27),
     ],
 )
-def test_invalid_simulate_argument_exits_2_with_an_explanation(
-    peer: PeerCli, args: tuple[str, ...], expected: str
+def test_bad_scenario_is_refused_with_its_line(
+    peer: PeerCli, old: str, new: str, line: int
 ) -> None:
-    assert expected in peer("simulate", *args, code=2).stderr
+    (peer.base / "team.toml").write_text(SCENARIO.replace(old, new, 1))
+    assert f"team.toml:{line}: " in peer("simulate", "team.toml", code=2).stderr
+    assert not (peer.base / "team.report.html").exists()
 
 
-@pytest.mark.integration
-def test_hierarchy_reports_measured_coverage_and_the_prediction_of_levels(peer: PeerCli) -> None:
-    options = ("--shape", "2x1", "--cluster-peers", "2", "--insights", "2")
-    result = peer("simulate", "hierarchy", *options, "--json").json
-    assert (result["peers"], result["clusters"], result["levels"]) == (4, 2, 3)
-    coverage = result["measured"]["coverage"]
-    # During the review, only the author's own cluster has an insight.
-    assert coverage[:3] == [0, 1 / 3, 1 / 3]
-    assert coverage[-1] == 1
-    (network,) = peer("simulate", "levels", *options, "--json").json["networks"]
-    assert network["loaded"].items() <= result["predicted"].items()
-    text = peer("simulate", "hierarchy", *options).stdout
-    assert f"{result['measured']['half_ticks']:.1f} measured" in text
-
-
-@pytest.mark.integration
-def test_levels_states_its_assumptions_in_text_and_json(peer: PeerCli) -> None:
-    args = ("simulate", "levels", "--peers", "1e4")
-    result = peer(*args, "--json").json
-    assert (result["bridges"], result["daily_budget"], result["review_rounds"]) == (1, 400, 2)
-    assert {"bridges", "budget", "review", "evidence"} <= result["assumptions"].keys()
-    text = " ".join(peer(*args).stdout.split())
-    assert all(assumption in text for assumption in result["assumptions"].values())
-    endorsed = peer(*args, "--review-rounds", "0", "--json").json["networks"][-1]
-    assert endorsed["half_ticks"] == pytest.approx(result["networks"][-1]["half_ticks"] - 2)
-
-
-def test_levels_has_one_row_for_a_single_cluster(peer: PeerCli) -> None:
-    lines = peer("simulate", "levels", "--peers", "5").stdout.splitlines()
-    assert [line.split()[0] for line in lines[: lines.index("")]] == ["PEERS", "5"]
-
-
-@pytest.mark.integration
-def test_simulate_defaults_to_run_subcommand(peer: PeerCli) -> None:
-    assert peer("simulate", "run", *SMALL[1:]).stdout == peer(*SMALL).stdout
-    assert "\n  levels " in peer("simulate", "--help").stdout
-
-
-@pytest.mark.integration
-def test_simulate_shows_and_clears_progress_on_terminal(peer: PeerCli) -> None:
-    leader, follower = pty.openpty()
-    process = subprocess.Popen(
-        peer.build_argv(*SMALL),
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=follower,
-        env={**peer.environment, "TERM": "xterm"},
-        cwd=peer.base,
-    )
-    os.close(follower)
-    out, _ = process.communicate(timeout=60)
-    captured = ""
-    with suppress(OSError):  # Reading a closed terminal raises EIO.
-        while chunk := os.read(leader, 1_000_000):
-            captured += chunk.decode()
-    os.close(leader)
-    assert "round 18 of 18" in captured
-    assert captured.endswith("\r"), "the line is empty again"
-    assert captured.split("\r")[-2].strip() == ""
-    assert b"round 18" not in out
-
-
-def test_simulate_plot_option_writes_a_file_or_names_the_missing_dependency(peer: PeerCli) -> None:
-    if find_spec("matplotlib"):
-        peer(*SMALL, "--plot", "run.svg")
-        assert "<svg" in (peer.base / "run.svg").read_text()
-    else:
-        assert "soma-network[plot]" in peer(*SMALL, "--plot", "run.svg", code=2).stderr
+def test_missing_scenario_is_a_usage_error(peer: PeerCli) -> None:
+    peer("simulate", "missing.toml", code=2)

@@ -26,8 +26,7 @@ the corresponding environment variables:
 
 You can omit `--home`, `--network` and `--as` if there is only one candidate.
 
-Without a subcommand, `peer status` runs `show`, `peer knowledge` and `peer squad` run `list`, and
-`peer network simulate` runs `run`.
+Without a subcommand, `peer status` runs `show`, and `peer knowledge` and `peer squad` run `list`.
 
 ## Exit codes
 

@@ -1,5 +1,7 @@
-"""Developer tools for running many simulations and debugging a failing one.
+"""Developer tools for running the fault simulator and debugging a failing run.
 
+    python -m tests.simulation run SCENARIO [--seed N] [--peers N] [--ticks N] [--faults LIST]
+    python -m tests.simulation list
     python -m tests.simulation soak [--hours H | --seeds N --from SEED] [--scenario NAME]
     python -m tests.simulation replay SEED|FILE [--minimise]
     python -m tests.simulation compare SCENARIO SCENARIO [--seed N]
@@ -15,27 +17,54 @@ import os
 import signal
 import sys
 from collections.abc import Iterator
+from typing import Any
 
 import click
 
-from peer.cli.commands.network.simulate.run import (
-    DEFAULT_SEED,
-    format_outcome,
-    format_violation,
-    run_with_progress,
-)
 from peer.core.clock import SystemClock
+from peer.simulation.faults import load_faults
 from peer.simulation.plan import Plan
 from peer.simulation.results import RunResult
 from peer.simulation.run import run_simulation
-from peer.simulation.scenario import load_scenario
+from peer.simulation.scenario import MAX_PERMILLE, load_scenario, validate_fault_name
+from soma_protocol.errors import UsageError
 from tests.simulation.tools import replay
 from tests.simulation.tools.campaign import PlanResult, run_campaign
 from tests.simulation.tools.compare import summarize_result
 from tests.simulation.tools.minimise import minimise_plan
+from tests.simulation.tools.output import (
+    format_catalog,
+    format_outcome,
+    format_violation,
+    run_with_progress,
+)
 
 HOUR_MS = 3_600_000
 DEFAULT_SCENARIO = "random-faults"
+DEFAULT_SEED = 1
+DEFAULT_RATE_PERMILLE = 10
+
+
+def run_plan(plan: Plan) -> int:
+    """Run one plan, print its outcome and return the exit code."""
+    result = run_with_progress(plan)
+    click.echo("\n".join(format_outcome(result, plan.format_command())))
+    return int(not result.ok)
+
+
+def _parse_faults(text: str) -> dict[str, Any]:
+    """Convert `--faults` to `Plan` arguments. Rates are per mille, and the last one wins."""
+    if text.strip() == "none":  # This also disables the scenario's scripted faults.
+        return {"faults": {}, "only": frozenset()}
+    rates: dict[str, int] = {}
+    for part in text.split(","):
+        name, has_rate, number = part.strip().partition("=")
+        rate = int(number) if has_rate else DEFAULT_RATE_PERMILLE
+        if not 0 <= rate <= MAX_PERMILLE:
+            raise UsageError(f"--faults {part}: the rate must be from 0 to {MAX_PERMILLE}")
+        names = load_faults() if name == "all" else [validate_fault_name(name, "--faults")]
+        rates.update(dict.fromkeys(names, rate))
+    return {"faults": rates}
 
 
 def run_soak(
@@ -129,6 +158,15 @@ def main(arguments: list[str]) -> int:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     commands = parser.add_subparsers(dest="command", required=True)
+    command = commands.add_parser("run")
+    command.add_argument("scenario", metavar="SCENARIO")
+    command.add_argument("--seed", type=int, default=DEFAULT_SEED)
+    command.add_argument("--peers", type=int)
+    command.add_argument("--ticks", type=int)
+    command.add_argument(
+        "--faults", type=_parse_faults, default={}, help="none, or NAME[=PERMILLE],… or all"
+    )
+    commands.add_parser("list")
     command = commands.add_parser("soak")
     command.add_argument("--hours", type=float, default=1)
     command.add_argument("--seeds", type=int)
@@ -142,6 +180,14 @@ def main(arguments: list[str]) -> int:
     command.add_argument("names", metavar="SCENARIO", nargs=2)
     command.add_argument("--seed", type=int, default=DEFAULT_SEED)
     args = parser.parse_args(arguments)
+    if args.command == "run":
+        scenario = load_scenario(args.scenario)
+        return run_plan(
+            Plan(scenario, args.seed, peers=args.peers, ticks=args.ticks, **args.faults)
+        )
+    if args.command == "list":
+        click.echo("\n".join(format_catalog()))
+        return 0
     if args.command == "soak":
         return run_soak(args.scenario, args.hours, args.seeds, args.first, args.workers)
     if args.command == "replay":

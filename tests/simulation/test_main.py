@@ -1,4 +1,4 @@
-"""Tests for the `soak`, `replay` and `compare` developer commands."""
+"""Tests for the commands of `python -m tests.simulation`."""
 
 from __future__ import annotations
 
@@ -20,6 +20,20 @@ drive = "synced"
 [traffic]
 note = 400
 """
+
+
+def test_run_command_prints_a_command_that_repeats_it(capsys: pytest.CaptureFixture[str]) -> None:
+    options = ["--peers", "3", "--ticks", "6", "--faults", "kill=200,torn"]
+    assert main(["run", "five-at-home", *options]) == 0
+    output = capsys.readouterr().out
+    assert "\nkill " in output
+    assert main(output.rpartition("python -m tests.simulation")[2].split()) == 0
+    assert capsys.readouterr().out == output
+
+
+def test_list_command_names_scenarios_and_faults(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["list"]) == 0
+    assert {"random-faults", "torn"} <= {*capsys.readouterr().out.split()}
 
 
 def test_soak_command_saves_failing_simulation_and_replay_command_shrinks_it(

@@ -82,15 +82,17 @@ def test_restricted_simulation_plan_allows_only_the_listed_faults_and_messages()
 def test_command_to_replay_a_simulation_includes_every_overridden_option() -> None:
     assert (
         Plan(make_scenario(), 42).format_command()
-        == "peer network simulate random-faults --seed 42"
+        == "python -m tests.simulation run random-faults --seed 42"
     )
     custom = Plan(make_scenario("my office.toml"), 7, 3, 20, faults={"full": 9, "torn": 10})
     assert custom.format_command() == (
-        "peer network simulate 'my office.toml' --seed 7 --peers 3 --ticks 20"
+        "python -m tests.simulation run 'my office.toml' --seed 7 --peers 3 --ticks 20"
         " --faults full=9,torn=10"
     )
     faultless = Plan(make_scenario("office"), 7, faults={}, only=frozenset())
-    assert faultless.format_command() == "peer network simulate office --seed 7 --faults none"
+    assert (
+        faultless.format_command() == "python -m tests.simulation run office --seed 7 --faults none"
+    )
 
 
 def test_saved_simulation_plan_loads_back_unchanged(

@@ -91,7 +91,7 @@ def test_invalid_duration_parses_as_none(text: str) -> None:
             'links = [["lab", "eu"]]\n[[at]]\nround = 3\nfault = "kill"\npeer = "eu-3@lab"',
             ["did you mean 'eu-"],
         ),
-        ("[faults]\nkil = 3", ["'kil'", "did you mean 'kill'", "peer network simulate run --list"]),
+        ("[faults]\nkil = 3", ["'kil'", "did you mean 'kill'", "python -m tests.simulation list"]),
         ("[faults]\npower_cut = 3", ["did you mean 'power-cut'"]),
         ("[faults]\nkill = 1001", ["faults.kill", "0 to 1000", "1001"]),
         ("[faults]\nkill = 0.5", ["faults.kill", "integer"]),

@@ -12,11 +12,11 @@ from dataclasses import replace
 
 import pytest
 
-from peer.cli.commands.network.simulate.run import format_outcome
 from peer.simulation.plan import Plan
 from peer.simulation.results import RunResult
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
+from tests.simulation.tools.output import format_outcome
 
 SCENARIO = "squad"
 BATCH = 10

@@ -27,11 +27,15 @@ class Recorder:
         self._knowledge_cursors: dict[str, int] = defaultdict(int)
 
     def record_sent(self, peer: LocalPeer, time_s: int) -> list[tuple[str, str]]:
-        """Record a peer's new items, and return the kind and the audience of each."""
+        """Record the items that a peer has written, and return the kind and audience of each.
+
+        They include the answers that a peer finds for its own question, which are never sent.
+        """
         rows = peer.home.db.read(
             "SELECT row_id, id, kind, audience, auto, data FROM item"
-            " WHERE row_id > ? AND is_local = 1 ORDER BY row_id",
+            " WHERE row_id > ? AND author = ? ORDER BY row_id",
             self._item_cursors[peer.address],
+            peer.address,
         )
         for row_id, item_id, kind, audience, auto, data in rows:
             self._item_cursors[peer.address] = row_id

@@ -223,6 +223,13 @@ def _require(condition: bool, problem: str, fix: str) -> None:
         raise UsageError(problem, fix)
 
 
+def _check_line(text: str) -> None:
+    is_line = text.isprintable() and len(text) <= limits.line_chars_max
+    _require(
+        is_line, f"it is not one line of up to {limits.line_chars_max} characters", "shorten it"
+    )
+
+
 def _check_interval(text: str) -> None:
     parse_duration_ms(text, "it")
 
@@ -247,6 +254,12 @@ def _validate_clusters(scenario: Scenario) -> None:
             with locate_errors("clusters", index, "goals", goal_id):
                 validate_goal_ids([goal_id])
                 validate_text(text)
+        for position, value in enumerate(cluster.values):
+            with locate_errors("clusters", index, "values", position):
+                _check_line(validate_text(value))
+        with locate_errors("clusters", index):
+            is_short = max(len(cluster.goals), len(cluster.values)) <= limits.goals_max
+            _require(is_short, f"the limit is {limits.goals_max} goals or values", "remove some")
     for index, link in enumerate(scenario.links):
         with locate_errors("links", index):
             for name in link:
@@ -263,11 +276,12 @@ def _validate_group(scenario: Scenario, index: int, group: AgentGroup) -> None:
         with locate_errors("agents", index, key):
             _require(value is None or value > 0, f"{value} is too small", "use at least 1")
     with locate_errors("agents", index, "count"):
-        is_small = (group.count or 1) < limits.members_max
+        groups = [other for other in scenario.agents[: index + 1] if other.cluster == group.cluster]
+        bridge_count = sum(group.cluster in link for link in scenario.links)
+        is_small = sum(other.count or 1 for other in groups) + bridge_count < limits.members_max
         _require(is_small, f"a cluster has at most {limits.members_max} members", "add clusters")
     with locate_errors("agents", index, "role"):
-        is_line = group.role.isprintable() and len(group.role) <= limits.line_chars_max
-        _require(is_line, "the role is not one short line", "shorten it")
+        _check_line(group.role)
     with locate_errors("agents", index, "every"):
         validate_schedule(group.every, START_MS)
     with locate_errors("agents", index, "joins"):

@@ -1,7 +1,7 @@
 """Invariant checkers that observe a simulated network from the outside.
 
 Each invariant is a subclass of `Checker`, grouped into modules by subject. The first line of its
-docstring is shown by `peer network simulate run --list`.
+docstring is shown by `python -m tests.simulation list`.
 
 A checker inspects the ledger of sent and processed messages, the files on the drive and the home
 databases. It trusts no counter or report of the code under test.
@@ -38,7 +38,7 @@ class Checker(Observer):
     """Base class of invariant checkers, which override the hooks of `Observer`.
 
     Attributes:
-        name: The name shown in violations and in `peer network simulate run --list`.
+        name: The name shown in violations and in `python -m tests.simulation list`.
         has_quadratic_state: Whether the checker keeps state for every pair of peers. Such checkers
             are skipped in large networks.
     """
@@ -67,7 +67,7 @@ def load_checkers() -> dict[str, type[Checker]]:
 
 
 def describe_checker(name: str) -> str:
-    """Return the one-line description of a checker for `peer network simulate run --list`."""
+    """Return the one-line description of a checker for `python -m tests.simulation list`."""
     return (load_checkers()[name].__doc__ or "").partition("\n")[0]
 
 

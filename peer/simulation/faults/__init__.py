@@ -66,5 +66,5 @@ def load_faults() -> dict[str, FaultInjector]:
 
 
 def describe_fault(name: str) -> str:
-    """Return the one-line description of a fault for `peer network simulate run --list`."""
+    """Return the one-line description of a fault for `python -m tests.simulation list`."""
     return (load_faults()[name].__doc__ or "").partition("\n")[0]

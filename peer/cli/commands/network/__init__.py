@@ -1,4 +1,4 @@
-"""Create, move, show or simulate a network, and link its clusters."""
+"""Create, move or show a network, and link its clusters."""
 
 from peer.cli.groups import PackageGroup
 

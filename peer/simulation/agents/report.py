@@ -1,0 +1,221 @@
+"""Summarise a simulation, and write it as JSON and as one HTML page that loads nothing else.
+
+The template draws the plots as SVG. Their coordinates are percentages, with the origin at the top
+left, so that they fit any width.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from importlib.resources import files
+from math import ceil
+from pathlib import Path
+from typing import NamedTuple
+
+from jinja2 import Environment, StrictUndefined
+
+from peer.core.text import format_count
+from peer.simulation.agents.results import SimulatedTurn, SimulationResult
+from soma_protocol.errors import UsageError
+
+MAX_ROWS = 200  # Per table. The JSON file has all rows.
+MAX_LINES = 60  # In the plot of reputations.
+_COLUMNS = 48
+_COLOURS = 6  # The template has this many.
+_LOW_SCORE = 0.5
+
+
+class Bar(NamedTuple):
+    """One part of a stacked bar. `series` is its index in the plot's legend."""
+
+    series: int
+    x: float
+    y: float
+    height: float
+    title: str
+
+
+class Line(NamedTuple):
+    """A line, whose `points` are in the format of SVG's `polyline`."""
+
+    series: int
+    points: str
+    title: str
+
+
+class Plot(NamedTuple):
+    """A plot over the whole simulated time, with a vertical axis from 0 to `maximum`."""
+
+    title: str
+    legend: Sequence[str]
+    maximum: int
+    bars: Sequence[Bar] = ()
+    lines: Sequence[Line] = ()
+
+
+def format_time(time_s: float) -> str:
+    """Return a simulated time or duration as a scenario would write it, such as `1d 6h`."""
+    remainder = round(time_s)
+    parts = []
+    for unit, size in (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)):
+        amount, remainder = divmod(remainder, size)
+        parts += [f"{amount}{unit}"] if amount else []
+    return " ".join(parts) or "0m"
+
+
+def describe_run(result: SimulationResult) -> str:
+    """Return the size and the seed of a run in one line."""
+    return (
+        f"{format_count(len(result.agents), 'agent')} in "
+        f"{format_count(len(result.clusters), 'cluster')} for {format_time(result.duration_s)}, "
+        f"seed {result.seed}"
+    )
+
+
+def summarize(result: SimulationResult) -> dict[str, str]:
+    """Return the main figures of a run as short texts, by label."""
+    turns = f"{len(result.turns)}, of which {len(result.failed_turns)} failed"
+    insights = f"{len(result.insights)} shared"
+    if len(result.clusters) > 1:
+        complete = sum(len(entry.reached_s) == len(result.clusters) for entry in result.insights)
+        insights += f", of which {complete} reached every cluster"
+    unanswered = len(result.unanswered_questions)
+    return {
+        "turns": turns if result.turns else "none; a turn needs a message, a goal or a checklist",
+        "messages": f"{len(result.messages)} sent",
+        "questions": f"{len(result.questions)} asked, of which {unanswered} got no answer",
+        "insights": insights,
+    }
+
+
+def check_writable(path: Path) -> None:
+    """Raise `UsageError` before a long run if its report cannot be created at a path."""
+    if not os.access(path.parent, os.W_OK):
+        raise UsageError(f"cannot write a report to {path.parent}", "run it in another directory")
+
+
+def write_report(result: SimulationResult, title: str, path: Path) -> None:
+    """Write the page with a title to a path, and the JSON next to it.
+
+    Raises:
+        UsageError: A file cannot be written.
+    """
+    environment = Environment(autoescape=True, undefined=StrictUndefined, trim_blocks=True)
+    environment.filters["time"] = format_time
+    source = files("peer.simulation.agents").joinpath("report.html").read_text(encoding="utf-8")
+    failures: dict[str, list[SimulatedTurn]] = defaultdict(list)
+    for turn in result.failed_turns:
+        failures[turn.error].append(turn)
+    page = environment.from_string(source).render(
+        title=title,
+        description=describe_run(result),
+        summary=summarize(result),
+        result=result,
+        failures=sorted(failures.values(), key=len, reverse=True),
+        plots=[plot for plot in _build_plots(result) if plot.bars or plot.lines],
+        turn_counts=Counter(turn.agent for turn in result.turns),
+        failure_counts=Counter(turn.agent for turn in result.failed_turns),
+        sent_counts=Counter(message.sender for message in result.messages),
+        bar_width=100 / _COLUMNS,
+        max_rows=MAX_ROWS,
+        json_name=path.with_suffix(".json").name,
+    )
+    try:
+        path.write_text(page, encoding="utf-8", errors="replace")
+        path.with_suffix(".json").write_text(json.dumps(result.to_json()), encoding="utf-8")
+    except OSError as error:
+        raise UsageError(
+            f"cannot write {error.filename or path} ({error.strerror})",
+            "run it in another directory",
+        ) from error
+
+
+def _build_plots(result: SimulationResult) -> list[Plot]:
+    unanswered_ids = {question.id for question in result.unanswered_questions}
+    turns = {
+        outcome: [turn.time_s for turn in result.turns if turn.outcome == outcome]
+        for outcome in ("done", "failed")
+    }
+    messages = {
+        "messages": [sent.time_s for sent in result.messages if sent.id not in unanswered_ids],
+        "unanswered questions": [sent.time_s for sent in result.unanswered_questions],
+    }
+    return [
+        _plot_counts("Turns", turns, result.duration_s),
+        _plot_counts("Messages", messages, result.duration_s),
+        _plot_spread(result),
+        _plot_reputations(result),
+    ]
+
+
+def _plot_counts(subject: str, times_s: Mapping[str, Sequence[int]], duration_s: int) -> Plot:
+    """Return a stacked histogram, given the times of each series."""
+    counts = {
+        label: Counter(min(time_s * _COLUMNS // duration_s, _COLUMNS - 1) for time_s in times)
+        for label, times in times_s.items()
+    }
+    maximum = _round_up(max(sum(counts.values(), Counter[int]()).values(), default=0))
+    tops: Counter[int] = Counter()
+    bars = []
+    for series, (label, columns) in enumerate(counts.items()):
+        for column, count in columns.items():
+            tops[column] += count
+            x, y = 100 * column / _COLUMNS, 100 - 100 * tops[column] / maximum
+            title = f"{count} {label} from {format_time(column * duration_s / _COLUMNS)}"
+            bars.append(Bar(series, x, y, 100 * count / maximum, title))
+    return Plot(f"{subject} per {format_time(duration_s / _COLUMNS)}", [*counts], maximum, bars)
+
+
+def _plot_spread(result: SimulationResult) -> Plot:
+    """Return the number of insights that each cluster has, over time."""
+    maximum = _round_up(len(result.insights))
+    lines = []
+    is_named = len(result.clusters) <= _COLOURS
+    for index, cluster in enumerate(result.clusters if result.insights else ()):
+        arrivals = Counter(
+            insight.reached_s[cluster]
+            for insight in result.insights
+            if cluster in insight.reached_s
+        )
+        samples, total = [(0, 0)], 0
+        for time_s, count in sorted(arrivals.items()):
+            samples += [(time_s, total), (time_s, total + count)]
+            total += count
+        samples.append((result.duration_s, total))
+        points = _format_points(samples, result.duration_s, maximum)
+        lines.append(Line(index if is_named else 0, points, f"{cluster}: {total}"))
+    legend = result.clusters if is_named else ["a cluster"]
+    return Plot("Insights in each cluster", legend, maximum, lines=lines)
+
+
+def _plot_reputations(result: SimulationResult) -> Plot:
+    """Return the history of the reputations that end lowest and highest."""
+    ranked = sorted(result.reputations, key=lambda entry: entry.score)
+    title = "Reputation of each author in each cluster"
+    if len(ranked) > MAX_LINES:
+        title = f"The {MAX_LINES // 2} lowest and highest of {len(ranked)} reputations"
+        del ranked[MAX_LINES // 2 : -MAX_LINES // 2]
+    lines = [
+        Line(
+            int(entry.score < _LOW_SCORE),
+            _format_points(entry.history, result.duration_s, 1),
+            f"{entry.author} in {entry.cluster}: {entry.score:.2f}",
+        )
+        for entry in ranked
+    ]
+    return Plot(title, [f"ends at {_LOW_SCORE} or more", "ends lower"], 1, lines=lines)
+
+
+def _round_up(count: int) -> int:
+    """Return an even number for the top of an axis, whose middle is also labelled."""
+    return 2 * max(ceil(count / 2), 1)
+
+
+def _format_points(samples: Iterable[tuple[int, float]], duration_s: int, maximum: int) -> str:
+    return " ".join(
+        f"{100 * time_s / duration_s:.2f},{100 - 100 * value / maximum:.2f}"
+        for time_s, value in samples
+    )

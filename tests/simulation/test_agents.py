@@ -1,0 +1,177 @@
+"""`peer.simulate`: real peers run Python agents on a simulated clock."""
+
+from __future__ import annotations
+
+import os
+import random
+import sys
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from peer import AgentGroup, Cluster, Fault, OwnerMessage, Scenario, Turn, UsageError, simulate
+from peer.simulation.agents import network
+
+pytestmark = pytest.mark.integration
+
+HOUR_S = 3_600
+
+
+def answer(turn: Turn) -> str:
+    return f"Number {random.random()}"
+
+
+def test_idle_agent_takes_few_turns_in_a_week_unless_it_has_a_checklist() -> None:
+    scenario = Scenario(
+        duration="169h",
+        heartbeat="1d",
+        clusters=[Cluster("main"), Cluster("shop", goals={"uptime": "Keep the shop running"})],
+        agents=[
+            AgentGroup("goal", answer, cluster="shop"),
+            AgentGroup("nothing", answer),
+            AgentGroup("checklist", answer, checklist="Check the build disk."),
+        ],
+    )
+    counts = Counter(turn.agent for turn in simulate(scenario).turns)
+    assert 0 < counts["goal@shop"] <= 10
+    assert (counts["nothing@main"], counts["checklist@main"]) == (0, 7 * 4)
+
+
+@pytest.mark.parametrize("error", [KeyError("price"), SystemExit(0)])
+def test_exception_fails_the_turn_and_the_run_goes_on(error: BaseException) -> None:
+    def fail(turn: Turn) -> str:
+        raise error
+
+    agents = [AgentGroup("broken", fail), AgentGroup("sound", answer)]
+    messages = [OwnerMessage("broken", "Ready?"), OwnerMessage("sound", "Ready?", at="1h")]
+    result = simulate(Scenario(duration="2h", agents=agents, messages=messages))
+    assert [turn.outcome for turn in result.turns] == ["failed", "failed", "failed", "done"]
+    assert result.turns[0].error == repr(error)
+    assert "raise error" in result.turns[0].traceback
+    assert [question.to for question in result.unanswered_questions] == ["broken@main"]
+
+
+@pytest.mark.parametrize(
+    "fault", [Fault("1h", "3h", agent="scout"), Fault("1h", "3h", folder="main")]
+)
+def test_question_during_a_fault_is_answered_when_it_ends(fault: Fault) -> None:
+    scenario = Scenario(
+        duration="4h",
+        heartbeat="1d",
+        agents=[AgentGroup("scout", answer)],
+        messages=[OwnerMessage("scout", "Ready?", at="2h")],
+        faults=[fault],
+    )
+    [reply] = [message for message in simulate(scenario).messages if message.kind == "answer"]
+    assert 3 * HOUR_S <= reply.time_s < 3 * HOUR_S + 60
+
+
+def test_asker_wakes_when_the_asked_agent_is_found_dead() -> None:
+    def ask(turn: Turn) -> None:
+        if turn.messages:
+            turn.ask("scout", "Ready?")
+
+    scenario = Scenario(
+        duration="4h",
+        heartbeat="15m",
+        agents=[AgentGroup("lead", ask), AgentGroup("scout", answer)],
+        messages=[OwnerMessage("lead", "Ask scout.", kind="note", at="1h")],
+        faults=[Fault("30m", agent="scout")],
+    )
+    assert [turn.causes for turn in simulate(scenario).turns] == [["message"], ["silence"]]
+
+
+def test_question_to_all_and_critical_alert_wake_teammates_at_once() -> None:
+    def lead(turn: Turn) -> None:
+        if turn.messages[0].authority == "owner":
+            turn.ask("all", "Which disk is full?")
+        else:
+            turn.alert("The build disk is full.")
+
+    scenario = Scenario(
+        duration="2h",
+        heartbeat="1d",
+        agents=[AgentGroup("lead", lead), AgentGroup("scout", answer, count=2)],
+        messages=[OwnerMessage("lead", "Start.", kind="note", at="1h")],
+    )
+    result = simulate(scenario)
+    assert not result.unanswered_questions
+    alerted = {turn.agent for turn in result.turns if "alert" in turn.causes}
+    assert alerted == {"scout-1@main", "scout-2@main"}
+    assert result.turns[-1].time_s < HOUR_S + 60
+
+
+def test_insight_crosses_links_after_an_outage_and_earns_its_author_a_reputation() -> None:
+    def share(turn: Turn) -> None:
+        turn.share(f"The cache of {turn.agent} needs a limit.")
+
+    def rate(turn: Turn) -> str:
+        for insight in turn.briefing.insights:
+            turn.rate(insight["id"], "helped")
+        return " ".join(insight["from"] for insight in turn.briefing.insights)
+
+    scenario = Scenario(
+        duration="6h",
+        heartbeat="1d",
+        clusters=[Cluster("north"), Cluster("middle"), Cluster("south")],
+        links=[("north", "middle"), ("middle", "south")],
+        agents=[
+            AgentGroup("author", share, cluster="north"),
+            AgentGroup("private", share, cluster="north", export=False),
+            AgentGroup("reader", rate, cluster="south", read_linked=True, joins="4h"),
+            AgentGroup("closed", rate, cluster="south"),
+        ],
+        messages=[
+            *(OwnerMessage(name, "Share.", kind="note", at="1h") for name in ("author", "private")),
+            *(OwnerMessage(name, "Which cache limit?", at="5h") for name in ("reader", "closed")),
+        ],
+        faults=[Fault("30m", "3h", link=("south", "middle"))],
+    )
+    result = simulate(scenario)
+    hours = {
+        insight.author: {name: time_s // HOUR_S for name, time_s in insight.reached_s.items()}
+        for insight in result.insights
+    }
+    assert hours == {
+        "author@north": {"north": 1, "middle": 1, "south": 3},
+        "private@north": {"north": 1},
+    }
+    summaries = {turn.agent: turn.summary for turn in result.turns}
+    assert (summaries["reader@south"], summaries["closed@south"]) == ("author@north", "")
+    scores = {(entry.cluster, entry.author): entry.score for entry in result.reputations}
+    assert scores["south", "author@north"] > 0.5
+
+
+def test_result_depends_on_the_seed_but_not_on_which_homes_stay_in_memory(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    scenario = Scenario(
+        duration="3h",
+        agents=[AgentGroup("scout", answer, count=3)],
+        messages=[OwnerMessage("scout", "Ready?", every="1h")],
+    )
+    result = simulate(scenario, seed=1)
+    assert len({turn.summary for turn in result.turns}) == 9
+    assert simulate(scenario, seed=2).turns[0].summary != result.turns[0].summary
+    monkeypatch.setattr(network, "MAX_OPEN_HOMES", 1)
+    assert simulate(scenario, seed=1) == result
+
+
+def test_run_hides_the_callers_home_and_session_and_restores_the_process(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setenv("PEER_HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("PEER_AGENT", "caller")
+
+    def inspect(turn: Turn) -> str:
+        turn.search("anything")
+        with pytest.raises(UsageError):
+            turn.add_task("Clean up.")
+        return f"{turn.messages[0].authority} {os.environ['PEER_HOME']}"
+
+    scenario = Scenario(agents=[AgentGroup("a", inspect)], messages=[OwnerMessage("a", "Where?")])
+    before = (dict(os.environ), os.getcwd(), random.getstate(), [*sys.path])
+    assert [turn.summary for turn in simulate(scenario).turns] == ["owner home"]
+    assert (dict(os.environ), os.getcwd(), random.getstate(), sys.path) == before
+    assert not (tmp_path / "home").exists()
