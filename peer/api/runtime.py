@@ -37,7 +37,7 @@ class RuntimeApi(PeerBase):
     def tick(self, progress: Callable[[int, int, str], None] | None = None) -> TickReport:
         """Run one tick: receive, process, check liveness, deliver and write a heartbeat.
 
-        The agents that this peer hosts are ticked too. A tick is safe to repeat and to kill.
+        Its agents and bridges are ticked too. A tick is safe to repeat and to kill.
 
         Args:
             progress: Called during long work with the completed count, the total and a label.
@@ -53,6 +53,7 @@ class RuntimeApi(PeerBase):
         """
         from peer.core.clock import SystemClock
         from peer.core.tick_report import TickReport
+        from peer.governance.authorization import get_authorization
         from peer.health.self_checks import enable_builtin_checks
         from peer.tick.runner import announce_next_tick, reporting_errors, run_monitored_tick
 
@@ -68,6 +69,10 @@ class RuntimeApi(PeerBase):
                 from peer.tick.agents import tick_agents
 
                 tick_agents(peer, report)
+            if (roster := get_authorization(peer).roster) and roster.linked:
+                from peer.tick.hosted_bridges import tick_bridges
+
+                tick_bridges(peer, report)
             return report
         except ShareUnavailableError:
             if not peer.identity.is_removable:

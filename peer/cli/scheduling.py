@@ -60,12 +60,8 @@ def schedule_new_peer(invocation: Invocation, identity: Identity, every: str | N
             allow_service(peer_invocation.home, *peer_invocation.identity())
     except SomaError as error:
         warnings = [f"{identity.name} will not sync automatically: {error}"]
-    # `peer network link add` schedules two peers, but each warning should appear only once.
-    printed = click.get_current_context().meta.setdefault(__name__, set())
     for text in warnings:
-        if text not in printed:
-            output.print_warning(text)
-    printed.update(warnings)
+        output.print_warning(text)
     return cron
 
 

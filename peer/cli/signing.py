@@ -64,9 +64,6 @@ root_key_option = context_option(
     type=expand_user_path,
     help="Folder to which `peer steward offline` moved your root key",
 )
-link_option = click.option(
-    "--link", metavar="C", help="Let the peer forward knowledge from cluster C as a bridge"
-)
 scope_option = click.option(
     "--scope", metavar="S", help="For a peer, a cluster or a region  [default: the network]"
 )

@@ -8,6 +8,7 @@
     due_ticks    The scheduled ticks that are due.
     watcher      Detection of new files, by change notifications or polling.
     agents       The ticks of the agents that the peer hosts.
+    bridges      The ticks of its bridges to other clusters.
     alerts       Detection of critical alerts in feeds.
 
 Only the daemon process touches the shared folder, so a process that hangs on a drive can always be

@@ -21,6 +21,7 @@ from peer.core.task_environment import slot_lock_name
 from peer.core.tick_report import TickReport
 from peer.daemon.agents import HostedAgents
 from peer.daemon.alerts import FeedTracker
+from peer.daemon.bridges import HostedBridges
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.waiter import Waiter
 from peer.daemon.watcher import ChangeNotifier, FolderScanner
@@ -93,6 +94,7 @@ class DaemonLoop:
         self._polling_reason: str | None = None  # Set if change notifications have failed.
         self._scanner = FolderScanner(peer, notifier if isinstance(notifier, FeedTracker) else None)
         self._agents = HostedAgents(peer)
+        self._bridges = HostedBridges(peer)
         self._unsent = UnsentMonitor(peer.home.db)
         self._identity_files = stat_identity_files(self._peer.folder)
         self.change_notified = False  # Set by the notifier's callback before it wakes the waiter.
@@ -126,6 +128,7 @@ class DaemonLoop:
         finally:
             self._peer.is_resident = False
             self._agents.close()
+            self._bridges.close()
 
     def _run_ticks(self) -> bool:
         reason: str | None = "start"
@@ -141,6 +144,8 @@ class DaemonLoop:
                 return True
             if reason is not None:
                 self._tick(reason)
+            if not self._outage_backoff_ms:
+                self._bridges.tick_due()
             has_ticked = self._tick_agents() or reason is not None
             if not has_ticked and (wait_ms := self._get_wait_ms()) > 0:
                 self._waiter.wait(wait_ms)
@@ -208,6 +213,8 @@ class DaemonLoop:
                 return "schedule"
             scan_at_ms = self._earliest_scan_ms if self.change_notified else self._next_scan_ms
             if self._now_ms() >= scan_at_ms and self._scan():
+                return "change"
+            if self._bridges.has_news_for_host():
                 return "change"
         except ShareError as error:
             self._handle_outage(error)
@@ -308,6 +315,7 @@ class DaemonLoop:
             return
         if self._schedule.wait_ms() == 0 or reason in ("schedule", "share"):
             self._agents.schedule_all()
+            self._bridges.schedule_all()
         self._schedule.record_tick(peer.next_tick_ms)
         self._last_tick_wall_ms = wall_ms
         self._last_tick_ms = started_ms

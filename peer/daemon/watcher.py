@@ -50,9 +50,11 @@ class ChangeNotifier(Protocol):
 class FolderScanner:
     """Detector of new files in the folders from which a peer receives mail and documents."""
 
-    def __init__(self, peer: LocalPeer, tracker: FeedTracker | None = None) -> None:
+    def __init__(
+        self, peer: LocalPeer, tracker: FeedTracker | None = None, *, is_bridge: bool = False
+    ) -> None:
         self._peer = peer
-        self._alerts = AlertScanner(peer, tracker)
+        self._alerts = AlertScanner(peer, tracker, is_bridge=is_bridge)
         self._known: dict[str, set[str]] = {}
         self.folders: dict[str, NameFilter] = {}
         self.select_folders()

@@ -402,7 +402,7 @@ def describe_missing_root(peer: LocalPeer, bridge: str) -> str | None:
     for link in linked_clusters(member.roles if member else ()):
         if roster and roster.get_linked_root(link) is None:
             return (
-                f"ask a steward to run `peer member admit {peer.short_name(bridge)} --link {link} "
-                f"--root ROOT`, with the root that `peer network show` prints in {link}"
+                f"ask a steward to run the command that `peer network link` prints on the machine "
+                f"of {peer.short_name(bridge)}, which pins the root of {link}"
             )
     return None

@@ -78,25 +78,25 @@ def load_pending_key(peer: LocalPeer) -> Signer | None:
 
 
 def format_admit_command(peer: LocalPeer) -> str:
-    """Return the `peer member admit` command with which a steward admits the local peer's key."""
+    """Return the command with which a steward admits the local peer's key."""
+    member = get_authorization(peer).find_member(peer.name)
+    is_member = member is not None and member.active
+    for source in () if is_member else peer.home.state.list_suffixes(state_keys.PENDING_LINK):
+        if source_root := peer.home.state.get(state_keys.PENDING_LINK[source]):
+            return format_bridge_command(peer, source, source_root)
     fingerprint = format_fingerprint(
         compute_fingerprint((load_pending_key(peer) or peer.signer).public)
     )
-    links = [
-        format_link_options(peer, source)
-        for source in peer.home.state.list_suffixes(state_keys.PENDING_LINK)[:1]
-    ]
-    member = get_authorization(peer).find_member(peer.name)
-    rekey_option = " --rekey" if member is not None and member.active else ""
-    return (
-        f"peer member admit {peer.name}{rekey_option}{''.join(links)} --fingerprint {fingerprint}"
-    )
+    return f"peer member admit {peer.name}{' --rekey' * is_member} --fingerprint {fingerprint}"
 
 
-def format_link_options(peer: LocalPeer, source: str) -> str:
-    """Return the `peer member admit` options that make this peer a bridge from cluster `source`."""
-    root = peer.home.state.get(state_keys.PENDING_LINK[source])
-    return f" --link {source}" + (f" --root {root}" if root else "")
+def format_bridge_command(peer: LocalPeer, source: str, source_root: str) -> str:
+    """Return the command that admits the local peer as a bridge from a cluster with that root."""
+    from peer.governance.link_codes import format_link_command
+
+    key = (load_pending_key(peer) or peer.signer).key
+    root = get_authorization(peer).trust.hash
+    return format_link_command(peer.address, key, root, source, source_root)
 
 
 def rotate_key(peer: LocalPeer) -> None:

@@ -13,5 +13,5 @@ original author's signature.
 - `ingest` accepts the items that a bridge has forwarded.
 - `audit` checks other bridges.
 - `summarize` describes the local cluster, and `summaries` passes such summaries on.
-- `status` creates links and reports their state, and `bridges` admits their bridges.
+- `status` creates links and reports their state, and `bridges` signs them.
 """

@@ -1,83 +1,85 @@
-"""Complete a link that `status.create_link` has requested: admit its bridges and schedule them.
+"""Sign the stewards' part of a link that `status.create_link` has requested.
 
-A link has one bridge in each cluster. The functions here identify it by one identity from each of
-the two clusters.
+A link has one bridge in each cluster. A steward of each cluster admits that bridge and pins the
+other cluster's root, in one roster.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager
 from functools import partial
 
-from peer.gossip.status import LinkStatus, list_link_statuses, read_root_fingerprint
-from peer.scheduling.select import find_tick_runner
-from peer.stewards.admission import admit_peer
-from peer.stewards.signing import SigningSession
-from peer.storage.paths import Identity, list_identities
-from soma_protocol.errors import SomaError
+from peer.governance.link_codes import LinkCode
+from peer.stewards.admission import (
+    LinkRequest,
+    add_linked_root,
+    admit_peer,
+    fetch_applicant_card,
+    sign_next_roster,
+)
+from peer.stewards.describe import format_key_fingerprint
+from peer.stewards.signing import SigningSession, get_roster_and_draft
+from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.governance.documents import Roster
 
-LinkSides = tuple[Identity, Identity]
 
-
-def list_link_ends(home: str, sides: LinkSides) -> list[LinkStatus]:
-    """Return the status of both directions of one link."""
-    clusters = {side.cluster for side in sides}
-    return [end for end in list_link_statuses(home) if {end.source, end.cluster} == clusters]
-
-
-def admit_bridges(
-    home: str,
-    sides: LinkSides,
-    open_session: Callable[[str], AbstractContextManager[SigningSession | None]],
-    on_error: Callable[[str, SomaError], object],
-) -> None:
-    """Admit each bridge of a link whose cluster has a steward's key in this home.
+def admit_bridge(signing: SigningSession, code: LinkCode, *, endorsement: bool | None) -> None:
+    """Admit the bridge that a code names, and pin the root of its source. Idempotent.
 
     Args:
-        home: The home directory.
-        sides: One identity from each cluster.
-        open_session: Opens a signing session for a shared folder. It yields None if this home has
-            no steward's key for that folder.
-        on_error: Called with a cluster and the error that prevented the admission there. The other
-            bridge is still admitted.
+        signing: The session of a steward of `code.cluster`.
+        code: The bridge's request.
+        endorsement: Whether the link requires endorsements, or None to leave that unchanged.
+
+    Raises:
+        HumanNeededError: The code is mistyped, or the bridge's key or the local root is another.
+        NotFoundError: The bridge's request to join has not arrived in the shared folder.
+        WaitingError: Other stewards must also sign.
     """
-    by_cluster = {side.cluster: side for side in sides}
-    for end in list_link_ends(home, sides):
-        if end.admit_command is None and end.pin_command is None:
-            continue
-        root = read_root_fingerprint(home, by_cluster[end.source])
-        try:
-            with open_session(by_cluster[end.cluster].share) as signing:
-                if signing is not None:
-                    signing.retry_on_conflict(partial(_admit_bridge, signing, end, root))
-        except SomaError as error:
-            on_error(end.cluster, error)
-
-
-def _admit_bridge(signing: SigningSession, end: LinkStatus, root: str) -> tuple[Roster, bool]:
-    """Admit a bridge of this home and pin the root of the cluster that it forwards from."""
-    return admit_peer(
-        signing, end.bridge, None, reuse=False, confirm=lambda _: False, link=end.source, root=root
+    try:
+        key = fetch_applicant_card(signing, code.bridge).key
+    except NotFoundError as error:
+        raise NotFoundError(
+            f"the shared folder of {code.cluster} has no valid request of the bridge {code.bridge}",
+            "try again once the folder has synced, or have `peer network link add DIR` repeated",
+        ) from error
+    if code.digest != code.compute_digest(key, signing.load_catalog().trust.hash):
+        raise HumanNeededError(
+            f"the code does not match the key of {code.bridge} or the root of {code.cluster}",
+            "copy it again from `peer network link` on the bridge's machine. If it still fails, "
+            "the shared folder was tampered with, and the other side must remove the link",
+        )
+    admit = partial(
+        admit_peer,
+        signing,
+        code.bridge,
+        format_key_fingerprint(key),
+        reuse=False,
+        confirm=lambda _: False,
+        link=LinkRequest(code.source, code.source_root, endorsement),
     )
+    signing.retry_on_conflict(admit)
 
 
-def iter_unscheduled_bridges(
-    home: str, sides: LinkSides, ends: list[LinkStatus]
-) -> Iterator[Identity]:
-    """Yield the bridges in this home that neither a scheduler nor a daemon runs.
+def set_endorsement(signing: SigningSession, cluster: str, *, is_required: bool) -> None:
+    """Sign whether a linked cluster's insights reach agents only after an endorsement.
 
-    Args:
-        home: The home directory.
-        sides: One identity from each cluster.
-        ends: The result of `list_link_ends`.
+    Raises:
+        NotFoundError: The roster has no such link.
+        WaitingError: Other stewards must also sign.
     """
-    networks = {side.cluster: side.network for side in sides}
-    peers = list_identities(home, "peers", errors=[])
-    for end in ends:
-        bridge = (end.bridge, end.cluster, networks[end.cluster])
-        for folder, identity in peers:
-            is_bridge = end.local and (identity.name, identity.cluster, identity.network) == bridge
-            if is_bridge and not find_tick_runner(folder, identity):
-                yield identity
+
+    def attempt() -> tuple[None, bool]:
+        current, draft = get_roster_and_draft(signing, signing.load_catalog())
+        root = draft.get_linked_root(cluster)
+        if root is None:
+            raise NotFoundError(
+                f"{draft.cluster} has no link with {cluster}", "list them with `peer network link`"
+            )
+        linked = add_linked_root(draft, cluster, root, is_required)
+        assert isinstance(current.body, Roster)
+        is_changed = linked != current.body.linked
+        if is_changed:
+            sign_next_roster(signing, current, draft, linked=linked)
+        return None, is_changed
+
+    signing.retry_on_conflict(attempt)

@@ -10,11 +10,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
+from peer.core.agent_config import find_host_folder
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import fetch_marker
 from peer.core.text import JsonModel, Row, format_timestamp
-from peer.delivery.key_state import load_pending_key
+from peer.delivery.key_state import format_bridge_command
 from peer.gossip.link import get_forwarding_budget
 from peer.governance.authorization import get_authorization
 from peer.governance.pinning import format_root_fingerprint
@@ -26,6 +27,7 @@ from peer.storage import state_keys
 from peer.storage.knowledge.relays import PendingForward
 from peer.storage.paths import Identity, get_identity_dir, list_identities
 from soma_protocol.errors import ShareError, UsageError
+from soma_protocol.governance.documents import LinkedCluster
 from soma_protocol.records import record, replace
 from soma_protocol.relay import linked_clusters
 
@@ -40,8 +42,8 @@ class LinkStatus(JsonModel):
         source: The cluster that items are forwarded from.
         cluster: The cluster that items are forwarded to.
         bridge: The bridge's name in `cluster`.
-        admit_command: The command that a steward of `cluster` must run first, or None if it is
-            authorized.
+        admit_command: The command that a steward of `cluster` must run first, or None if the
+            bridge is admitted and the root of `source` is pinned.
         last_forwarded_at: When the bridge last forwarded an item.
         remaining_allowance: How many more items this week's budget allows.
         waiting: Queued items, each with `id`, `kind`, `text`, `until` and `reason`.
@@ -50,9 +52,10 @@ class LinkStatus(JsonModel):
         error: The error that makes the shared folder unavailable, if any.
         active: Whether both directions are authorized, so that items are forwarded (LINK-8).
         local: Whether the bridge is in this home. If not, only its authorization is known.
-        pin_command: The command that a steward of `cluster` must run before messages and receipts
-            from `source` can be verified.
         outage_since: When a tick first found the shared folder unavailable.
+        requires_endorsement: Whether agents in `cluster` get these insights only once endorsed.
+        agents: The agents of `cluster`, if the caller has added them. Each has `name`, `machine`,
+            `is_local`, `exports_insights` and `reads_linked_insights`.
     """
 
     source: str
@@ -67,8 +70,9 @@ class LinkStatus(JsonModel):
     error: str | None
     active: bool = False
     local: bool = True
-    pin_command: str | None = None
     outage_since: str | None = None
+    requires_endorsement: bool = False
+    agents: tuple[Row, ...] = ()
 
 
 def describe_link_exposure(home: str, sides: tuple[Identity, Identity]) -> str | None:
@@ -102,6 +106,8 @@ def create_link(home: str, local: tuple[str, Identity], path: str, name: str | N
         UsageError: The two clusters cannot be linked. Errors of `join_network` also propagate.
     """
     local_identity = local[1]
+    if find_host_folder(local[0]):
+        raise UsageError("an agent cannot be a bridge", "leave out --as, and one is created")
     cluster, _ = verify_network_marker(fetch_marker(path, home), None)
     if cluster == local_identity.cluster:
         raise UsageError(
@@ -115,25 +121,19 @@ def create_link(home: str, local: tuple[str, Identity], path: str, name: str | N
     ):
         make_link_role(source, destination)
     if _is_mailbox(*local):
-        bridge_name = (
-            _find_bridge_name(home, cluster, local_identity.cluster) or cluster.partition(".")[0]
-        )
+        bridge_name = _choose_bridge_name(home, cluster, local_identity.cluster)
         local_identity = _join_for_link(
             home, local_identity.share, bridge_name, local_identity.network
         ).identity
         local = _get_identity_dir(home, local_identity), local_identity
-    name = (
-        name
-        or _find_bridge_name(home, local_identity.cluster, cluster)
-        or local_identity.cluster.partition(".")[0]
-    )
+    name = name or _choose_bridge_name(home, local_identity.cluster, cluster)
     joined = _join_for_link(home, path, name)
     remote = _get_identity_dir(home, joined.identity), joined.identity
     for (folder, identity), counterpart in ((local, joined.identity), (remote, local_identity)):
         with _open_identity(folder, identity) as peer, peer.home.transaction():
             peer.home.state.put(
                 state_keys.PENDING_LINK[counterpart.cluster],
-                read_root_fingerprint(home, counterpart),
+                _read_root_fingerprint(home, counterpart),
             )
     return joined
 
@@ -142,7 +142,7 @@ def _join_for_link(home: str, path: str, name: str, root: str | None = None) -> 
     return join_network(home, path, name, root, SystemClock(), SystemEntropy(), for_link=True)
 
 
-def read_root_fingerprint(home: str, identity: Identity) -> str:
+def _read_root_fingerprint(home: str, identity: Identity) -> str:
     """Return the fingerprint of the newest root that a peer of this home trusts."""
     with _open_identity(_get_identity_dir(home, identity), identity) as peer:
         return format_root_fingerprint(get_authorization(peer).trust.hash)
@@ -159,23 +159,30 @@ def _is_mailbox(folder: str, identity: Identity) -> bool:
         return get_authorization(peer).is_mailbox
 
 
-def _find_bridge_name(home: str, linked_cluster: str, member_cluster: str) -> str | None:
-    """Return the name of the home's bridge to `linked_cluster` in `member_cluster`, if any."""
+def _choose_bridge_name(home: str, linked_cluster: str, member_cluster: str) -> str:
+    """Return the existing or a new name for a bridge to `linked_cluster` in `member_cluster`."""
+    name = linked_cluster.partition(".")[0]
+    is_taken = False
     for folder, identity in list_identities(home, "peers", errors=[]):
         if identity.cluster == member_cluster:
             with _open_identity(folder, identity) as peer:
                 if linked_cluster in _list_source_clusters(peer):
                     return identity.name
-    return None
+            is_taken |= identity.name == name and not identity.for_link
+    return f"{name}-link" if is_taken else name
 
 
 def list_link_statuses(home: str) -> list[LinkStatus]:
     """Return the status of each link direction in a home, then of bridges in other homes."""
     statuses = []
     external_bridges = dict[tuple[str, str], list[str]]()
+    endorsed_links = set[tuple[str, str]]()
     with ExitStack() as stack:
-        identities = list_identities(home, "peers", errors=[])
-        opened = [stack.enter_context(_open_identity(*entry)) for entry in identities]
+        opened = [
+            stack.enter_context(_open_identity(folder, identity))
+            for folder, identity in list_identities(home, "peers", errors=[])
+            if not find_host_folder(folder)  # An agent is never a bridge.
+        ]
         peers = [peer for peer in opened if not peer.home.state.get(state_keys.HAS_LEFT)]
         for peer in peers:
             folder_error = None
@@ -189,6 +196,11 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
             for member in roster.members if roster else ():
                 for source in linked_clusters(member.roles) if member.active else ():
                     external_bridges[source, peer.identity.cluster] = _list_bridges(peer, source)
+            endorsed_links |= {
+                (link.cluster, peer.identity.cluster)
+                for link in (roster and roster.linked) or ()
+                if link.requires_endorsement
+            }
             for source in _list_source_clusters(peer):
                 remote_identities = [other for other in peers if other.identity.cluster == source]
                 statuses.append(_build_status(peer, source, remote_identities, folder_error))
@@ -201,6 +213,7 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
         replace(
             status,
             active={(status.source, status.cluster), (status.cluster, status.source)} <= authorized,
+            requires_endorsement=(status.source, status.cluster) in endorsed_links,
         )
         for status in statuses
     ] + [
@@ -216,6 +229,7 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
             other_bridges=tuple(names[1:]),
             error=None,
             local=False,
+            requires_endorsement=(source, cluster) in endorsed_links,
         )
         for (source, cluster), names in sorted(external_bridges.items())
     ]
@@ -294,22 +308,25 @@ def _list_bridges(peer: LocalPeer, source: str) -> list[str]:
     ]
 
 
+def _find_link(peer: LocalPeer, source: str) -> LinkedCluster | None:
+    roster = get_authorization(peer).roster
+    links = (roster and roster.linked) or ()
+    return next((link for link in links if link.cluster == source), None)
+
+
 def _build_status(
     peer: LocalPeer, source: str, remote_identities: list[LocalPeer], folder_error: str | None
 ) -> LinkStatus:
     authorization = get_authorization(peer)
     home = peer.home
     bridges = _list_bridges(peer, source)
-    command = f"peer member admit {peer.name} --link {source}"
-    if remote_identities:
-        newest_root = get_authorization(remote_identities[0]).trust.hash
-        command += f" --root {format_root_fingerprint(newest_root)}"
     is_authorized = authorization.member is not None and peer.name in bridges
-    fingerprint_option = "" if authorization.member else f" --fingerprint {peer.fingerprint}"
-    is_root_pinned = (
-        authorization.roster is not None
-        and authorization.roster.get_linked_root(source) is not None
-    )
+    source_root = home.state.get(state_keys.PENDING_LINK[source])
+    if remote_identities:
+        source_root = format_root_fingerprint(get_authorization(remote_identities[0]).trust.hash)
+    admit_command = None
+    if source_root and not (is_authorized and _find_link(peer, source)):
+        admit_command = format_bridge_command(peer, source, source_root)
     last_forward_ms = home.relays.get_last_forward_ms(peer.address)
     outage = home.problems.get_outage()
     used = home.relays.count_forwarded(peer.address, source, home.state.age_days - 7)
@@ -322,15 +339,11 @@ def _build_status(
     ]
     texts = {node.id: node.text for node in nodes}
     kinds = {node.id: node.kind for node in nodes}
-    pin_command = None
-    if is_authorized and remote_identities and not is_root_pinned:
-        pin_command = command if load_pending_key(peer) is None else f"{command} --rekey"
     return LinkStatus(
         source=source,
         cluster=peer.identity.cluster,
         bridge=peer.name,
-        admit_command=None if is_authorized else command + fingerprint_option,
-        pin_command=pin_command,
+        admit_command=admit_command,
         last_forwarded_at=None if last_forward_ms is None else format_timestamp(last_forward_ms),
         remaining_allowance=max(get_forwarding_budget(authorization, source) - used, 0)
         if is_authorized

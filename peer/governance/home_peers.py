@@ -14,7 +14,7 @@ from peer.core.agent_config import find_host_folder, list_agent_folders
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.governance.authorization import get_authorization
 from peer.storage import Home
-from peer.storage.paths import get_home_root, get_identity_dir, read_identity
+from peer.storage.paths import get_home_root, get_identity_dir, list_identities, read_identity
 from soma_protocol.errors import HomeError, SomaError
 
 
@@ -83,6 +83,30 @@ def open_hosted_agent(host: LocalPeer, folder: str) -> LocalPeer:
     agent.raw_share = host.raw_share
     agent.should_continue = host.should_continue
     return agent
+
+
+def list_bridge_folders(host: LocalPeer, *, include_remote: bool = False) -> list[str]:
+    """Return the directories of the bridges that a peer's scheduled job and service tick.
+
+    A steward's own peer cannot forward, so it has a separate bridge in its cluster.
+
+    Args:
+        host: The peer.
+        include_remote: Whether to add the home's identities in the linked clusters.
+    """
+    authorization = get_authorization(host)
+    roster = authorization.roster
+    if host.folder is None or roster is None or not roster.linked:
+        return []
+    if not (authorization.is_mailbox or authorization.linked_clusters):
+        return []
+    clusters = {link.cluster for link in roster.linked if include_remote}
+    clusters |= {roster.cluster} if authorization.is_mailbox else set()
+    return [
+        folder
+        for folder, identity in list_identities(get_home_root(host.folder), "peers", errors=[])
+        if identity.for_link and identity.cluster in clusters and folder != host.folder
+    ]
 
 
 def is_in_this_home(peer: LocalPeer, address: str) -> bool:

@@ -64,11 +64,10 @@ from soma_protocol.errors import (
     UsageError,
     WrongShareError,
 )
-from soma_protocol.governance.documents import ROOT, ROSTER, Roster, Ticket
+from soma_protocol.governance.documents import ROOT, ROSTER, Roster
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import record, replace
-from soma_protocol.relay import linked_clusters
 from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprint
 from soma_registry import peer_folder, steward_documents
 from soma_registry.batch import get_batching
@@ -88,7 +87,6 @@ class JoinResult:
             being trusted on first use.
         admit_command: The command that a steward must run, or None if there is no need for one.
         warning: A warning about the location of the home or the shared folder, if any.
-        links: The clusters from which the invitation lets the peer forward knowledge.
         pending: Set while the admitter of the invitation has not decided.
     """
 
@@ -98,7 +96,6 @@ class JoinResult:
     pinned: bool
     admit_command: str | None
     warning: str | None
-    links: tuple[str, ...] = ()
     pending: PendingJoin | None = None
 
 
@@ -373,8 +370,8 @@ def join_by_code(
     own_keys = keys.list_public_keys(folder) if os.path.exists(folder) else []
     if member is not None and "active" in map(member.get_key_state, own_keys):
         joined = join_network(home, share_path, code.name, code.root, clock, entropy)
-        return replace(joined, admit_command=None, links=linked_clusters(member.roles))
-    links = linked_clusters(_find_usable_ticket(network, code, clock.wall_ms()).roles)
+        return replace(joined, admit_command=None)
+    _check_ticket_usable(network, code, clock.wall_ms())
     for refused in pending_join.list_refused_peers(home):
         if refused[0] != folder:
             pending_join.discard_peer(*refused)
@@ -383,7 +380,7 @@ def join_by_code(
     with closing(create_database(folder, network, clock, entropy)) as database:
         with database.transaction():
             database.state.delete(state_keys.HAS_LEFT)
-        identity, _ = ensure_identity(home, network, entropy, None, for_link=bool(links))
+        identity, _ = ensure_identity(home, network, entropy, None, for_link=False)
         peer = open_peer(folder, identity, clock=clock, entropy=entropy, home=database)
         pending = pending_join.wait_for_admission(peer, on_wait)
     return JoinResult(
@@ -393,13 +390,12 @@ def join_by_code(
         pinned=True,
         admit_command=None,
         warning=network.warning,
-        links=links,
         pending=pending,
     )
 
 
-def _find_usable_ticket(network: VerifiedNetwork, code: InvitationCode, now_ms: int) -> Ticket:
-    """Return a code's ticket, or raise `JoinRefusedError` if a request would be in vain."""
+def _check_ticket_usable(network: VerifiedNetwork, code: InvitationCode, now_ms: int) -> None:
+    """Raise `JoinRefusedError` if a request with a code would be in vain."""
     member = network.roster.get_member(code.name)
     if member is not None and member.active:
         raise JoinRefusedError(code.name, "used")
@@ -410,7 +406,6 @@ def _find_usable_ticket(network: VerifiedNetwork, code: InvitationCode, now_ms: 
     if admitter is None or admitter.get_key_state(ticket.admitter_key) != "active":
         raise JoinRefusedError(code.name, "cancelled")
     pending_join.check_ticket(network.share, network.identity, ticket, now_ms)
-    return ticket
 
 
 def _store_request(

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from peer.core import keys
 from peer.core.effective_documents import apply_revocations
@@ -49,6 +48,20 @@ from soma_registry import peer_folder
 
 # The steward's reason for replacing a member's key, or None if none was given.
 KeyChange = Literal["rekey", "compromised", "reuse"] | None
+
+
+class LinkRequest(NamedTuple):
+    """A link as a steward wants it in the roster.
+
+    Attributes:
+        cluster: The linked cluster.
+        root: Its root fingerprint.
+        requires_endorsement: See `LinkedCluster`. None keeps the earlier choice.
+    """
+
+    cluster: str
+    root: str
+    requires_endorsement: bool | None = None
 
 
 def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
@@ -102,8 +115,7 @@ def admit_peer(
     rekey: bool = False,
     compromised: bool = False,
     steward: bool = False,
-    link: str | None = None,
-    root: str | None = None,
+    link: LinkRequest | None = None,
     confirm_similar_name: Callable[[str], bool] = lambda other: True,
 ) -> tuple[Roster, bool]:
     """Add the key in a peer's join request (card) to the roster, after checking it is genuine.
@@ -121,9 +133,7 @@ def admit_peer(
         rekey: The same owner has a new key. The old key is retired.
         compromised: The old key was stolen, so nothing that it signs counts any more.
         steward: Admit the peer as the mailbox of the steward with the same name.
-        link: A cluster from which the peer may forward knowledge.
-        root: The root fingerprint of the linked cluster's network. If given, that cluster's own
-            stewards define its members.
+        link: A link whose bridge the peer is.
         confirm_similar_name: Called with an existing name that looks like the new one, to ask the
             user whether to go ahead.
 
@@ -162,8 +172,7 @@ def admit_peer(
     elif rekey:
         key_change = "rekey"
     if expected_fingerprint is None and not _is_own_machine(signing, valid_roster, host):
-        options = " --steward" * steward + (f" --link {link}" if link else "")
-        options += f" --root {root}" if root else ""
+        options = " --steward" * steward
         _check_key_confirmed(signing, member, card, key_change, confirm, options)
     updated = apply_card(member, card, key_change)
     if host is not None:
@@ -173,8 +182,8 @@ def admit_peer(
         updated = add_role(updated, STEWARD_ROLE)
     linked = draft.linked
     if link is not None:
-        updated = add_role(updated, make_link_role(link, signing.identity.cluster))
-        linked = linked if root is None else add_linked_root(draft, link, root)
+        updated = add_role(updated, make_link_role(link.cluster, signing.identity.cluster))
+        linked = add_linked_root(draft, *link)
     if (updated, linked) == (member, draft.linked):
         signing.restore_missing()
         effective = catalog.apply_admissions(current.body)
@@ -259,25 +268,18 @@ def _reports_theft(member: Member | None, card: Card, *, rekey: bool) -> bool:
     return rekey or _is_endorsed_by_active_key(member, card)
 
 
-def add_linked_root(draft: Roster, cluster: str, root: str) -> tuple[LinkedCluster, ...]:
-    """Return a roster's linked clusters with one cluster's root fingerprint added or replaced.
-
-    Args:
-        draft: The roster being edited.
-        cluster: The name of the linked cluster.
-        root: The root fingerprint of that cluster's network.
-
-    Raises:
-        UsageError: `root` is not a valid fingerprint.
-    """
-    fingerprint = normalize_fingerprint(root)
-    if not re.fullmatch(r"[a-z2-7]{26}", fingerprint):
-        raise UsageError(
-            f"invalid root fingerprint {root!r}; get it from `peer network show` in {cluster}"
-        )
+def add_linked_root(
+    draft: Roster, cluster: str, root: str, requires_endorsement: bool | None = None
+) -> tuple[LinkedCluster, ...]:
+    """Return a roster's linked clusters with one added or changed; see `LinkRequest`."""
     links = {link.cluster: link for link in draft.linked or ()}
-    link = links.get(cluster, LinkedCluster(cluster=cluster, root=fingerprint))
-    links[cluster] = replace(link, root=fingerprint)
+    if requires_endorsement is None and cluster in links:
+        requires_endorsement = links[cluster].requires_endorsement
+    links[cluster] = LinkedCluster(
+        cluster=cluster,
+        root=normalize_fingerprint(root),
+        requires_endorsement=requires_endorsement or None,
+    )
     return tuple(links[name] for name in sorted(links))
 
 
@@ -310,11 +312,6 @@ def change_roles(
     current, draft = get_roster_and_draft(signing, catalog)
     updated, changed = _apply_role_change(draft, change)
     if changed:
-        if unlinked:  # The invitation of a mere bridge would still admit the other cluster's peer.
-            kept = [
-                each for each in updated.tickets or () if each.roles or each.name not in changed
-            ]
-            updated = replace(updated, tickets=tuple(kept) or None)
         links = tuple(link for link in draft.linked or () if link.cluster != unlinked)
         sign_next_roster(signing, current, updated, linked=links or None)
     else:

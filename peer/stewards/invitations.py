@@ -17,7 +17,6 @@ from peer.platform.shell import quote_argument
 from peer.stewards.admission import (
     build_next_roster,
     get_valid_member,
-    make_link_role,
     sign_member_changes,
     sign_next_roster,
 )
@@ -141,7 +140,6 @@ def create_invitation(
     signing: SigningSession,
     name: str,
     ttl_ms: int,
-    link: str | None = None,
     squad: str | None = None,
     *,
     mine: bool = False,
@@ -153,7 +151,6 @@ def create_invitation(
         signing: The steward's session.
         name: The name of the new member.
         ttl_ms: How long the code is valid.
-        link: A cluster from which the new member may forward knowledge.
         squad: A squad for the new member and the steward's mailbox. If it has no coordinator, the
             new member becomes its coordinator.
         mine: Whether the new member is one of the steward's own machines, instead of `squad`.
@@ -166,7 +163,6 @@ def create_invitation(
         UsageError: The name belongs to an active member, the squad's name is invalid, there is no
             admitter, or too many invitations are open.
     """
-    roles = () if link is None else (make_link_role(link, signing.identity.cluster),)
     if squad is not None:
         check_squad_name(squad)
     code = generate_code(signing, name, ttl_ms)
@@ -180,7 +176,7 @@ def create_invitation(
         draft = build_next_roster(signing, current, _remove_ticket(draft, name))
         roster = apply_revocations(catalog.trust, draft)
         _check_can_invite(roster, name)
-        invited = Member(name=name, keys=(), roles=roles)
+        invited = Member(name=name, keys=())
         changed = {name: invited}
         expected = include_invited(roster)
         if mine:

@@ -55,11 +55,11 @@ class TurnSummary(JsonModel):
     cost: float
 
 
-def list_agents(peer: LocalPeer) -> list[AgentSummary]:
-    """Return the agents on all machines of a peer's user, sorted by name."""
+def list_agents(peer: LocalPeer, *, of_all_users: bool = False) -> list[AgentSummary]:
+    """Return the agents on all machines of a peer's user, or of its cluster, sorted by name."""
     host_folder = find_host_folder(peer.folder) or peer.folder
     host = os.path.basename(host_folder or peer.name).partition(".")[0]
-    agents = {agent.name: agent for agent in _list_remote_agents(peer, host)}
+    agents = {agent.name: agent for agent in _list_remote_agents(peer, host, of_all_users)}
     for folder in list_agent_folders(host_folder):
         if agent := _describe_local_agent(peer, folder, host):
             agents[agent.name] = agent
@@ -72,13 +72,13 @@ def list_agents(peer: LocalPeer) -> list[AgentSummary]:
     ]
 
 
-def _list_remote_agents(peer: LocalPeer, host: str) -> Iterator[AgentSummary]:
+def _list_remote_agents(peer: LocalPeer, host: str, of_all_users: bool) -> Iterator[AgentSummary]:
     roster = get_authorization(peer).roster
     for member in roster.members if roster else ():
         if not (roster and member.active and member.host) or member.host == host:
             continue
         neighbour = peer.home.neighbours.all().get(member.name)
-        if not roster.have_same_user(host, member.host):
+        if not (of_all_users or roster.have_same_user(host, member.host)):
             continue
         status = AgentStatus(state="joining", reason=f"{member.host} has not started it yet")
         if neighbour is not None and neighbour.lifecycle == "left":

@@ -36,10 +36,9 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
         result = lab("network", "link", "add", str(plant.share), "--as", "gate")
         # The local side is admitted at once, because its steward's key is in this home.
         (command,) = find_admit_commands(result.stdout)
-    assert command[:5] == ["member", "admit", "lab", "--link", "lab.eu"]
     assert lab("status", "--json").json["peer"] == "kay", "a bridge identity is not the default"
     for side, name in ((lab, "lab"), (plant, "pia")):
-        assert "--link" in side("status", "attention", "--as", name).stdout
+        assert "--code" in side("status", "attention", "--as", name).stdout
     into_lab, into_plant = lab("network", "link", "list", "--json").json
     assert (into_lab["source"], into_lab["cluster"], into_lab["admit_command"]) == (
         "plant",
@@ -56,11 +55,6 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     insight_id = plant(
         "knowledge", "add", "valves stick below 4 °C", "--topic", "valves"
     ).stdout.strip()
-    lab("tick", "--as", "lab")
-    lab("tick", "--as", "gate")
-    endorse_command = lab("network", "link", "--json").json[0]["endorse_command"]
-    assert insight_id[:8] in endorse_command
-    lab(*endorse_command.split()[1:])  # An endorsed insight skips the review period.
     lab("tick", "--as", "gate")
     (hit,) = lab("knowledge", "search", "valves", "--as", "gate", "--json").json["hits"]
     assert (hit["id"], hit["from"], hit["via"]) == (insight_id, "pia@plant", ["gate"])
@@ -82,7 +76,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     assert into_lab["active"]
     assert into_plant["active"]
     assert into_lab["last_forwarded_at"]
-    assert into_lab["remaining_allowance"] == 2_798, "the endorsement crosses with its insight"
+    assert into_lab["remaining_allowance"] == 2_799
     page = WebClient(lab).log_in().get("/network")
     assert '<path class="arrow' in page
     assert "plant → lab.eu" in page
@@ -103,7 +97,7 @@ def test_link_disappears_after_stewards_of_both_clusters_remove_it(
         "lab",
         False,
     )
-    assert "lab.eu → plant  lab forwards from another home" in plant("network", "link").stdout
+    assert "lab.eu → plant  lab forwards from another machine" in plant("network", "link").stdout
     lab("network", "link", "remove", "plnt", code=3)
     assert lab("network", "link", "remove", "plant", "--json").json["bridges"] == ["gate"]
     lab("network", "link", "remove", "plant", code=3)
@@ -152,33 +146,12 @@ def test_link_add_admits_both_directions_if_one_steward_controls_both_clusters(
     assert [end["active"] for end in lab("network", "link", "--json").json] == [True, True]
 
 
-@pytest.mark.integration
-def test_link_invitation_lets_another_user_bridge_two_clusters(
-    lab: ClusterCli, plant: ClusterCli
-) -> None:
-    line = lab("member", "invite", "plant", "--link", "plant").stdout.split()
-    joined = plant(*line[1:])
-    (command,) = re.findall("peer (network link add .*)", joined.stdout)
-    assert "pia" not in command, "a mailbox must not become the bridge"
-    plant(*command.split())
-    (pin_command,) = find_admit_commands(plant("network", "link").stdout)
-    lab(*pin_command)  # The other cluster's root was unknown when the invitation was created.
-    plant("tick", "--all")
-    assert not find_admit_commands(plant("network", "link").stdout)
-    assert {end["active"] for end in plant("network", "link", "--json").json} == {True}
-
-
-def test_link_to_a_cluster_with_the_same_name_or_an_overlong_name_is_rejected(
-    lab: ClusterCli, tmp_path: Path
-) -> None:
+def test_link_to_a_cluster_with_the_same_name_is_rejected(lab: ClusterCli, tmp_path: Path) -> None:
     other = ClusterCli(tmp_path / "three").create_cluster("lab.eu", "ann")
     assert (
         "--cluster NAME"
         in lab("network", "link", "add", str(other.share), "--as", "gate", code=2).stderr
     )
-    assert "lab.eu" in lab("member", "admit", "gate", "--link", "lab.eu", code=2).stderr
-    long_name = ".".join(["a" * 30, "b" * 30])
-    assert "59" in lab("member", "admit", "gate", "--link", long_name, code=2).stderr
     assert lab("network", "link", "--json").json == []
 
 

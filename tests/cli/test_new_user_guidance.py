@@ -145,35 +145,10 @@ def test_join_code_in_wrong_folder_does_not_suggest_creating_network(
 
 
 @pytest.mark.integration
-def test_new_cluster_bridge_inherits_tick_schedule_of_the_peer_that_added_the_link(
-    peer: PeerCli, plant: str
-) -> None:
-    peer.env |= FakeSchedulerTools(peer.base / "tools").environment
-    peer("config", "schedule", "install", "--cron", "*/10 * * * *", *CORE)
-    peer("network", "link", "add", plant, *CORE)
-    job = peer("config", "schedule", "show", "--as", "lab", "--json").json
-    assert (job["installed"], job["current"], job["cron"]) == (True, True, "*/10 * * * *")
-
-
-@pytest.mark.integration
-def test_link_add_prints_cron_warning_once_for_two_bridges(laptop: PeerCli) -> None:
-    tools = FakeSchedulerTools(laptop.base / "tools")
-    laptop.env |= tools.environment
-    next(laptop.base.glob("tools/**/systemctl")).write_text("#!/bin/sh\nexit 1\n")
-    other = PeerCli(laptop.base)
-    other("network", "create", "plant", "--cluster", "plant", "--steward", "pia", "--no-passphrase")
-    laptop("init", "net", "--cluster", "lab", "--no-passphrase", "--every", "6h")
-    result = laptop("network", "link", "add", "plant")
-    assert result.stdout.count("syncs every 6 hours") == 2
-    assert result.stderr.count("cron runs ticks only while") == 1
-
-
-@pytest.mark.integration
 def test_network_show_lists_unconfirmed_halt_after_link_add(peer: PeerCli, plant: str) -> None:
-    added = peer("network", "link", "add", plant, *CORE).stdout
+    peer("network", "link", "add", plant, *CORE)
     peer("halt")
     assert "not confirmed yet by core" in peer("network", "show").stdout
-    assert "peer config schedule install --as lab@plant" in added
 
 
 def test_new_squad_accepts_tasks_before_next_tick(peer: PeerCli) -> None:

@@ -49,7 +49,7 @@ def main() -> None:
     for bridge, steward, location in ((west, kay, "/run/B/net"), (east, pia, "/run/D/net")):
         bridge("join", location, "--name", "gate")
         for command in find_admit_commands(bridge("network", "link", "add", region).stdout):
-            (steward if command[2] == "gate" else kim)(*command)
+            (steward if command[-1].startswith("gate@") else kim)(*command)
 
     def tick_until(condition: Callable[[], object]) -> int:
         for number in range(1, MAX_ROUNDS + 1):

@@ -16,7 +16,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import publish_remote_rosters
 from peer.membership.admitter import admit_joiners
 from peer.membership.tickets import build_request, get_ticket_status, publish_request
-from peer.stewards.admission import absorb_admissions, unlink_cluster
+from peer.stewards.admission import absorb_admissions
 from peer.stewards.audit import read_history
 from peer.stewards.charter_toml import CharterDraft
 from peer.stewards.charters import sign_draft
@@ -399,23 +399,13 @@ def test_revoked_admitter_with_the_code_admits_no_peer(invitation: Invitation) -
 
 
 def test_roles_that_were_withdrawn_after_inviting_are_not_granted(invitation: Invitation) -> None:
-    invitation.code = invitation.invite(squad="dev", link="plant")
+    invitation.code = invitation.invite(squad="dev")
     update_squad(invitation.signing, "dev", ["scout"], add=True)
     set_coordinator(invitation.signing, "dev", "scout")
-    unlink_cluster(invitation.signing, "plant")
     invitation.join()
     member = invitation.get_roster().get_member("ann")
     assert member is not None
     assert member.roles == ("squad/dev",)
-
-
-def test_invitation_of_a_bridge_ends_with_its_link(invitation: Invitation) -> None:
-    invitation.code = invitation.invite(link="plant")
-    joiner, request = invitation.build_request()
-    unlink_cluster(invitation.signing, "plant")
-    invitation.forge_admission(request)
-    assert not invitation.is_member()
-    invitation.assert_locked_out(joiner)
 
 
 def test_ticket_cannot_displace_a_member_or_exceed_a_member_limit(invitation: Invitation) -> None:

@@ -194,8 +194,8 @@ class ClusterCli(PeerCli):
 
 
 def find_admit_commands(text: str) -> list[list[str]]:
-    """Return the arguments of each `peer member admit` command that an output suggests."""
-    return [command.split()[1:] for command in re.findall(r"peer member admit .*", text)]
+    """Return the arguments of each command for a steward that the output of a link suggests."""
+    return [line.split()[1:] for line in re.findall(r"peer network link add --code \S+", text)]
 
 
 def list_alert_problems(network: Network) -> list[str]:

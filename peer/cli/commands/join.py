@@ -20,13 +20,11 @@ from peer.core.clock import SystemClock, SystemEntropy
 from peer.formatting import output
 from peer.membership.join import JoinResult, join_by_code, join_network
 from peer.membership.pending_join import check_join
-from peer.platform.shell import quote_argument
 from peer.sandbox.probe import SANDBOX_REMEDY
 from peer.scheduling.install import (
     describe_cron,
 )
 from peer.stewards.invitations import is_invitation_code
-from peer.storage.paths import list_identities
 from peer.views.engines import describe_squad_readiness
 from soma_protocol.errors import HomeError, ShareError, UsageError, WrongShareError
 from soma_protocol.records import replace
@@ -133,34 +131,7 @@ def _join_by_code(invocation: Invocation, share: str, code: str, every: str | No
         joined = replace(joined, pending=check_join(peer.local))
         readiness = describe_squad_readiness(peer.local)
     value = _join_to_json(joined) | {"every": cron, "work": readiness}
-    link_options = _find_link_options(invocation.home, joined)
-    output.print_committed(
-        invocation, value, lambda: _format_join(joined, cron, link_options, readiness)
-    )
-
-
-def _find_link_options(home: str, joined: JoinResult) -> str | None:
-    """Return the options that select a local peer of the invitation's linked cluster, if any."""
-    mailboxes = {
-        (identity.name, identity.network)
-        for _, identity in list_identities(home, "stewards", errors=[])
-    }
-    linked_peers = [
-        identity
-        for _, identity in list_identities(home, "peers", errors=[])
-        if identity.cluster in joined.links
-    ]
-    agent = next(
-        (
-            identity
-            for identity in linked_peers
-            if (identity.name, identity.network) not in mailboxes
-        ),
-        None,
-    )
-    if agent is not None:
-        return f"--as {agent.name}"
-    return f"--network {quote_argument(linked_peers[0].share)}" if linked_peers else None
+    output.print_committed(invocation, value, lambda: _format_join(joined, cron, readiness))
 
 
 def _join_to_json(joined: JoinResult) -> dict[str, object]:
@@ -182,7 +153,6 @@ def _join_to_json(joined: JoinResult) -> dict[str, object]:
 def _format_join(
     joined: JoinResult,
     cron: str | None = None,
-    link_options: str | None = None,
     readiness: dict[str, Any] | None = None,
 ) -> Iterator[str]:
     """Yield the new peer's address, its membership state and the next step."""
@@ -197,10 +167,7 @@ def _format_join(
         else:
             yield joined.pending.text
             yield "after that, any command here completes the join, such as `peer status`"
-        if link_options is not None:
-            share = quote_argument(joined.identity.share)
-            yield f"next, to link the clusters: peer network link add {share} {link_options}"
-        elif readiness is not None:
+        if readiness is not None:
             yield from _format_readiness(readiness)
         else:
             if joined.pending is None:

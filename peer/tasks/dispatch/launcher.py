@@ -34,6 +34,7 @@ from peer.core.task_environment import (
 from peer.core.task_paths import get_task_dir
 from peer.core.version import PEER_COMMAND
 from peer.governance.admissions import expects_joiners
+from peer.governance.home_peers import list_bridge_folders
 from peer.platform.process_trees import CAN_LEAVE_PROCESS_TREE, start_background_process
 from peer.platform.sleep import SleepInhibitor, is_inhibitor_installed
 from peer.scheduling.forge_schedule import is_poll_due
@@ -134,12 +135,13 @@ def _reap_workers() -> None:
 
 
 def update_service_demand(peer: LocalPeer) -> None:
-    """Run an on-demand service for agents, a forge, or other peers that need it to work or join."""
+    """Run an on-demand service for agents, bridges, a forge, or peers that work or join."""
     if peer.folder is not None and is_service_on_demand(peer.folder):
         has_left = peer.home.state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT)
         roles = list_task_roles(peer.home.db) - {"submitter"}
         is_needed = bool(roles) or expects_joiners(peer) or is_watching(peer.home.db)
         is_needed = is_needed or bool(list_agent_folders(peer.folder))
+        is_needed = is_needed or bool(list_bridge_folders(peer, include_remote=True))
         set_service_demand(peer.folder, is_needed=is_needed and not has_left)
 
 

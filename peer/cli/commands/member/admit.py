@@ -12,7 +12,7 @@ import click
 from peer.cli.arguments import parse_name
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
-from peer.cli.signing import link_option, open_signing, passphrase_option
+from peer.cli.signing import open_signing, passphrase_option
 from peer.core.keys import list_public_keys
 from peer.formatting import output
 from peer.platform.terminal import is_terminal
@@ -35,7 +35,6 @@ from soma_protocol.errors import UsageError
         "peer member admit core --rekey",
         "peer member admit core --reuse --fingerprint FP",
         "peer member admit lee --steward --fingerprint FP",
-        "peer member admit plant --link plant.eu --root FP",
     ],
 )
 @click.argument("name", required=False)
@@ -51,8 +50,6 @@ from soma_protocol.errors import UsageError
     "--steward", is_flag=True, help="Admit the peer that receives the messages of steward NAME"
 )
 @click.option("--mine", is_flag=True, help="NAME is your own machine: trust it and give it tasks")
-@link_option
-@click.option("--root", metavar="FP", help="Root fingerprint of the linked cluster")
 @passphrase_option
 def command(
     invocation: Invocation,
@@ -64,8 +61,6 @@ def command(
     reuse: bool,
     steward: bool,
     mine: bool,
-    link: str | None,
-    root: str | None,
     passphrase_file: str | None,
 ) -> None:
     """Admit the peer NAME as a member; without NAME, list the peers that asked to join.
@@ -73,23 +68,18 @@ def command(
     Requires a steward's key in this home. Anyone can join under any name, so get the key's
     fingerprint from its owner and pass it with --fingerprint. Without it, only peers of this home,
     the agents of your own machines and keys that you confirm at the terminal are admitted.
-
-    With --link and --root, the other cluster's own stewards vouch for its members, so items from
-    there can be verified and a bridge cannot forge them.
     """
     if reuse and (rekey or compromised):
         raise UsageError(
             "--reuse admits a different peer and cannot be combined with --rekey or --compromised"
         )
     if name is None:
-        if fingerprint or rekey or compromised or reuse or steward or mine or link or root:
+        if fingerprint or rekey or compromised or reuse or steward or mine:
             raise UsageError(
                 "these options need a peer name; run `peer member admit` alone to list applicants"
             )
         _list_applicants(invocation)
         return
-    if root and not link:
-        raise UsageError("--root identifies another cluster; name that cluster with --link")
     name = parse_name(name)
     signing = open_signing(invocation, passphrase_file)
     confirm = cache(_make_fingerprint_prompt(name))
@@ -105,8 +95,6 @@ def command(
             rekey=rekey,
             compromised=compromised,
             steward=steward,
-            link=link,
-            root=root,
         )
     )
     member = roster.get_member(name)

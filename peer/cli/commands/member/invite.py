@@ -14,7 +14,7 @@ from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.commands.member import group
 from peer.cli.invocation import Invocation
 from peer.cli.networks import print_git_notes
-from peer.cli.signing import link_option, open_signing, passphrase_option
+from peer.cli.signing import open_signing, passphrase_option
 from peer.core.text import format_count, format_timestamp
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
@@ -42,7 +42,6 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
         "peer member invite server --mine",
         "peer member invite lee --squad dev",
         "peer member invite guest --for 2h",
-        "peer member invite plant --link plant.eu",
         "peer member invite ci --workers 20 > token",
         "peer member invite --cancel guest",
     ],
@@ -58,7 +57,6 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 )
 @click.option("--workers", type=int, metavar="N", help="Print a token for a pool of N workers")
 @click.option("--lease", metavar="TIME", help="How long a worker lasts unrenewed  [default: 8h]")
-@link_option
 @click.option("--admitter", metavar="MEMBER", help="Who admits NAME  [default: this machine]")
 @click.option("--cancel", is_flag=True, help="Cancel NAME's unused code, or end the pool NAME")
 @passphrase_option
@@ -72,7 +70,6 @@ def command(
     move_to: str | None,
     workers: int | None,
     lease: str | None,
-    link: str | None,
     admitter: str | None,
     cancel: bool,
     passphrase_file: str | None,
@@ -94,24 +91,22 @@ def command(
     where to move it, and a script needs --move-to.
     """
     name = parse_name(name)
-    if cancel and (
-        time or link or squad or mine or move_to or admitter or lease or workers is not None
-    ):
+    if cancel and (time or squad or mine or move_to or admitter or lease or workers is not None):
         raise UsageError("the other options apply only to a new code; remove them or --cancel")
     if squad is not None:
         check_squad_name(squad)  # Check before the network is moved.
     lifetime_ms = parse_duration_ms(time or ("30d" if workers else "1d"), "--for")
     lease_ms = parse_duration_ms(lease, "--lease") if lease else pools.DEFAULT_LEASE_MS
     if workers is not None:
-        if mine or link or admitter:
-            raise UsageError("--mine, --link and --admitter do not apply to a pool; remove them")
+        if mine or admitter:
+            raise UsageError("--mine and --admitter do not apply to a pool; remove them")
         pools.check_pool_options(name, workers, lease_ms)
     elif lease:
         raise UsageError("--lease applies only to a pool; add --workers")
     _, steward = invocation.steward()
-    if mine and (squad or link):
-        raise UsageError("--mine cannot be combined with --squad or --link; remove one")
-    mine = mine or (not (cancel or squad or link or workers) and _ask_if_mine(invocation, name))
+    if mine and squad:
+        raise UsageError("--mine cannot be combined with --squad; remove one")
+    mine = mine or (not (cancel or squad or workers) and _ask_if_mine(invocation, name))
     if not (cancel or move_to) and is_local_share(invocation.home, steward.share):
         move_to = _ask_for_destination(invocation, name)
     signing = open_signing(invocation, passphrase_file)
@@ -127,7 +122,6 @@ def command(
             signing,
             name,
             time or "1d",
-            link=link,
             squad=squad,
             mine=mine,
             admitter=admitter,
@@ -193,7 +187,6 @@ def _invite_member(
     name: str,
     time: str,
     *,
-    link: str | None,
     squad: str | None,
     mine: bool,
     admitter: str | None,
@@ -204,21 +197,18 @@ def _invite_member(
         signing,
         name,
         lifetime_ms,
-        link,
         squad,
         mine=mine,
         admitter=admitter and parse_name(admitter),
     )
-    verb = "join" if link else "setup"  # A bridge adds an identity to a machine that is set up.
-    join_command = f"peer {verb} {quote_argument(signing.identity.share)} --code {code}"
+    join_command = f"peer setup {quote_argument(signing.identity.share)} --code {code}"
     value: dict[str, object] = {
         "name": name,
         "code": str(code),
         "until": format_timestamp(code.expires_ms),
         "command": join_command,
     }
-    if link is None or squad:
-        value |= _report_role(signing, name, squad, mine=mine)
+    value |= _report_role(signing, name, squad, mine=mine)
     if ticket := load_draft_roster(signing).get_ticket(name):
         expect_joiner(invocation.home, signing.identity, ticket)
         value["admitter"] = ticket.admitter

@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
-from functools import partial
+from collections.abc import Iterator, Sequence
+from contextlib import closing
 
 import click
 
+from peer.api.links import list_links_with_agents
 from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.commands.network import group
 from peer.cli.invocation import Invocation
-from peer.cli.networks import print_git_notes, warn_unverified_root
+from peer.cli.networks import print_git_notes
 from peer.cli.scheduling import schedule_new_peer
 from peer.cli.signing import open_key_ring, open_signing, open_signing_with_ring, passphrase_option
-from peer.core.text import format_minute
+from peer.core import lock
+from peer.core.local_peer import open_peer
+from peer.core.text import Row, format_minute
 from peer.formatting import output
-from peer.gossip.bridges import admit_bridges, iter_unscheduled_bridges, list_link_ends
+from peer.gossip.bridges import admit_bridge, set_endorsement
 from peer.gossip.status import (
     LinkStatus,
     cancel_link_request,
@@ -26,17 +28,17 @@ from peer.gossip.status import (
     list_link_statuses,
     list_unused_bridges,
 )
+from peer.governance.link_codes import parse_link_code
 from peer.platform.terminal import is_terminal
-from peer.scheduling.install import (
-    describe_cron,
-    find_installed_cron,
-)
+from peer.scheduling.install import describe_cron, find_installed_cron
+from peer.scheduling.service import should_service_run
 from peer.stewards.admission import list_foreign_guests, unlink_cluster
 from peer.stewards.delegation import resolve_keys, revoke_keys
 from peer.stewards.signing import SigningSession, load_admitted_roster
 from peer.stewards.steward_keys import StewardKeys
-from peer.storage.paths import Identity
-from soma_protocol.errors import NotFoundError, UsageError
+from peer.storage.paths import list_identities
+from peer.tasks.dispatch.launcher import update_service_demand
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 _PREVIEW_CHARS = 60
 
@@ -50,105 +52,181 @@ _PREVIEW_CHARS = 60
 def command(ctx: click.Context, invocation: Invocation) -> None:
     """Link two clusters, so that they exchange knowledge and messages.
 
-    A link consists of one of your peers in each cluster, acting as a bridge. A steward of each
-    cluster must admit it. Without a subcommand, list your links.
+    A link is a bridge: a peer on one machine that is a member of both clusters. Without a
+    subcommand, list your links.
     """
     if ctx.invoked_subcommand is None:
         _print_links(invocation)
 
 
-@command.command("add", examples=["peer network link add /mnt/plant/peers --as gate"])
-@click.argument("dir")
-@click.option("--name", metavar="NAME", help="Your peer's name in that cluster  [default: cluster]")
+@command.command(
+    "add",
+    short_help="Link your cluster with another one, or change a link.",
+    examples=[
+        "peer network link add /mnt/plant/peers",
+        "peer network link add --code CODE",
+        "peer network link add plant --require-endorsement",
+    ],
+)
+@click.argument("target", metavar="[DIR]", required=False)
+@click.option("--code", metavar="CODE", help="Complete the link that the other side has begun")
+@click.option(
+    "--require-endorsement/--no-require-endorsement",
+    "endorsement",
+    default=None,
+    help="Show its insights to your agents only once a person endorses them",
+)
+@click.option("--name", metavar="NAME", help="The bridge's name in that cluster")
 @passphrase_option
 def add_link(
-    invocation: Invocation, *, dir: str, name: str | None, passphrase_file: str | None
+    invocation: Invocation,
+    *,
+    target: str | None,
+    code: str | None,
+    endorsement: bool | None,
+    name: str | None,
+    passphrase_file: str | None,
 ) -> None:
-    """Link your cluster with the one in DIR.
+    """Link your cluster with the one in DIR, which may be a URL.
 
-    Your peer joins that cluster, and a steward of each cluster admits it as a bridge. This happens
-    at once if the steward's key is in this home; otherwise the command for the steward is printed.
-    A steward's own peer cannot be a bridge, so a new peer is created for it. New peers
-    sync as often as yours does. Repeating the command is safe. Earlier insights cross the link too,
-    unless they have the topic `local`.
+    This creates a bridge on this machine, and prints a line with --code for a steward of the other
+    cluster, unless you are one. Earlier insights cross the link too, unless they belong to a
+    repository or a squad or have the topic `local`.
+
+    Repeating the command is safe. To change --require-endorsement, give the linked cluster's name
+    instead of DIR.
     """
-    local_peer = invocation.identity()
-    joined = create_link(
-        invocation.home, local_peer, parse_shared_folder(dir), name and parse_name(name)
-    )
-    print_git_notes(joined.identity.share)
-    output.print_warning(joined.warning)
-    if joined.admit_command is not None:
-        warn_unverified_root(joined)
-        output.print_note(
-            "peer: a link also shares earlier insights, unless their topic is `local`"
-        )
-    sides = (local_peer[1], joined.identity)
-    output.print_warning(describe_link_exposure(invocation.home, sides))
-    admit_bridges(
-        invocation.home,
-        sides,
-        partial(_open_steward_session, invocation, {}, passphrase_file),
-        lambda cluster, error: output.print_note(
-            f"peer: {cluster}: {output.sanitize_line(str(error))}"
-        ),
-    )
-    ends = list_link_ends(invocation.home, sides)
-    cron = find_installed_cron(*local_peer)
-    schedule_notes = [
-        _schedule_bridge(invocation, bridge, cron)
-        for bridge in iter_unscheduled_bridges(invocation.home, sides, ends)
-    ]
-    send_hint = (
-        f"to message a peer in that cluster: `peer send NAME@{joined.identity.cluster} TEXT`"
-    )
-    output.print_committed(
-        invocation, ends, lambda: [*_format_links(ends), *schedule_notes, send_hint]
-    )
-
-
-def _schedule_bridge(invocation: Invocation, bridge: Identity, cron: str | None) -> str:
-    """Schedule a bridge's ticks if `cron` is given, and return the outcome or the next step."""
-    if cron and schedule_new_peer(invocation, bridge, cron):
-        return f"{bridge.address} syncs {describe_cron(cron)}"
-    return f"next, schedule its syncs: peer config schedule install --as {bridge.address}"
-
-
-@contextmanager
-def _open_steward_session(
-    invocation: Invocation, rings: dict[str, StewardKeys], passphrase_file: str | None, share: str
-) -> Iterator[SigningSession | None]:
-    """Open a signing session for a shared folder, or yield None if its steward is not in this home.
-
-    Args:
-        invocation: Selects the home.
-        rings: Key rings by steward directory, so that a steward of both clusters is prompted once.
-        passphrase_file: A file with the steward's passphrase.
-        share: The shared folder of the cluster to sign for.
-    """
-    side = Invocation(home=invocation.home, network=share, name=None, json=invocation.json)
-    try:
-        folder, _ = side.steward()
-    except (NotFoundError, UsageError):
-        yield None
+    if (target is None) == (code is None) or (code and name):
+        raise UsageError("give either the other cluster's shared folder, or only --code")
+    stewards = _Stewards(invocation, passphrase_file)
+    if code is not None:
+        request = parse_link_code(code)
+        stewards.admit(code, endorsement)
+        _print_link(invocation, {request.source, request.cluster})
         return
-    parent_context = click.get_current_context()
-    # A session holds the signing lock until its context closes, and the other side may need it.
-    with click.Context(parent_context.command, parent=parent_context):
-        if folder not in rings:
-            rings[folder] = open_key_ring(side, passphrase_file)
-        yield open_signing_with_ring(side, rings[folder])
+    assert target is not None
+    cluster = invocation.identity()[1].cluster
+    linked = {end.source for end in list_link_statuses(invocation.home) if end.cluster == cluster}
+    if endorsement is not None and target in linked:
+        set_endorsement(stewards.open(cluster), target, is_required=endorsement)
+        _print_link(invocation, {cluster, target})
+        return
+    clusters = {cluster, _begin_link(invocation, stewards, target, name, endorsement)}
+    _print_link(invocation, clusters, _schedule_bridge(invocation))
+
+
+class _Stewards:
+    """The stewards' keys in a home. A steward of two clusters is prompted only once."""
+
+    def __init__(self, invocation: Invocation, passphrase_file: str | None) -> None:
+        self._invocation = invocation
+        self._passphrase_file = passphrase_file
+        self._rings: dict[str, StewardKeys] = {}
+
+    def open(self, cluster: str) -> SigningSession:
+        """Open a session for a cluster. Raise `NotFoundError` if the home has no key for it."""
+        given = self._invocation
+        peers = list_identities(given.home, "peers", errors=[])
+        share = next((peer.share for _, peer in peers if peer.cluster == cluster), given.network)
+        side = Invocation(home=given.home, network=share, name=None, json=given.json)
+        folder, steward = side.steward()
+        if steward.cluster != cluster:
+            raise NotFoundError(
+                f"this needs a steward of {cluster}, not of {steward.cluster}",
+                "run it on that steward's machine, or add --network DIR",
+            )
+        if folder not in self._rings:
+            self._rings[folder] = open_key_ring(side, self._passphrase_file)
+        return open_signing_with_ring(side, self._rings[folder])
+
+    def admit(self, code: str, endorsement: bool | None) -> None:
+        """Admit the bridge of a link code. The errors are those of `open` and `admit_bridge`."""
+        request = parse_link_code(code)
+        parent = click.get_current_context()
+        # A session holds the signing lock until its context closes, and the other side may need it.
+        with click.Context(parent.command, parent=parent):
+            admit_bridge(self.open(request.cluster), request, endorsement=endorsement)
+
+    def has_key(self, share: str) -> bool:
+        """Return whether the home has a steward's key for a shared folder."""
+        side = Invocation(home=self._invocation.home, network=share, name=None, json=False)
+        try:
+            side.steward()
+        except (NotFoundError, UsageError):
+            return False
+        return True
+
+
+def _begin_link(
+    invocation: Invocation,
+    stewards: _Stewards,
+    folder: str,
+    name: str | None,
+    endorsement: bool | None,
+) -> str:
+    """Create the bridge, admit it where this home has a steward, and return the other cluster."""
+    home = invocation.home
+    local_peer = invocation.identity()
+    local = local_peer[1]
+    if endorsement is not None and not stewards.has_key(local.share):
+        raise UsageError(
+            f"only a steward of {local.cluster} decides on endorsements",
+            "leave out the option; the steward can add it to the printed line",
+        )
+    joined = create_link(home, local_peer, parse_shared_folder(folder), name and parse_name(name))
+    remote = joined.identity
+    print_git_notes(remote.share)
+    output.print_warning(joined.warning)
+    output.print_warning(describe_link_exposure(home, (local, remote)))
+    commands = {(end.source, end.cluster): end.admit_command for end in list_link_statuses(home)}
+    for side, other, choice in ((local, remote, endorsement), (remote, local, None)):
+        if (line := commands[other.cluster, side.cluster]) and stewards.has_key(side.share):
+            try:
+                stewards.admit(line.split()[-1], choice)
+            except SomaError as error:
+                if choice is not None:  # The printed line would not carry the choice.
+                    raise
+                output.print_note(f"peer: {side.cluster}: {output.sanitize_line(str(error))}")
+        elif choice is not None:
+            set_endorsement(stewards.open(side.cluster), other.cluster, is_required=choice)
+    return remote.cluster
+
+
+def _schedule_bridge(invocation: Invocation) -> str:
+    """Make sure that the user's peer, which ticks the bridge, runs; return when it forwards."""
+    folder, identity = invocation.identity()
+    cron = find_installed_cron(folder, identity)
+    is_running = lock.is_held(folder, lock.DAEMON_LOCK)
+    if not (cron or is_running):
+        cron = schedule_new_peer(invocation, identity, None)
+    host = open_peer(folder, identity)
+    with closing(host.home):
+        update_service_demand(host)
+    if is_running or should_service_run(folder):
+        return "this machine runs the bridge, and forwards within seconds while it is on"
+    if cron:
+        return f"this machine forwards {describe_cron(cron)}, or at once while `peer run` is open"
+    return "this machine forwards only when you run `peer tick` or `peer run`"
+
+
+def _print_link(invocation: Invocation, clusters: set[str], *notes: str) -> None:
+    """Print the state of one link after a change."""
+    ends = [
+        end
+        for end in list_links_with_agents(invocation.home)
+        if {end.source, end.cluster} == clusters
+    ]
+    output.print_committed(invocation, ends, lambda: _format_links(ends, notes))
 
 
 @command.command("list", examples=["peer network link list", "peer network link list --json"])
 def list_links(invocation: Invocation) -> None:
-    """List your links and the items that are waiting to be forwarded."""
+    """List your links, the agents that use them, and the items that are waiting."""
     _print_links(invocation)
 
 
 def _print_links(invocation: Invocation) -> None:
-
-    ends = list_link_statuses(invocation.home)
+    ends = list_links_with_agents(invocation.home)
     output.print_result(
         invocation, ends, lambda: [*_format_links(ends), *_format_unused_bridges(invocation)]
     )
@@ -160,7 +238,8 @@ def _print_links(invocation: Invocation) -> None:
 def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | None) -> None:
     """Remove the link with CLUSTER, as a steward.
 
-    No bridge may forward between the two clusters afterwards. Items already received are kept.
+    No bridge may forward between the two clusters afterwards. Insights that have arrived are kept,
+    but reach no agent unless a person has endorsed them.
     """
     signing = open_signing(invocation, passphrase_file)
     names, _ = signing.retry_on_conflict(lambda: unlink_cluster(signing, cluster))
@@ -206,54 +285,60 @@ def _format_unused_bridges(invocation: Invocation) -> Iterator[str]:
         )
 
 
-def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
-    """Yield the state of each link direction and its pending items."""
-    if not link_ends:
+def _format_links(ends: list[LinkStatus], notes: Sequence[str] = ()) -> Iterator[str]:
+    """Yield each link direction, the agents of each cluster, the notes and the missing step."""
+    if not ends:
         yield "No links; `peer network link add DIR` links your cluster with the one in DIR"
-    for end in link_ends:
-        heading = f"{output.bold(f'{end.source} → {end.cluster}')}  {end.bridge}"
-        if end.error is not None:
-            since = f" since {format_minute(end.outage_since)}" if end.outage_since else ""
-            yield output.dim(
-                f"{end.cluster} is unavailable{since} ({output.sanitize_line(end.error)})"
-            )
+    for end in ends:
+        yield from _format_direction(end)
+    for cluster, agents in {end.cluster: end.agents for end in ends if end.agents}.items():
+        yield f"agents of {cluster}"
+        yield from _format_choice(agents, "exports_insights", "export insights", "--export")
+        reading = "read linked insights"
+        yield from _format_choice(agents, "reads_linked_insights", reading, "--read-linked")
+    yield from notes
+    for end in ends:
         if end.admit_command is not None:
-            yield (
-                f"{heading} is not admitted yet; a steward of {end.cluster} runs: "
-                f"{end.admit_command}"
-            )
-            continue
-        other_bridges = (
-            f"; other bridges: {', '.join(end.other_bridges)}" if end.other_bridges else ""
-        )
-        if not end.local:
-            yield f"{heading} forwards from another home{other_bridges}"
-            continue
-        if not end.active:
-            has_reverse = any(
-                (other.source, other.cluster) == (end.cluster, end.source) for other in link_ends
-            )
-            hint = "" if has_reverse else "; create it with `peer network link add DIR`"
-            yield f"{heading} forwards once its peer in {end.source} is admitted{hint}"
-            continue
-        last_forward = (
-            "no items yet"
-            if end.last_forwarded_at is None
-            else f"last item {format_minute(end.last_forwarded_at)}"
-        )
-        yield (
-            f"{heading} forwards: {last_forward}, {end.remaining_allowance:,} more allowed this "
-            f"week{other_bridges}"
-        )
-        for item in end.waiting:
-            until = format_minute(item["until"])
-            text = output.sanitize_line(item["text"] or item["kind"] or "")[:_PREVIEW_CHARS]
-            short_id = item["id"][: output.ID_CHARS]
-            yield f"  {short_id} waits until {until} ({item['reason']}): {text}"
-        if end.omitted:
-            yield output.dim(f"  and {end.omitted:,} more")
-        if end.pin_command is not None:
-            yield (
-                f"  messages and receipts from {end.source} are rejected; a steward runs: "
-                f"{end.pin_command}"
-            )
+            yield f"to finish, a steward of {end.cluster} runs:"
+            yield output.Verbatim(f"  {end.admit_command}")
+
+
+def _format_choice(agents: Sequence[Row], field: str, action: str, option: str) -> Iterator[str]:
+    """Yield the agents that do something, and those that do not with the option for it."""
+    names: dict[bool, list[str]] = {True: [], False: []}
+    for agent in agents:
+        place = "" if agent["is_local"] else f" (on {agent['machine']})"
+        names[bool(agent[field])].append(output.sanitize_line(f"{agent['name']}{place}"))
+    yield f"  {action}: {', '.join(names[True]) or 'none'}"
+    if names[True]:
+        yield output.dim(f"    to stop one: peer agent add NAME --no-{option.removeprefix('--')}")
+    if names[False]:
+        yield f"  do not {action}: {', '.join(names[False])}"
+        yield output.dim(f"    to let one: peer agent add NAME {option}")
+
+
+def _format_direction(end: LinkStatus) -> Iterator[str]:
+    """Yield the state of one direction of a link, and its pending items."""
+    heading = f"{output.bold(f'{end.source} → {end.cluster}')}  {end.bridge}"
+    if end.error is not None:
+        since = f" since {format_minute(end.outage_since)}" if end.outage_since else ""
+        yield output.dim(f"{end.cluster} is unavailable{since} ({output.sanitize_line(end.error)})")
+    others = f"; other bridges: {', '.join(end.other_bridges)}" if end.other_bridges else ""
+    if end.admit_command is not None:
+        yield f"{heading} waits for a steward of {end.cluster}"
+    elif not end.local:
+        yield f"{heading} forwards from another machine{others}"
+    elif not end.active:
+        yield f"{heading} forwards once its peer in {end.source} is admitted"
+    else:
+        last = end.last_forwarded_at
+        latest = "no items yet" if last is None else f"last item {format_minute(last)}"
+        allowance = f"{end.remaining_allowance:,} more allowed this week"
+        yield f"{heading} forwards: {latest}, {allowance}{others}"
+    if end.requires_endorsement:
+        yield "  its insights reach agents only after a person has endorsed them"
+    for item in end.waiting:
+        text = output.sanitize_line(item["text"] or item["kind"] or "")[:_PREVIEW_CHARS]
+        yield f"  {item['id'][: output.ID_CHARS]} waits ({item['reason']}): {text}"
+    if end.omitted:
+        yield output.dim(f"  and {end.omitted:,} more")

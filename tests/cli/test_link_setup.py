@@ -1,0 +1,112 @@
+"""Tests for linking two owners' clusters with one command on each side."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.governance.authorization import get_authorization
+from peer.governance.remote_members import list_open_links
+from tests.support.agent_machines import Machine, create_laptop
+from tests.support.links import find_admit_commands
+
+
+@pytest.fixture
+def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    return create_laptop(tmp_path, monkeypatch)
+
+
+@pytest.fixture
+def plant(tmp_path: Path) -> Machine:
+    machine = Machine(tmp_path / "plant")
+    machine.base.mkdir()
+    options = ("--cluster", "plant", "--as", "pia", "--no-passphrase", "--every", "never")
+    machine("init", str(machine.share), *options)
+    return machine
+
+
+def begin_link(lab: Machine, plant: Machine, *options: str) -> list[str]:
+    """Run the first command, and return the arguments of the second."""
+    [command] = find_admit_commands(
+        lab("network", "link", "add", str(plant.share), *options).stdout
+    )
+    return command
+
+
+def list_choices(ends: list[dict[str, Any]]) -> dict[str, tuple[bool, bool]]:
+    """Return whether each listed agent exports and reads insights."""
+    return {
+        agent["name"]: (agent["exports_insights"], agent["reads_linked_insights"])
+        for end in ends
+        for agent in end["agents"]
+    }
+
+
+def list_facts(machine: Machine) -> set[tuple[str, bool]]:
+    """Tick a machine, and return the author of each fact and whether it is unverified."""
+    machine("tick")
+    hits = machine("knowledge", "search", "fact", "--json").json["hits"]
+    return {(hit["from"], hit["unverified"]) for hit in hits if "@" in hit["from"]}
+
+
+def get_open_links(machine: Machine, name: str) -> frozenset[str]:
+    """Return the links whose insights a peer's agents get on reputation."""
+    with machine.open(name) as peer:
+        return list_open_links(get_authorization(peer).roster)
+
+
+@pytest.mark.integration
+def test_two_commands_link_clusters_and_one_tick_forwards_verified_insights(
+    lab: Machine, plant: Machine
+) -> None:
+    lab.add_agent("ada")
+    lab.add_agent("quiet")
+    lab("knowledge", "add", "an early fact", "--as", "quiet")
+    lab.add_agent("quiet", "--no-export")
+    plant.add_agent("ben", "--read-linked")
+    assert list_choices(plant(*begin_link(lab, plant), "--json").json) == {"ben": (True, True)}
+    ends = lab("network", "link", "--json").json
+    assert [end["active"] for end in ends] == [True, True]
+    assert list_choices(ends) == {"ada": (True, False), "quiet": (False, False)}
+    for machine, name in ((lab, "ada"), (lab, "quiet"), (plant, "ben")):
+        machine("knowledge", "add", f"a fact of {name}", "--as", name)
+    lab("tick")
+    assert list_facts(plant) == {("ada@lab", False)}
+    assert list_facts(lab) == {("ben@plant", False)}
+
+
+@pytest.mark.integration
+def test_agents_of_the_owners_other_machine_are_listed(lab: Machine, plant: Machine) -> None:
+    server = lab.invite("server", "--mine")
+    lab(*server.add_agent("far", "--no-export", "--read-linked")["admit_command"].split()[1:])
+    server("tick")
+    ends = lab("network", "link", "add", str(plant.share), "--json").json
+    assert list_choices(ends) == {"far": (False, True)}
+
+
+def test_code_with_another_root_or_digest_admits_nothing(lab: Machine, plant: Machine) -> None:
+    *words, code = begin_link(lab, plant)
+    for index in (-30, -5):
+        letter = "b" if code[index] == "a" else "a"
+        plant(*words, code[:index] + letter + code[index + 1 :], code=6)
+    plant(*words, code[:-1], code=2)
+    lab(*words, code, code=3)
+    assert plant("network", "link", "--json").json == []
+
+
+@pytest.mark.integration
+def test_each_steward_can_require_endorsement_and_change_that(lab: Machine, plant: Machine) -> None:
+    """LINK-32, FORMAT-4."""
+    command = begin_link(lab, plant, "--require-endorsement")
+    plant(*command)
+    assert (get_open_links(lab, "kay"), get_open_links(plant, "pia")) == (set(), {"lab"})
+    plant("network", "link", "add", "lab", "--require-endorsement")
+    [end] = plant(*command, "--json").json
+    assert end["requires_endorsement"], "repeating the command keeps the choice"
+    lab("network", "link", "add", "plant", "--no-require-endorsement")
+    assert (get_open_links(lab, "kay"), get_open_links(plant, "pia")) == ({"plant"}, set())
+    lab("network", "link", "remove", "plant")
+    lab("tick")
+    assert not get_open_links(lab, "kay")
