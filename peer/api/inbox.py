@@ -267,21 +267,22 @@ class InboxApi(PeerBase):
         return self.filter_readable(self._mailbox().list_feed(author, limit))
 
     def proposals(self, *, everything: bool = False) -> list[ProposalStatus]:
-        """Return the open and agreed proposals, or all known ones if `everything` is set."""
-        from peer.governance.trusted_peers import is_hidden_from_caller
-        from peer.voting.proposals import list_proposals
+        """Return the open, agreed and recent proposals, or all of them if `everything` is set."""
+        from peer.voting.proposals import is_shown_to_agents, list_proposals
 
         return [
             proposal
             for proposal in list_proposals(self.local, include_closed=everything)
-            if proposal.state == "agreed" or not is_hidden_from_caller(self.local, proposal.sender)
+            if not self.local.caller.is_agent
+            or proposal.state == "agreed"
+            or is_shown_to_agents(self.local, proposal)
         ]
 
     def agreed(self) -> dict[str, str]:
-        """Return the values that the members have agreed on by vote, by key."""
-        from peer.voting.tally import get_agreed_values
+        """Return the values that have been agreed by vote, by key."""
+        from peer.voting.proposals import list_agreed_values
 
-        return {key: agreement.value for key, agreement in get_agreed_values(self.local).items()}
+        return {row["key"]: row["value"] for row in list_agreed_values(self.local)}
 
     def digest(self, topics: Iterable[str] = (), *, days: int = 7) -> Digest:
         """Return a summary of the knowledge that other peers recently published, by topic.

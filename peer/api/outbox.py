@@ -371,16 +371,16 @@ class OutboxApi(PeerBase):
         return retract_item(self.local, id, reason)
 
     def propose(self, key: str, value: str, *, reason: str = "") -> Sent:
-        """Propose a value for the members to vote on.
+        """Propose a value for the team to vote on. If this peer is a voter, it thereby votes yes.
 
         Args:
-            key: A key that the charter lets the members decide.
+            key: One word for the subject. A later decision on it replaces this one.
             value: The proposed value.
             reason: The justification shown to voters.
 
         Raises:
-            UsageError: The members may not decide this key.
-            SomaError: The same proposal is already open.
+            UsageError: The key names the goals or values, or there are too few voters.
+            SomaError: The same proposal is open, agreed or recently vetoed.
         """
         from peer.mail.send import validate_proposal
         from peer.voting.publishing import publish_proposal
@@ -393,7 +393,7 @@ class OutboxApi(PeerBase):
         Raises:
             NotFoundError: The id is unknown.
             SomaError: The vote has ended, or this peer has cast a conflicting ballot.
-            HumanNeededError: The roster that decides the vote does not list this peer's key.
+            HumanNeededError: This peer is not one of the voters.
         """
         from peer.voting.publishing import cast_vote
 
@@ -428,6 +428,8 @@ class OutboxApi(PeerBase):
     def _check_may_withdraw(self, id: str, verb: str) -> None:
         """Refuse an agent that wants to withdraw an item of its user. Lessons are agents' work."""
         message = self.home.messages.get(id)
+        if message.kind == "proposal":
+            require_user(self.caller, f"{verb} {message.id[:8]}, on which others may have voted")
         if message.is_local and message.has_content and not message.agent:
             body = canonical.decode(message.data).get("body") or {}
             if not (message.kind == "insight" and body.get("task")):

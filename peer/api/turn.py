@@ -132,7 +132,19 @@ class Turn:
         return self._peer.announce(text, goals=goals).ids[0]
 
     def propose(self, key: str, value: str, reason: str = "") -> str:
-        """Start a vote on the value of a key that the charter makes votable, and return its id."""
+        """Put a decision to the team's vote, as its first yes, and return the proposal's id.
+
+        The result starts a later turn, and a decision is then in every agent's `briefing.votes`.
+
+        Args:
+            key: One word for the subject. A later decision on it replaces this one.
+            value: The decision, as one line.
+            reason: The justification for the voters.
+
+        Raises:
+            UsageError: The key names the goals or values, or no other agent can vote now.
+            SomaError: The same proposal is open, agreed or recently vetoed.
+        """
         return self._peer.propose(key, value, reason=reason).ids[0]
 
     def vote(self, proposal_id: str, yes: bool) -> None:

@@ -18,6 +18,7 @@ from peer.core import ingest
 from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
+from peer.storage.governance import votes
 from peer.storage.mail.lasting import LASTING_KINDS, OBSOLETE, LastingItem
 from soma_protocol import limits
 from soma_protocol.errors import RuleError
@@ -129,6 +130,8 @@ def recover_lasting_items(peer: LocalPeer, page: Page) -> None:
             home.sent.add([item], ALL, item.head.at)
             home.lasting.mark_recovered(item.id, page.header.key)
             ingest.ingest_knowledge(peer, item, ALL)
+            if votes.find_vote_error(item, peer.identity.network) is None:
+                votes.store_vote(home.votes, item, peer.identity.network)
 
 
 def _recover_relay(peer: LocalPeer, relay_id: str, relay: Relay) -> bool:

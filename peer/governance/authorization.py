@@ -50,7 +50,6 @@ from soma_protocol.governance.effective import (
     EffectiveDocuments,
     Policy,
     build_policy,
-    find_voting_dependencies,
     is_authorized,
     is_void,
 )
@@ -158,15 +157,6 @@ def cache_halt_status(peer: LocalPeer) -> None:
             peer.home.state.put(state_keys.NO_HALT_UNTIL, until_ms)
 
 
-def get_voting_documents(home: Home, network: str) -> frozenset[str]:
-    """Return the digests of the charters and rosters that are needed to validate votes."""
-    effective = load_effective_documents(home, network)
-    return home.documents.get_derived(
-        "voting_documents",
-        lambda: find_voting_dependencies(summarize_documents(home), effective),
-    )
-
-
 def find_reissue_candidates(
     home: Home, network: str
 ) -> tuple[list[StoredDocument], list[StoredDocument]]:
@@ -177,7 +167,7 @@ def find_reissue_candidates(
     Returns:
         Two lists of metadata, without the document bytes. The first has the documents of each type
         and scope that lacks any authorized version. The second has those that an authorized version
-        currently outranks, and those that votes depend on.
+        currently outranks.
     """
     effective = load_effective_documents(home, network)
     return home.documents.get_derived(
@@ -198,15 +188,11 @@ def _find_reissue_candidates(
         stored for stored in candidates if (stored.type, stored.scope) in effective.unauthorized
     ]
     numbers = {stored.hash: stored.number for stored in candidates}
-    voting_digests = get_voting_documents(home, effective.trust.network)
     outranked = [
         stored
         for stored in candidates
         if (stored.type, stored.scope) not in effective.unauthorized
-        and (
-            stored.number >= numbers[effective.newest[stored.type, stored.scope]]
-            or stored.hash in voting_digests
-        )
+        and stored.number >= numbers[effective.newest[stored.type, stored.scope]]
         and stored.type != ROOT
         and not is_authorized(summarize_document(home, stored), effective.trust)
     ]
@@ -530,8 +516,8 @@ def _list_effective_documents(
 def list_supporting_documents(peer: LocalPeer) -> list[StoredDocument]:
     """Return the older documents that peers restore to the shared folder if they go missing.
 
-    These are the earlier roots, which newcomers need in order to reach the current one, the
-    decisions, and the documents that votes depend on.
+    These are the earlier roots, which newcomers need in order to reach the current one, and the
+    decisions.
     """
     effective = get_effective_documents(peer)
     return peer.home.documents.get_derived(
@@ -543,10 +529,8 @@ def _list_supporting_documents(
     peer: LocalPeer, effective: EffectiveDocuments
 ) -> list[StoredDocument]:
     """Compute the result of `list_supporting_documents` without using the cache."""
-    voting_digests = get_voting_documents(peer.home, peer.identity.network)
-    former = [*effective.roots[:-1], *sorted(voting_digests - set(effective.newest.values()))]
     return [
-        *filter(None, map(peer.home.documents.get, former)),
+        *filter(None, map(peer.home.documents.get, effective.roots[:-1])),
         *peer.home.documents.list_by_type(DECISION),
     ]
 

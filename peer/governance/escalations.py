@@ -33,11 +33,9 @@ MAX_ESCALATIONS_PER_REMOTE_PEER = 3  # The oldest open problems of each peer are
 # Every member that reads the shared folder finds these by itself.
 _COMMON_PROBLEMS: frozenset[ProblemKind] = frozenset(
     (
-        "conflicting_certificates",
         "conflicting_documents",
         "conflicting_root",
         "document_quota",
-        "double_vote",
         "ended_epoch",
         "forged_page",
         "git_history",

@@ -8,11 +8,8 @@ from soma_protocol.governance.effective import check_served_goals
 from soma_protocol.handler import HandlerView, Received
 from soma_protocol.messages import (
     Announcement,
-    Certificate,
     Escalation,
-    Proposal,
     Request,
-    Vote,
     item_id,
 )
 from soma_protocol.page import ALL
@@ -48,20 +45,8 @@ def flag_announcement_without_goal(received: Received, view: HandlerView) -> lis
 
 
 def count_vote(received: Received, view: HandlerView) -> list[Effect]:
-    """Count a proposal, vote or proof of a result that was sent to all peers; ignore others.
-
-    Direct messages do not count because the other voters cannot see them. A proposal for a key that
-    is not votable also opens a problem.
-    """
-    item = received.item
-    assert isinstance(item.body, Proposal | Vote | Certificate)
-    if received.audience != ALL:
-        return []
-    if not isinstance(item.body, Proposal) or item.body.key in view.votable_keys:
-        return [CountVote()]
-    text = f"{item.head.author} proposed a value for {item.body.key}, which is not open to voting"
-    remedy = "the proposal is ignored until a steward declares that key votable in the charter"
-    return [CountVote(), Escalate(text=text, remedy=remedy, severity="info")]
+    """Count a proposal or vote, unless it is a direct message, which other voters cannot see."""
+    return [CountVote()] if received.audience == ALL else []
 
 
 def record_escalation_topic(received: Received, view: HandlerView) -> list[Effect]:

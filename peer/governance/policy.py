@@ -38,7 +38,7 @@ from soma_protocol.records import record
 MAX_AUTO_SENDS_PER_HOUR = 30  # Per recipient.
 # The key of the problem that stays open for a day after automatic items hit a rate limit.
 EXEMPT_KINDS: Final = frozenset((Escalation.kind, Request.kind, Digest.kind, Erasure.kind))
-KINDS_WITHOUT_APPROVAL: Final = frozenset(("vote", "certificate"))
+KINDS_WITHOUT_APPROVAL: Final = frozenset(("vote",))
 # Every network starts with a charter, so a peer without one is out of date and may do nothing.
 _NO_CHARTER_REASON: Final = (
     "the network's charter has not been received yet; run `peer tick` to fetch it"

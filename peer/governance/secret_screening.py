@@ -4,7 +4,7 @@ Encryption hides an item from the folder's host, but its readers keep it, show i
 and may pass it on. An item that a user or an agent writes is refused, so that it can be rewritten.
 An automatic item cannot be rewritten, so it is sent with its secrets masked.
 
-Only the local peer's own words are screened. Relays, votes and certificates repeat signed content
+Only the local peer's own words are screened. Relays and votes repeat signed content
 that is already public, and task messages carry the user's code and commands unchanged.
 """
 
@@ -112,4 +112,4 @@ def mask_body_secrets(body: BodyT, mask: Callable[[str], str] = mask_secrets) ->
 
 
 def _is_screened(body: Body) -> bool:
-    return body.kind not in ("vote", "certificate") and not body.kind.startswith("task")
+    return body.kind != "vote" and not body.kind.startswith("task")

@@ -19,7 +19,7 @@ from peer.mail.send import check_may_send, send_items
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.paths import is_git_url
 from soma_protocol.errors import ShareError, UsageError
-from soma_protocol.messages import Certificate, Erasure, Vote
+from soma_protocol.messages import Erasure, Vote
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 from soma_registry.batch import get_batching
@@ -126,7 +126,7 @@ def _check_erasable(message: StoredMessage) -> None:
             f"{short_id} is a direct message and cannot be erased; if it is still queued, cancel "
             f"it with `peer message cancel {short_id}`"
         )
-    if message.kind in (Vote.kind, Certificate.kind):
+    if message.kind == Vote.kind:
         raise UsageError(
             f"{short_id} is a vote and cannot be erased, because other peers have counted it"
         )

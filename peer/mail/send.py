@@ -73,7 +73,6 @@ from soma_protocol.messages import (
     Answer,
     Attachment,
     Body,
-    Certificate,
     Dispute,
     Insight,
     Item,
@@ -239,9 +238,9 @@ def validate_body(body: Body) -> Body:
     """Check that a body built by an API caller is valid on the wire, and return it.
 
     Raises:
-        UsageError: The body is invalid, or is a proposal, vote or vote result (certificate).
+        UsageError: The body is invalid, or is a proposal or a vote.
     """
-    if isinstance(body, Proposal | Vote | Certificate):
+    if isinstance(body, Proposal | Vote):
         raise UsageError(
             f"a {type(body).__name__} cannot be sent directly; use `propose` or `vote`"
         )
@@ -830,13 +829,11 @@ def _index_own_items(peer: LocalPeer, audience: str, items: list[Item]) -> None:
             from peer.core import ingest
 
             ingest.ingest_knowledge(peer, item, audience)
-        if audience == ALL and isinstance(item.body, Proposal | Vote | Certificate):
+        if audience == ALL and isinstance(item.body, Proposal | Vote):
             from peer.storage.governance import votes
 
             if votes.find_vote_error(item, peer.identity.network) is None:
-                votes.store_vote(
-                    peer.home.votes, item, peer.identity.network, peer.home.state.age_days
-                )
+                votes.store_vote(peer.home.votes, item, peer.identity.network)
 
 
 def _register_files(peer: LocalPeer, composed: list[Item], *, is_outgoing: bool = True) -> None:

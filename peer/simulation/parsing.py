@@ -22,7 +22,6 @@ ORDER = "soma/order/1"
 ROSTER = "soma/roster/1"
 CHARTER = "soma/charter/1"
 DECISION = "soma/decision/1"
-BALLOT = "soma/ballot/1"
 REVOCATION = "soma/revocation/1"
 ADMISSION = "soma/admission/1"
 

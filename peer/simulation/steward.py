@@ -25,13 +25,11 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, Us
 from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
-    Charter,
     Decision,
     LinkedCluster,
     Member,
     MemberKey,
     Roster,
-    VotableKey,
 )
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprint
@@ -232,21 +230,6 @@ class SimulatedSteward:
             else {}
         )
         sign_draft(self.signing, "*", CharterDraft(**(sections | parts)))
-
-    def allow_voting(self, key: str) -> bool:
-        """Amend the charter so that the current members may also vote on the value of `key`."""
-        cluster = self.signing.identity.cluster
-
-        def sign() -> None:
-            roster = load_current_roster(self.signing).number
-            current = get_base_charter(self.signing, "*")
-            votable = current.body.votable if current and isinstance(current.body, Charter) else ()
-            others = tuple(entry for entry in votable if entry.key != key)
-            self._sign_charter(
-                current, votable=(*others, VotableKey(key=key, cluster=cluster, roster=roster))
-            )
-
-        return self._attempt(sign)
 
     def decide(self, request_hash: str, address: str, *, approve: bool) -> bool:
         """Approve or deny a peer's approval request, as the simulated steward.

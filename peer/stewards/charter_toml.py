@@ -95,8 +95,8 @@ _SECTION_COMMENTS = {
         "cluster-tokens or cluster-money for all members of a cluster together.",
     ),
     "votable": (
-        "Settings that a cluster's peers may vote on. roster: the roster version that votes.",
-        "If regional is true, its linked clusters vote instead, and each has one vote.",
+        "Settings that the linked clusters of a region may vote on. Each cluster has one vote.",
+        "The agents of a team need no entry here.",
     ),
 }
 # An empty section is written as a commented-out example of its syntax.
@@ -104,7 +104,7 @@ _EXAMPLES: Final[dict[str, dict[str, Any]]] = {
     "goals": {"id": "clean-stock", "text": "Know what we have."},
     "policy": {"effect": "publish", "kind": "insight", "verdict": "approve"},
     "budgets": {"resource": "send", "amount": 20, "per": "1h"},
-    "votable": {"key": "pace", "cluster": "lab", "roster": 3},
+    "votable": {"key": "pace", "cluster": "eu", "roster": 1, "regional": True},
 }
 
 

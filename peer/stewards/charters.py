@@ -7,25 +7,21 @@ goal id is never reused for a different goal, because announcements refer to goa
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 from peer.governance.goals import parse_value
-from peer.stewards.admission import absorb_admissions
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.charter_toml import CharterDraft
 from peer.stewards.describe import describe_document
 from peer.stewards.signing import SigningSession, get_pending_draft
 from soma_protocol import canonical, limits, wire
-from soma_protocol.errors import NotFoundError, UsageError, WaitingError
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import (
     CHARTER,
-    ROSTER,
     Charter,
     Goal,
     SquadSkill,
-    VotableKey,
 )
 from soma_protocol.governance.effective import build_policy
 from soma_protocol.governance.texts import is_unreadable
@@ -129,43 +125,7 @@ def sign_draft(signing: SigningSession, scope: str, draft: CharterDraft) -> tupl
         WaitingError: Other stewards must also sign.
     """
     base = get_base_charter(signing, scope, is_replaced=draft.replaces is None)
-    draft = _include_invited_voters(signing, draft, base)
     return _sign_if_changed(signing, scope, draft, base, lambda charter: False)
-
-
-def _include_invited_voters(
-    signing: SigningSession, draft: CharterDraft, base: StewardDocument | None
-) -> CharterDraft:
-    """Make new votable keys that name the current roster include its invited members.
-
-    Only the members that a roster lists can vote, so the keys name a new version that lists them.
-    """
-    declared = base.body.votable if base and isinstance(base.body, Charter) else ()
-    added = [entry for entry in draft.votable if entry not in declared and not entry.regional]
-    if not added:
-        return draft
-    catalog = signing.load_catalog()
-    cluster = signing.identity.cluster
-    current = catalog.get_effective(ROSTER, cluster)
-    versions = {entry.roster for entry in added if entry.cluster == cluster}
-    updates: dict[VotableKey, VotableKey] = {}
-    for summary in catalog.documents.select_type(ROSTER).list_summaries():
-        if summary.scope != cluster or summary.number not in versions:
-            continue
-        roster = summary.load_body()
-        if catalog.apply_admissions(roster) == roster:
-            continue
-        is_current = current is not None and summary.hash == current.hash
-        if is_current:
-            with suppress(WaitingError):  # The other stewards sign it along with the charter.
-                absorb_admissions(signing)
-        for entry in added:
-            updated = replace(entry, roster=entry.roster + 1)
-            names_roster = (entry.cluster, entry.roster) == (cluster, summary.number)
-            # Signing the same draft again must not undo the update.
-            if names_roster and (is_current or updated in declared):
-                updates[entry] = updated
-    return replace(draft, votable=tuple(updates.get(entry, entry) for entry in draft.votable))
 
 
 def _sign_if_changed(

@@ -519,14 +519,12 @@ def _iter_charter_statements(body: Charter) -> Iterator[Statement]:
         key = ("skill", skill.squad, skill.name)
         yield Statement(key, label, collapse_whitespace(skill.text))
     for votable in body.votable:
-        label = f"the peers of {votable.cluster} may vote on {votable.key}"
-        voters = frozenset((votable.roster,))
+        label = f"the region {votable.cluster} may vote on {votable.key}"
+        detail = "each of its linked clusters has one vote"
+        if not votable.regional:
+            detail = "this has no effect without regional = true"
         key = ("votable", votable.cluster, votable.key)
-        detail = f"the voters are the members of roster version {votable.roster}"
-        if votable.regional:
-            label = f"the region {votable.cluster} may vote on {votable.key}"
-            detail = "each of its linked clusters has one vote"
-        yield Statement(key, label, detail, voters)
+        yield Statement(key, label, detail, frozenset((votable.roster,)))
 
 
 def _describe_unknown_verdict(rule: Rule) -> str:

@@ -33,15 +33,14 @@ from soma_protocol.errors import (
     RuleError,
     SpecialFileError,
 )
-from soma_protocol.governance.documents import CHARTER, DELEGATION, ROSTER, Charter, Roster
+from soma_protocol.governance.documents import CHARTER, DELEGATION, ROSTER, Roster
 from soma_protocol.governance.effective import (
     DocumentSummary,
-    find_voting_dependencies,
     is_authorized,
     is_void,
 )
 from soma_protocol.governance.history_pack import HistoryPack, decode_pack, encode_pack
-from soma_protocol.governance.verify import StewardDocument, verify_document
+from soma_protocol.governance.verify import StewardDocument
 from soma_registry import layout, steward_documents
 from soma_registry.batch import get_batching
 from soma_registry.interface import Share
@@ -135,7 +134,6 @@ def _select_superseded(
     catalog: DocumentCatalog, rosters: VerifiedDocuments
 ) -> Iterator[DocumentSummary]:
     """Yield the rosters that are neither recent nor needed by any peer."""
-    voting = _find_voting_rosters(_list_voting_charters(catalog))
     summaries = sorted(
         rosters.list_summaries(), key=lambda roster: (roster.scope, -roster.number, roster.hash)
     )
@@ -168,7 +166,6 @@ def _select_superseded(
                 and roster.hash not in catalog.trust.kept
                 and (count > MAX_RECENT_ROSTERS or size > MAX_RECENT_BYTES)
                 and roster.number not in needed
-                and (scope, roster.number) not in voting
             ):
                 yield roster
 
@@ -185,21 +182,6 @@ def _find_move_versions(history: Iterable[DocumentSummary]) -> set[int]:
             break
         later = roster
     return set()
-
-
-def _list_voting_charters(catalog: DocumentCatalog) -> list[Charter]:
-    """Return the charters that votes depend on."""
-    needed = find_voting_dependencies(catalog.documents.list_summaries(), catalog.effective)
-    return [
-        document.body
-        for document in catalog.documents.iter_by_type(CHARTER)
-        if document.hash in needed and isinstance(document.body, Charter)
-    ]
-
-
-def _find_voting_rosters(charters: Iterable[Charter]) -> set[tuple[str, int]]:
-    """Return the cluster and version of each roster that the charters name as an electorate."""
-    return {(entry.cluster, entry.roster) for charter in charters for entry in charter.votable}
 
 
 def _extend_packs(
@@ -311,35 +293,3 @@ def copy_packs(
     with get_batching(destination).batch():
         for path, data, _ in _iter_packs(archive, source, cluster):
             steward_documents.publish_pack(destination, path, data)
-
-
-def unpack_voting_rosters(
-    catalog: DocumentCatalog,
-    archive: DocumentArchive,
-    share: Share,
-    cluster: str,
-    new_charter: Charter | None = None,
-) -> None:
-    """Publish the packed rosters that a charter names as an electorate (HIST-4).
-
-    Args:
-        catalog: The verified documents.
-        archive: The steward's archive.
-        share: The shared folder.
-        cluster: The cluster that uses the shared folder.
-        new_charter: A charter that is about to be published. The default is the current ones.
-    """
-    charters = _list_voting_charters(catalog) if new_charter is None else [new_charter]
-    missing = _find_voting_rosters(charters) - {
-        (summary.scope, summary.number)
-        for summary in catalog.documents.list_summaries()
-        if summary.type == ROSTER
-    }
-    for scope, version in sorted(missing):
-        for data in iter_packed_rosters(archive, share, scope, version):
-            with suppress(RuleError):
-                roster = verify_document(data, catalog.trust)
-                if (roster.type, roster.scope, roster.number) == (ROSTER, scope, version):
-                    if scope == cluster:
-                        steward_documents.publish_missing_documents(share, [roster])
-                    archive.store(roster)  # Local peers of its cluster publish it from there.

@@ -38,7 +38,6 @@ from soma_protocol.governance.effective import (
     DocumentSummary,
     EffectiveDocuments,
     compute_effective_documents,
-    find_voting_dependencies,
     is_authorized,
 )
 from soma_protocol.governance.trust import (
@@ -100,7 +99,7 @@ def list_live_documents(
         now_ms: The wall-clock time.
     """
     trust = effective.trust
-    current = {*effective.newest.values(), *find_voting_dependencies(documents, effective)}
+    current = set(effective.newest.values())
 
     def is_live(document: DocumentSummary) -> bool:
         if document.number:
@@ -217,10 +216,9 @@ def _select_inherited(
     """
     inherited = {entry.hash: frozenset(entry.keys) for entry in catalog.trust.root.keep or ()}
     kept_digests = {entry.hash for entry in kept}
-    voting = find_voting_dependencies(catalog.list_confirmed(), catalog.effective)
     for document in catalog.list_confirmed():
         is_replaced = catalog.effective.newest.get((document.type, document.scope)) in kept_digests
-        if not document.number or (is_replaced and document.hash not in voting):
+        if not document.number or is_replaced:
             inherited.pop(document.hash, None)
     return inherited
 

@@ -46,8 +46,7 @@ from soma_protocol.errors import (
     WrongShareError,
 )
 from soma_protocol.governance import verify
-from soma_protocol.governance.documents import CHARTER, ORDER, ROOT, ROSTER, Charter, Root, Roster
-from soma_protocol.governance.effective import find_voting_dependencies
+from soma_protocol.governance.documents import CHARTER, ORDER, ROOT, ROSTER, Root, Roster
 from soma_protocol.governance.remote_roster import scope_overlaps
 from soma_protocol.governance.texts import TextBody, has_texts, is_unreadable
 from soma_protocol.governance.trust import StewardBody, Trust
@@ -312,7 +311,6 @@ class SigningSession:
             return
         cluster = self.identity.cluster
         try:
-            history.unpack_voting_rosters(before, self.archive, self.share, cluster)
             if history.has_long_history(before):
                 catalog = self.load_catalog()  # If a move was just signed, this changes `share`.
                 history.compact_rosters(catalog, self.archive, self.share, cluster)
@@ -563,10 +561,6 @@ class SigningSession:
             document = verify_document(merged.data, catalog.trust)
         except RuleError as error:
             raise HumanNeededError(f"peers would reject this document: {error.reason}") from error
-        if isinstance(document.body, Charter):
-            history.unpack_voting_rosters(
-                catalog, self.archive, self.share, self.identity.cluster, document.body
-            )
         # Publish before archiving, so that a document that never reached the shared folder counts
         # as unsigned.
         self.publish_if_reachable([document])
@@ -629,8 +623,7 @@ class SigningSession:
         """
         archived = self._get_archived_hashes()
         documents = catalog.documents
-        voting_digests = find_voting_dependencies(documents.list_summaries(), catalog.effective)
-        essential = {*catalog.effective.newest.values(), *catalog.effective.roots, *voting_digests}
+        essential = {*catalog.effective.newest.values(), *catalog.effective.roots}
         quota = StewardQuota(catalog.trust)
         candidates = list[str]()
         for entry in documents.list_summaries():

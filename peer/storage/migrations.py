@@ -45,4 +45,21 @@ CREATE TABLE turn_cause (
 CREATE INDEX turn_cause_unhandled ON turn_cause (row_id) WHERE state <> 'handled';
 """
 
-MIGRATIONS: tuple[str, ...] = (_ADD_TURNS,)
+# A region's results are the certificates that were recorded under the id of their proposal.
+_REMOVE_CERTIFICATES = """
+CREATE TABLE vote_result (
+    key         TEXT NOT NULL,
+    roster      INTEGER NOT NULL,
+    roster_hash TEXT NOT NULL,
+    version     INTEGER NOT NULL,
+    proposal    TEXT PRIMARY KEY,
+    value       TEXT NOT NULL
+) WITHOUT ROWID;
+INSERT INTO vote_result SELECT key, roster, roster_hash, version, proposal, value
+    FROM certificate WHERE item IN (SELECT id FROM proposal);
+DROP TABLE certificate;
+DELETE FROM problem WHERE kind IN ('double_vote', 'conflicting_certificates');
+UPDATE item SET understood = 0 WHERE kind = 'certificate';
+"""
+
+MIGRATIONS: tuple[str, ...] = (_ADD_TURNS, _REMOVE_CERTIFICATES)

@@ -22,7 +22,6 @@ ProblemKind = Literal[
     "auto_send_limit",
     "blocked_download",  # The sender's address.
     "cluster_budget",  # The budget's resource, amount and period.
-    "conflicting_certificates",  # The voting slot.
     "conflicting_documents",  # Their type, scope and version.
     "conflicting_root",  # Its digest.
     "dead_peer",  # Its name.
@@ -30,7 +29,6 @@ ProblemKind = Literal[
     "denied_item",  # Its id.
     "discarded_items",
     "document_quota",
-    "double_vote",  # The key of the evidence.
     "ended_epoch",  # The address of the peer that still uses it.
     "engine_cooldown",  # The engine.
     "expired_messages",  # Their audience.

@@ -428,19 +428,14 @@ CREATE TABLE ballot (
     PRIMARY KEY (key, roster, roster_hash, version, voter, proposal, value, yes)
 ) WITHOUT ROWID;
 
--- Certificates of agreed values. `data`: the item's body, kept for the latest verified certificates
--- of each key. `day`: when it was last published.
-CREATE TABLE certificate (
-    item        TEXT PRIMARY KEY,
-    verified    INTEGER NOT NULL,
+-- The proposals that this home has seen reach their quorum.
+CREATE TABLE vote_result (
     key         TEXT NOT NULL,
     roster      INTEGER NOT NULL,
     roster_hash TEXT NOT NULL,
     version     INTEGER NOT NULL,
-    proposal    TEXT NOT NULL,
-    value       TEXT NOT NULL,
-    data        BLOB,
-    day         INTEGER NOT NULL
+    proposal    TEXT PRIMARY KEY,
+    value       TEXT NOT NULL
 ) WITHOUT ROWID;
 
 -- Approval requests for outgoing items in the state `held`. `hash`: the value that a decision must

@@ -171,6 +171,7 @@ REMOTE_ROSTER = KeyFamily(BytesKey, "remote_roster")  # By cluster: the proving 
 REMOTE_ROSTER_AT = KeyFamily(IntKey, "remote_roster_at")  # By cluster.
 REMOTE_ROSTER_SOURCE = KeyFamily(TextKey, "remote_roster_source")  # By cluster: bridge, day.
 PUBLISHED_ROSTER = KeyFamily(TextKey, "published_roster")  # By cluster and linked cluster.
+TEAM_VOTES_STAMP = TextKey("team_votes_stamp")
 BALLOTS_RECOVERED_EPOCH = TextKey("ballots_recovered_epoch")
 REGIONAL_RESETS = KeyFamily(TextKey, "regional_resets")  # By proposal id, when it passed.
 

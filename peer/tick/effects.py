@@ -45,7 +45,6 @@ from soma_protocol.handler import Received, is_direct_question
 from soma_protocol.messages import (
     Answer,
     Body,
-    Certificate,
     Item,
     ItemHead,
     Mentoring,
@@ -157,7 +156,7 @@ def _validate_effect(peer: LocalPeer, effect: Effect, received: Received) -> str
         return votes.find_vote_error(received.item, peer.identity.network)
     if not isinstance(effect, Send | Publish):
         return None
-    if isinstance(effect.body, Proposal | Vote | Certificate):
+    if isinstance(effect.body, Proposal | Vote):
         return (
             "handlers cannot propose or vote; use `peer charter vote propose` or `peer charter "
             "vote cast`"
@@ -274,7 +273,7 @@ def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: s
         case RecordEscalation(topic=topic, resolved=resolved):
             home.escalations.update_topic(author, topic, item.id, resolved=resolved, now_ms=now_ms)
         case CountVote():
-            votes.store_vote(peer.home.votes, item, peer.identity.network, peer.home.state.age_days)
+            votes.store_vote(peer.home.votes, item, peer.identity.network)
         case HandleTask():
             from peer.tasks.replication.receive import (
                 receive_task_message,  # Most peers exchange no tasks.

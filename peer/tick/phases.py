@@ -330,9 +330,9 @@ def _process(tick: _Tick) -> None:
 
 
 def _count_votes(tick: _Tick) -> None:
-    from peer.voting.tally import tally_votes
+    from peer.voting.team import record_results
 
-    tick.report.problems += tally_votes(tick.peer)
+    record_results(tick.peer)
 
 
 def _stop_early(tick: _Tick) -> None:

@@ -7,7 +7,7 @@ orders are checked between transactions, so a halt also stops a long tick.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from itertools import islice
 
 from peer.core.agent_config import is_agent_home
@@ -25,8 +25,6 @@ from peer.storage.mail.received import UnprocessedItem
 from peer.tick import effects
 from peer.tick.fair_queue import iter_fair_order
 from peer.tick.routing import get_handlers
-from peer.voting import tally
-from peer.voting.electorate import get_votable_keys
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.expertise import ExpertCandidate
@@ -139,18 +137,6 @@ class HomeView:
         goals = () if is_external(self._peer, recipient) else self.get_goals(recipient)
         readers = {recipient, *self._readers}
         return onboarding.build_onboarding_digest(self._peer, goals, topics, recipient, readers)
-
-    @property
-    def votable_keys(self) -> Collection[str]:
-        """The setting keys on which the charter allows the cluster to vote."""
-        return get_votable_keys(self._peer).keys()
-
-    @property
-    def agreed_values(self) -> Mapping[str, str]:
-        """The values that the cluster has agreed on by vote, by key."""
-        return {
-            key: agreement.value for key, agreement in tally.get_agreed_values(self._peer).items()
-        }
 
 
 def process_items(peer: LocalPeer, report: TickReport, may_continue: Callable[[], bool]) -> None:

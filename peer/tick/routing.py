@@ -37,7 +37,6 @@ HANDLERS: dict[str, Handler] = {
     "alert": handle_alert,
     "proposal": count_vote,
     "vote": count_vote,
-    "certificate": count_vote,
     "escalation": record_escalation_topic,
     "request": record_escalation_topic,
     "digest": record_escalation_topic,

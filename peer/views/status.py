@@ -30,8 +30,7 @@ from peer.views.models import ActionItem, AgentSummary, Goal, Neighbour, Session
 from peer.views.pools import list_pools
 from peer.views.progress import count_troubled_tasks
 from peer.views.task_items import summarize_last_day
-from peer.voting import tally
-from peer.voting.proposals import list_proposals
+from peer.voting.proposals import list_agreed_values, list_proposals
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import Ticket
@@ -69,9 +68,7 @@ def build_status(peer: LocalPeer) -> Status:
         halts=tuple(list_signed_halts(peer)),
         goals=tuple(map(Goal.from_row, list_signed_goals(peer))),
         withheld_orders=auth.withheld_orders,
-        agreed_values=tuple(
-            agreement.to_json() for agreement in tally.get_agreed_values(peer).values()
-        ),
+        agreed_values=tuple(list_agreed_values(peer)),
         epoch=state.epoch,
         ticks=state.get(state_keys.TICK),
         last_tick=format_timestamp(last_tick_ms) if last_tick_ms else None,

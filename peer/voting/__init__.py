@@ -1,5 +1,5 @@
-"""Let a cluster's members agree on settings through proposals, votes and certificates.
+"""Let a team, or the clusters of a region, decide by vote.
 
-The voting rules are in `soma_protocol.voting`. Members vote only on how to work; the stewards set
-the goals and values.
+`team` counts the votes of a team, and `regional` and `tally` those of a region. A decision is only
+a text that agents are shown. The stewards alone set goals, values and permissions.
 """

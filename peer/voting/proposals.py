@@ -2,32 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, Row, format_timestamp
+from peer.governance.trusted_peers import is_trusted_name
+from peer.storage import statistics
 from peer.storage.governance.votes import StoredProposal
-from peer.voting import tally
-from peer.voting.electorate import (
-    VotableKey,
-    get_compromised_keys,
-    get_electors,
-    get_vetoed_hashes,
-    get_votable_keys,
-)
+from peer.voting.electorate import get_regional_keys, get_vetoes
 from peer.voting.regional import ClusterTally, RegionalVotes
-from soma_protocol import canonical
+from peer.voting.tally import RoundState, find_regional_decision, get_round_state
+from peer.voting.team import TeamVote, TeamVoteState, list_team_votes
+from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.messages import Proposal
+from soma_protocol.messages import Proposal, id_of_hash
 from soma_protocol.names import to_short_name
 from soma_protocol.page import ALL
 from soma_protocol.records import record, replace
-from soma_protocol.voting import Electorate, encode_ballot, find_double_votes, tally_ballots
+from soma_protocol.voting import Electorate, compute_quorum, tally_ballots
 
-ProposalState = Literal[
-    "open", "agreed", "rejected", "vetoed", "void", "outdated", "early", "unverified"
-]
+ProposalState = RoundState | TeamVoteState | Literal["unverified"]
+RECENT_MS = 7 * DAY_MS  # A proposal that has failed is listed for this long.
 
 
 @record
@@ -41,20 +37,19 @@ class ProposalStatus(JsonModel):
         reason: The proposer's reason.
         sender: The proposer's name.
         at: When it was proposed, as a formatted timestamp.
-        state: `open`, `agreed`, `rejected` (too many members voted no), `vetoed`, `void` (its
-            voting round was invalidated), `outdated`, or `early` (an earlier round is still open).
-            A region's proposal is `unverified` if the ballots do not prove its reported win.
-        version: The voting round for this key.
-        roster: The version of the roster whose members vote.
+        state: `open`, `agreed`, `rejected` (too many voted no), `lapsed` (undecided at its
+            deadline), `vetoed`, `outdated` (a later decision on the key stands), or `untrusted`
+            (its author is not in the local peer's team). A region's proposal can also be `void`
+            (its round was invalidated), `early` (an earlier round is still open) or `unverified`
+            (the ballots do not prove its reported win).
+        deadline: When a team's proposal lapses, as a formatted timestamp.
         yes: The members who voted yes.
         no: The members who voted no.
-        missing: The members who have not voted.
-        void: The `name` and the conflicting `ballots` of each member who voted twice.
-        compromised: The members whose ballots do not count because all their keys are compromised.
-        needed: The number of yes votes required, or None if the voters are not known yet.
-        voters: The number of eligible voters, or None if they are not known yet.
+        missing: The other voters.
+        needed: The number of yes votes required.
+        voters: The number of voters.
         region: For a regional vote, the tally by cluster. The other counts then cover only the
-            local cluster, and are empty if its members cast no ballots.
+            local cluster, and are empty or None if its members cast no ballots.
     """
 
     id: str
@@ -64,13 +59,10 @@ class ProposalStatus(JsonModel):
     sender: str
     at: str
     state: ProposalState
-    version: int
-    roster: int
+    deadline: str | None = None
     yes: tuple[str, ...] = ()
     no: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
-    void: tuple[Row, ...] = ()
-    compromised: tuple[str, ...] = ()
     needed: int | None = None
     voters: int | None = None
     region: ClusterTally | None = None
@@ -102,67 +94,95 @@ def find_proposal(peer: LocalPeer, prefix: str) -> ProposalSummary:
         UsageError: The item is not a proposal.
     """
     proposal = load_proposal(peer, prefix)
-    votable = get_votable_keys(peer).get(proposal.key)
-    is_regional = votable is not None and votable.is_regional
-    voters = "region's clusters" if is_regional else f"members of roster {proposal.roster}"
-    description = (
-        f"{proposal.author} proposes a value for {proposal.key} (version {proposal.version}); the "
-        f"{voters} vote on it"
-    )
+    voters = "region" if proposal.key in get_regional_keys(peer) else "team"
+    description = f"{proposal.author} proposes a value for {proposal.key} to its {voters}"
     quoted = (f"{proposal.key} = {proposal.value}",)
     return ProposalSummary(proposal.id, proposal.hash, peer.identity.cluster, description, quoted)
 
 
-def list_proposals(
-    peer: LocalPeer, *, include_closed: bool = False, include_regional: bool = True
-) -> list[ProposalStatus]:
-    """Return the open, agreed and rejected proposals with their votes.
+def list_proposals(peer: LocalPeer, *, include_closed: bool = False) -> list[ProposalStatus]:
+    """Return proposals with their votes: a team's, newest first, and then the regional ones.
 
     Args:
         peer: The local peer.
-        include_closed: Whether to add the proposals in every other state.
-        include_regional: Whether to include the proposals on which several clusters vote.
+        include_closed: Whether to return all of them. By default they are the open and the agreed
+            ones, a team's others of the last seven days, and a region's rejected ones.
     """
-    votable_keys = get_votable_keys(peer)
-    statuses = []
-    for proposal in peer.home.votes.list_proposals():
-        votable = votable_keys.get(proposal.key)
-        if votable is not None and votable.is_regional:
-            continue
-        state = get_proposal_state(peer, proposal, votable)
-        if include_closed or state in ("open", "agreed"):
-            status = _build_status(peer, proposal, state, get_electors(peer, proposal.roster))
-            # The round stays open for other values, so the ballots alone decide this state.
-            if state == "open" and len(status.no) > (status.voters or 0) - (status.needed or 0):
-                status = replace(status, state="rejected")
-            statuses.append(status)
-    if include_regional:
-        statuses += _iter_regional_statuses(peer, include_closed)
-    return statuses
+    vetoes = get_vetoes(peer)
+    since_ms = peer.clock.wall_ms() - RECENT_MS
+    statuses = [
+        _describe_team_vote(peer, vote)
+        for vote in list_team_votes(peer)
+        if include_closed
+        or vote.state in ("open", "agreed")
+        or (
+            vote.state != "outdated"
+            and max(vote.proposal.at, vetoes.get(vote.proposal.hash, 0)) >= since_ms
+        )
+    ]
+    return [*statuses, *_iter_regional_statuses(peer, include_closed)]
+
+
+def list_agreed_values(peer: LocalPeer) -> list[Row]:
+    """Return the `key`, the `value` and the `proposal` id of each decision that stands, by key.
+
+    A region's decisions are included only in the region's own cluster.
+    """
+    if not statistics.has_any_vote(peer.home.db):
+        return []
+    choices = {key: find_regional_decision(peer, key) for key in get_regional_keys(peer)}
+    for vote in list_team_votes(peer):
+        if vote.state == "agreed":
+            choices[vote.proposal.key] = vote.proposal.choice
+    return [
+        {"key": key, "value": choice.value, "proposal": id_of_hash(choice.proposal)}
+        for key, choice in sorted(choices.items())
+        if choice is not None
+    ]
+
+
+def is_shown_to_agents(peer: LocalPeer, proposal: ProposalStatus) -> bool:
+    """Return whether the text of a proposal comes from the local peer's team (VOTE-24)."""
+    if proposal.region is not None:
+        return is_trusted_name(peer, proposal.sender)
+    return proposal.state != "untrusted"
+
+
+def _describe_team_vote(peer: LocalPeer, vote: TeamVote) -> ProposalStatus:
+    return replace(
+        _build_status(peer, vote.proposal, vote.state),
+        deadline=format_timestamp(vote.deadline_ms),
+        yes=tuple(sorted(vote.yes)),
+        no=tuple(sorted(vote.no)),
+        missing=tuple(sorted(set(vote.electors.names) - vote.yes - vote.no)),
+        needed=vote.quorum,
+        voters=len(vote.electors.names),
+    )
 
 
 def _iter_regional_statuses(peer: LocalPeer, include_closed: bool) -> Iterator[ProposalStatus]:
     votes = RegionalVotes(peer)
     for vote in votes.list_own():
-        state = get_proposal_state(peer, vote.proposal, get_votable_keys(peer)[vote.proposal.key])
+        state: ProposalState = get_round_state(peer, vote.proposal)
         if include_closed or state in ("open", "agreed"):
             region = votes.count(vote)
             if state == "open" and region.vote == "no":
                 state = "rejected"
-            yield replace(_build_status(peer, vote.proposal, state, None), region=region)
+            yield replace(_build_status(peer, vote.proposal, state), region=region)
     for vote in votes.list_received():
         region = votes.count(vote)
         state = "rejected" if region.vote == "no" else "open"
         if vote.is_reported_agreed:
             state = "agreed" if region.vote == "yes" or votes.has_passed(vote) else "unverified"
-        electors = votes.get_local_electorate(vote)
-        status = _build_status(peer, vote.proposal, state, electors)
+        status = _build_status(peer, vote.proposal, state)
+        if electors := votes.get_local_electorate(vote):
+            status = replace(status, **_count_ballots(peer, vote.proposal, electors))
         # Only the region's bridge has signed the proposal, and it could name any author.
         yield replace(status, region=region, sender=f"{status.sender} (unverified)")
 
 
 def _build_status(
-    peer: LocalPeer, proposal: StoredProposal, state: ProposalState, electors: Electorate | None
+    peer: LocalPeer, proposal: StoredProposal, state: ProposalState
 ) -> ProposalStatus:
     return ProposalStatus(
         id=proposal.id,
@@ -172,91 +192,21 @@ def _build_status(
         sender=to_short_name(proposal.author, peer.identity.cluster),
         at=format_timestamp(proposal.at),
         state=state,
-        version=proposal.version,
-        roster=proposal.roster,
-        **_count_ballots(peer, proposal, electors),
     )
 
 
-def find_round_blocker(proposals: Sequence[ProposalStatus]) -> ProposalStatus | None:
-    """Return a rejected proposal of a round in which no value can pass any more, or None.
-
-    A member votes yes only once per round, so the supporters of rejected values are lost to the
-    others. A steward's denial of the returned proposal starts a new round.
-
-    Args:
-        proposals: The results of `list_proposals` for one key.
-    """
-    rejected = [
-        proposal
-        for proposal in proposals
-        if proposal.state == "rejected" and proposal.region is None
-    ]
-    supporters = {name for proposal in rejected for name in proposal.yes}
-    if rejected and (rejected[0].voters or 0) - len(supporters) < (rejected[0].needed or 0):
-        return rejected[0]
-    return None
-
-
-def get_proposal_state(
-    peer: LocalPeer, proposal: StoredProposal, votable: VotableKey | None
-) -> ProposalState:
-    """Determine a proposal's state from the stored certificates and vetoes.
-
-    Args:
-        peer: The local peer.
-        proposal: A proposal that was published in the local cluster.
-        votable: The charter's declaration of its key, or None if there is none.
-    """
-    if proposal.hash in get_vetoed_hashes(peer):
-        return "vetoed"
-    agreed = tally.get_agreed_values(peer).get(proposal.key)
-    if agreed is not None and (agreed.proposal, agreed.value) == (proposal.hash, proposal.value):
-        return "agreed"
-    if votable is None or votable.roster != proposal.roster:
-        return "outdated"
-    if votable.electors is not None:
-        slot = votable.electors.make_slot(proposal.key, proposal.version)
-        decided = tally.get_decided_slots(peer)
-        if slot in decided:
-            return "void" if decided[slot] is None else "outdated"
-    if proposal.version in tally.get_vetoed_versions(peer, votable):
-        return "void"
-    open_version = tally.get_open_version(peer, votable)
-    if proposal.version == open_version:
-        return "open"
-    return "early" if proposal.version > open_version else "outdated"
-
-
-def _count_ballots(peer: LocalPeer, proposal: StoredProposal, electors: Electorate | None) -> Row:
-    """Return the vote-count fields of `ProposalStatus`, based on the ballots received so far."""
-    if electors is None:
-        return {}
+def _count_ballots(peer: LocalPeer, proposal: StoredProposal, electors: Electorate) -> Row:
+    """Return the fields of `ProposalStatus` that count the local ballots in a regional vote."""
     slot = electors.make_slot(proposal.key, proposal.version)
-    ballots = peer.home.votes.list_ballots(slot)
-    compromised_keys = get_compromised_keys(peer, electors)
-    result = tally_ballots(electors, slot, ballots, compromised_keys)
+    result = tally_ballots(electors, slot, peer.home.votes.list_ballots(slot))
     yes, no = (
         tuple(sorted(by_choice.get(proposal.choice, ()))) for by_choice in (result.yes, result.no)
     )
-    network = peer.identity.network
-    double_votes = [
-        {
-            "name": name,
-            "ballots": [canonical.decode(encode_ballot(ballot, network)) for ballot in pair],
-        }
-        for name, pair in find_double_votes(electors, slot, ballots).items()
-    ]
-    keys_by_name = zip(electors.names, electors.keys, strict=True)
-    compromised = {name for name, keys in keys_by_name if compromised_keys.issuperset(keys)}
-    missing = set(electors.names) - result.disqualified - {*yes, *no} - compromised
     return {
         "yes": yes,
         "no": no,
-        "missing": tuple(sorted(missing)),
-        "void": tuple(double_votes),
-        "compromised": tuple(sorted(compromised)),
-        "needed": electors.quorum,
+        "missing": tuple(sorted(set(electors.names) - result.disqualified - {*yes, *no})),
+        "needed": compute_quorum(len(electors.names)),
         "voters": len(electors.names),
     }
 

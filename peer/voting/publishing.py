@@ -10,13 +10,15 @@ from contextlib import suppress
 
 from peer.core.local_peer import LocalPeer
 from peer.delivery.key_state import NOT_A_DOCUMENT_ERRORS
+from peer.governance.authorization import get_authorization
 from peer.mail.send import Sent, check_may_send, send_items
 from peer.storage import state_keys
 from peer.storage.governance.votes import StoredProposal
-from peer.voting import tally
-from peer.voting.electorate import VotableKey, get_votable_keys
-from peer.voting.proposals import get_proposal_state, list_proposals, load_proposal
+from peer.voting.electorate import get_regional_keys
+from peer.voting.proposals import list_proposals, load_proposal
 from peer.voting.regional import RegionalVotes
+from peer.voting.tally import get_open_version
+from peer.voting.team import MIN_VOTERS, list_team_votes, select_voters
 from soma_protocol import canonical, limits, voting
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError
 from soma_protocol.messages import Item, Proposal, Vote
@@ -25,37 +27,53 @@ from soma_protocol.voting import Electorate, SignedBallot, ballots_conflict, ver
 from soma_registry import outbox
 
 _MAX_REGIONAL_TEXT_BYTES = limits.regional_proposal_bytes_max - 1_024  # The rest is for the head.
+_CHARTER_KEYS = ("goal", "goals", "value", "values")
 
 
 def publish_proposal(peer: LocalPeer, key: str, value: str, reason: str = "") -> Sent:
-    """Broadcast a proposal to set a votable key to a value.
+    """Put a value for a key to the vote of the team, or of the region if the charter says so.
 
     Args:
         peer: The local peer.
-        key: A key that the charter declares votable.
+        key: The subject of the decision.
         value: The proposed value.
         reason: An explanation for the other voters.
 
     Raises:
-        UsageError: The key is not votable.
-        SomaError: An identical proposal is already open, or `send_items` fails.
+        UsageError: The key names the goals or values, or there are too few voters.
+        SomaError: The same proposal is open, agreed or recently vetoed, or `send_items` fails.
     """
     check_may_send(peer)
-    votable = _get_votable_key(peer, key)
-    version = tally.get_open_version(peer, votable)
-    if votable.is_regional and len(canonical.encode([value, reason])) > _MAX_REGIONAL_TEXT_BYTES:
+    if key in (*_CHARTER_KEYS, *(goal.id for goal in get_authorization(peer).policy.goals)):
         raise UsageError(
-            f"the regional proposal exceeds {_MAX_REGIONAL_TEXT_BYTES} bytes; shorten the reason"
+            f"a vote cannot change goals or values, so {key} cannot be its key",
+            "ask a steward to change them, or propose a way to reach them under another key",
         )
     for existing in list_proposals(peer):
-        is_local = "@" not in existing.sender
-        if is_local and (existing.key, existing.value, existing.state) == (key, value, "open"):
-            short_id = existing.id[:8]
+        is_same = "@" not in existing.sender and (existing.key, existing.value) == (key, value)
+        if is_same and existing.state in ("open", "agreed", "vetoed"):
             raise SomaError(
-                f"proposal {short_id} already proposes this value; vote for it with `peer charter "
-                f"vote cast {short_id} yes`"
+                f"proposal {existing.id[:8]} already proposes this value, and is {existing.state}; "
+                "see `peer charter vote list`"
             )
-    body = Proposal(key=key, roster=votable.roster, version=version, value=value, reason=reason)
+    if electors := get_regional_keys(peer).get(key):
+        if len(canonical.encode([value, reason])) > _MAX_REGIONAL_TEXT_BYTES:
+            raise UsageError(
+                f"the regional proposal exceeds {_MAX_REGIONAL_TEXT_BYTES} bytes",
+                "shorten the reason",
+            )
+        roster, version, voters = electors.roster, get_open_version(peer, key), tuple[str, ...]()
+    else:
+        roster, version, voters = 1, 1, select_voters(peer)
+        if len(voters) < MIN_VOTERS:
+            raise UsageError(
+                f"a vote needs {MIN_VOTERS} voters, but the team has {len(voters)} that can vote "
+                "now",
+                "look for paused or offline agents with `peer agent list`",
+            )
+    body = Proposal(
+        key=key, roster=roster, version=version, value=value, reason=reason, voters=voters
+    )
     return send_items(peer, [ALL], [body])
 
 
@@ -70,11 +88,15 @@ def cast_vote(peer: LocalPeer, prefix: str, yes: bool) -> Sent:
     Raises:
         NotFoundError: No item has this id.
         UsageError: The item is not a proposal.
-        HumanNeededError: The local key is not on the roster that votes.
+        HumanNeededError: The local peer is not one of the voters.
         SomaError: Voting is closed, or the peer has already cast a conflicting ballot.
     """
     check_may_send(peer)
     proposal, electors = _find_open_vote(peer, prefix)
+    if proposal.author == peer.address:
+        if not yes:
+            raise SomaError(f"proposal {proposal.id[:8]} already counts as its author's yes vote")
+        return Sent((proposal.id,), (ALL,), "delivered", addresses=(ALL,))
     _recover_earlier_ballots(peer)
     slot = electors.make_slot(proposal.key, proposal.version)
     body = voting.cast_vote(slot, proposal.choice, yes, peer.identity.network, peer.signer)
@@ -112,62 +134,26 @@ def _find_open_vote(peer: LocalPeer, prefix: str) -> tuple[StoredProposal, Elect
         if electors is None or peer.signer.key not in electors.name_by_key:
             raise _make_regional_voter_error(peer) from None
         return matches[0].proposal, electors
-    votable = _get_votable_key(peer, proposal.key)
-    _check_open(peer, proposal, votable)
-    if votable.is_regional:
+    vote = next((vote for vote in list_team_votes(peer) if vote.proposal == proposal), None)
+    if vote is None:
         raise _make_regional_voter_error(peer)
-    return proposal, _require_eligible_voter(peer, votable)
+    # A vote may be decided while a voter's turn runs, and its ballot must not then fail the turn.
+    is_late = peer.clock.wall_ms() >= vote.deadline_ms
+    if vote.state == "untrusted" or is_late:
+        reason = "is past its deadline" if is_late else f"is not from the team of {peer.name}"
+        raise SomaError(f"proposal {proposal.id[:8]} {reason}; see `peer charter vote list`")
+    if peer.name not in vote.electors.names:
+        raise HumanNeededError(
+            f"{peer.name} is not one of the voters on proposal {proposal.id[:8]}; a steward can "
+            f"veto it with `peer steward deny {proposal.id[:8]}`"
+        )
+    return proposal, vote.electors
 
 
 def _make_regional_voter_error(peer: LocalPeer) -> HumanNeededError:
     return HumanNeededError(
         f"{peer.address} has no ballot in this regional vote; stewards' mailboxes and members "
         "of the region's own cluster do not vote, so select another peer with --as"
-    )
-
-
-def _get_votable_key(peer: LocalPeer, key: str) -> VotableKey:
-    """Return a votable key, or raise UsageError if the charter does not list it."""
-    votable = get_votable_keys(peer)
-    if key not in votable:
-        choices = ", ".join(votable) or "none"
-        region = peer.identity.cluster.partition(".")[2]
-        hint = f"; propose a regional vote with --as NAME@{region}" if region else ""
-        raise UsageError(
-            f"{peer.identity.cluster} cannot vote on {key[:80]!r}; the charter allows votes on:"
-            f" {choices}{hint}"
-        )
-    return votable[key]
-
-
-def _require_eligible_voter(peer: LocalPeer, votable: VotableKey) -> Electorate:
-    """Return the electorate, or raise HumanNeededError if the local key is not part of it."""
-    if votable.electors is None:
-        raise HumanNeededError(
-            f"the roster of voters for {votable.key} has not been received yet; run `peer tick`"
-        )
-    if votable.electors.name_by_key.get(peer.signer.key) != peer.name:
-        raise HumanNeededError(
-            f"{peer.name} may not vote on {votable.key} because its key is newer than the roster "
-            "of voters; ask a steward to name a newer roster in the charter"
-        )
-    return votable.electors
-
-
-def _check_open(peer: LocalPeer, proposal: StoredProposal, votable: VotableKey) -> None:
-    """Raise SomaError unless the proposal is open for voting."""
-    state = get_proposal_state(peer, proposal, votable)
-    if state == "open":
-        return
-    reasons = {
-        "agreed": "is already agreed",
-        "vetoed": "was denied by a steward",
-        "void": "can no longer be agreed because its voting round is void; propose it again",
-        "outdated": "is outdated; propose it again",
-        "early": "follows a voting round whose result has not arrived yet; run `peer tick`",
-    }
-    raise SomaError(
-        f"proposal {proposal.id[:8]} ({proposal.key}, version {proposal.version}) {reasons[state]}"
     )
 
 

@@ -19,7 +19,7 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel
 from peer.delivery.summaries import ClusterDirectory
 from peer.storage.governance.votes import StoredProposal, to_stored_proposal
-from peer.voting.electorate import get_votable_keys
+from peer.voting.electorate import get_regional_keys
 from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import Roster
@@ -100,12 +100,12 @@ class RegionalVotes:
 
     def list_own(self) -> list[RegionalVote]:
         """Return the proposals that the local cluster puts to the clusters of its region."""
-        keys = get_votable_keys(self._peer)
+        keys = get_regional_keys(self._peer)
         roster = self._directory.get_roster(self._peer.identity.cluster)
         return [
             RegionalVote(proposal, roster)
             for proposal in self._peer.home.votes.list_proposals()
-            if roster is not None and proposal.key in keys and keys[proposal.key].is_regional
+            if roster is not None and proposal.key in keys
         ]
 
     def list_received(self) -> list[RegionalVote]:
@@ -177,10 +177,7 @@ class RegionalVotes:
 
     def has_passed(self, vote: RegionalVote) -> bool:
         """Return whether the local peer has recorded a verified quorum for a proposal."""
-        return any(
-            (stored.slot, stored.choice) == (vote.slot, vote.proposal.choice)
-            for stored in self._peer.home.votes.list_certificates()
-        )
+        return (vote.slot, vote.proposal.choice) in self._peer.home.votes.list_results()
 
     def count(self, vote: RegionalVote) -> ClusterTally:
         """Return the region's tally, from the stored ballots."""

@@ -11,9 +11,9 @@ from itertools import islice
 from peer.core.local_peer import LocalPeer
 from peer.governance.remote_members import count_cluster_resets
 from peer.storage import state_keys
-from peer.voting.electorate import get_votable_keys
-from peer.voting.proposals import get_proposal_state, list_proposals
+from peer.voting.proposals import list_proposals
 from peer.voting.regional import ClusterTally, RegionalVotes
+from peer.voting.tally import get_round_state
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
@@ -34,19 +34,14 @@ def tally_regional_votes(peer: LocalPeer) -> bool:
     votes = RegionalVotes(peer)
     received = votes.list_received()
     own = votes.list_own()
-    keys = get_votable_keys(peer)
-    current = [
-        vote
-        for vote in own
-        if get_proposal_state(peer, vote.proposal, keys[vote.proposal.key]) in _ANNOUNCED_STATES
-    ]
+    current = [vote for vote in own if get_round_state(peer, vote.proposal) in _ANNOUNCED_STATES]
     for vote in (*received, *current):
         votes.store_ballots(vote)
     for vote in (*received, *current):
         if not votes.has_passed(vote) and (tally := votes.count(vote)).vote == "yes":
             resets = {name: count_cluster_resets(peer, name) for name in _list_clusters(tally)}
             with peer.home.transaction():
-                peer.home.votes.add_regional_result(vote.proposal, vote.slot)
+                peer.home.votes.add_result(vote.slot, vote.proposal.choice)
                 peer.home.state.put(
                     state_keys.REGIONAL_RESETS[vote.proposal.id], json.dumps(resets)
                 )
@@ -67,7 +62,7 @@ def _reopen_after_resets(peer: LocalPeer) -> None:
         resets = json.loads(state.get(state_keys.REGIONAL_RESETS[proposal_id]) or "{}")
         if any(count_resets(cluster) > count for cluster, count in resets.items()):
             with peer.home.transaction():
-                peer.home.votes.delete_regional_result(proposal_id)
+                peer.home.votes.delete_result(proposal_id)
                 state.delete(state_keys.REGIONAL_RESETS[proposal_id])
 
 

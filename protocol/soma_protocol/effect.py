@@ -94,7 +94,7 @@ class ResolveAlert:
 
 @record(kw_only=True)
 class CountVote:
-    """A message handler's request to count a proposal, a vote or a proof of a vote's result.
+    """A message handler's request to count a proposal or a vote.
 
     Its content counts only as far as its own signatures verify; see `soma_protocol.voting`.
     """

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from soma_protocol.effect import Effect
@@ -81,14 +81,6 @@ class HandlerView(Protocol):
 
     def build_onboarding_digest(self, topics: Sequence[str], recipient: str) -> OnboardingDigest:
         """Summarize the key insights on these topics for a new peer."""
-
-    @property
-    def votable_keys(self) -> Collection[str]:
-        """The keys that the charter lets the local cluster decide by vote."""
-
-    @property
-    def agreed_values(self) -> Mapping[str, str]:
-        """The values that the local cluster has agreed on by vote, by key."""
 
 
 @record

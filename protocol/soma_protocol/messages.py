@@ -32,6 +32,7 @@ from soma_protocol.wire import (
     Line,
     Matches,
     Millis,
+    PeerName,
     Permille,
     RepositoryName,
     Salt,
@@ -239,12 +240,13 @@ class Erasure:
 
 @record(kw_only=True)
 class Proposal:
-    """The body of a proposal to set `key` to `value` by a vote of the cluster.
+    """The body of a proposal to set `key` to `value` by a vote.
 
     Attributes:
-        roster: The version of the roster whose members vote.
-        version: The sequence number of this decision on the key.
+        roster: For a region's vote, the number that the charter gives the key. Otherwise 1.
+        version: For a region's vote, the sequence number of this decision on the key. Otherwise 1.
         reason: The reason for the proposal.
+        voters: The names of the team's voters. A region's proposal has none.
     """
 
     kind: ClassVar[str] = "proposal"
@@ -253,6 +255,7 @@ class Proposal:
     version: Seq
     value: Line
     reason: Text = ""
+    voters: Annotated[tuple[PeerName, ...], AtMost(limits.members_max)] = ()
 
 
 @record(kw_only=True)
@@ -260,9 +263,9 @@ class Vote:
     """The body of a signed yes or no vote on a proposal; see `soma_protocol.voting`.
 
     Attributes:
-        roster: The version of the roster whose members vote.
-        roster_hash: The digest of that roster.
-        version: The sequence number of this decision on the key.
+        roster: The proposal's `roster`.
+        roster_hash: The hash of a team's proposal, or the digest of the voting region.
+        version: The proposal's `version`.
         proposal: The hash of the proposal item.
         voter: The public key that signed the ballot.
     """
@@ -277,28 +280,6 @@ class Vote:
     yes: bool
     voter: Key
     sig: Signature
-
-
-@record(kw_only=True)
-class Certificate:
-    """The body of a proof that a proposal reached its quorum of yes votes.
-
-    It holds the common ballot fields of `Vote` once, and up to 667 signatures fit into an item.
-
-    Attributes:
-        voters: A base64url bitmap of the roster members that signed.
-        sigs: Their 64-byte signatures in roster order, concatenated and encoded as base64url.
-    """
-
-    kind: ClassVar[str] = "certificate"
-    key: Word
-    roster: Seq
-    roster_hash: Hash
-    version: Seq
-    proposal: Hash
-    value: Line
-    voters: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.members_max)]
-    sigs: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]
 
 
 @record(kw_only=True)
@@ -458,7 +439,6 @@ Body = (
     | Erasure
     | Proposal
     | Vote
-    | Certificate
     | Escalation
     | Request
     | Digest
@@ -487,7 +467,6 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Erasure,
         Proposal,
         Vote,
-        Certificate,
         Escalation,
         Request,
         Digest,

@@ -1,24 +1,11 @@
-"""Voting within a cluster: ballots, tallies, and certificates of decisions.
+"""Ballots and their tallies, for the votes of teams and of regions.
 
-A *slot* is one decision: the `version`-th vote on `key` by the members of one roster. In a slot, a
-member may vote yes on one choice and no on any others. A ballot is a signed document without a time
-or voter field. All yes ballots for a choice therefore have the same bytes, and a certificate stores
-them once with one signature per voter.
+A *slot* is one decision. A team's proposal has a slot of its own; a region's proposals on one key
+compete in numbered slots. In a slot, a member may vote yes on one choice and no on any others. A
+ballot is a signed document without a time or voter field, so a summary can carry its signature.
 
-Invariants:
-
-- A tally depends only on the set of ballots. A member that casts conflicting ballots is permanently
-  disqualified in that slot, and the two ballots prove it. A tally can therefore decrease.
-- Once a key is known to be compromised, its ballots count in no tally and no new certificate. A
-  member that was disqualified through that key stays disqualified.
-- A certificate's validity depends only on itself and its roster. It stays valid if a signer is
-  later disqualified or compromised, because otherwise peers that accepted it earlier would disagree
-  with peers that see it later. Its creator omits the voters known to be disqualified.
-- Two quorums of ⌈2n/3⌉ overlap in at least n/3 members. While fewer than a third vote twice, a slot
-  has at most one certificate. Two certificates prove the double votes and invalidate the slot.
-
-A steward's denial overrides a certificate (see `resolve_decisions`). The charter defines the
-votable keys and the roster that votes on each.
+A tally depends only on the set of ballots. A member that casts conflicting ballots is permanently
+disqualified in that slot, so a tally can decrease. A steward's denial overrides a result.
 """
 
 from __future__ import annotations
@@ -31,9 +18,9 @@ from typing import Final, Literal, NamedTuple
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import STEWARD_ROLE, Roster
-from soma_protocol.messages import Certificate, Vote
+from soma_protocol.messages import Vote
 from soma_protocol.records import record
-from soma_protocol.signing import Signer, parse_envelope, pre_auth_encode, verify_signature
+from soma_protocol.signing import Signer, pre_auth_encode, verify_signature
 from soma_protocol.wire import Hash, Line, NetworkId, Seq, Word
 
 TYPE: Final = "soma/ballot/1"
@@ -45,9 +32,9 @@ class Ballot:
     """The document that a voter signs: a yes or no on one proposal.
 
     Attributes:
-        roster: The version of the roster whose members vote.
-        roster_hash: The digest of that roster.
-        version: The sequence number of this decision on the key.
+        roster: The proposal's `roster`.
+        roster_hash: The hash of a team's proposal, or the digest of the voting region.
+        version: The proposal's `version`.
         proposal: The hash of the proposal item.
     """
 
@@ -63,10 +50,7 @@ class Ballot:
 
 
 class Slot(NamedTuple):
-    """The identity of one voting round: the `version`-th decision on the setting `key`.
-
-    `roster` is that roster's version, and `roster_hash` its digest.
-    """
+    """The identity of one voting round, with the fields of `Ballot`."""
 
     key: str
     roster: int
@@ -124,41 +108,14 @@ def verify_vote(vote: Vote, network: str) -> SignedBallot:
     )
 
 
-def get_slot(body: Vote | Certificate | Ballot) -> Slot:
-    """Return the voting round (slot) that a vote, ballot or proof of a result belongs to."""
+def get_slot(body: Vote) -> Slot:
+    """Return the voting round (slot) that a vote belongs to."""
     return Slot(body.key, body.roster, body.roster_hash, body.version)
 
 
-def get_choice(body: Vote | Certificate | Ballot) -> Choice:
-    """Return the proposal and value that a vote, ballot or proof of a result refers to."""
+def get_choice(body: Vote) -> Choice:
+    """Return the proposal and value that a vote refers to."""
     return Choice(body.proposal, body.value)
-
-
-def encode_ballot(ballot: SignedBallot, network: str) -> bytes:
-    """Encode a ballot as a standalone signed document that any peer can verify."""
-    body = canonical.encode(
-        wire.dump(_build_ballot(ballot.slot, ballot.choice, ballot.yes, network))
-    )
-    signature = canonical.encode([{"key": ballot.voter, "sig": ballot.sig}])
-    return b'{"signatures":%b,"signed":%b}' % (signature, body)
-
-
-def verify_ballot(data: bytes, network: str) -> SignedBallot:
-    """Parse a standalone ballot document and verify its signature.
-
-    Raises:
-        RuleError: ENV-*, or VOTE-1 to VOTE-3.
-    """
-    envelope = parse_envelope(data, (TYPE,), limits.document_bytes_max)
-    ballot = wire.validate(Ballot, envelope.body, "VOTE-1")
-    if ballot.network != network:
-        raise RuleError("VOTE-2", f"the ballot belongs to another network ({ballot.network[:8]}…)")
-    if len(envelope.signatures) != 1:
-        raise RuleError("VOTE-3", "a ballot must have exactly one signature")
-    ((voter, sig),) = envelope.signatures
-    return check_ballot_signature(
-        SignedBallot(get_slot(ballot), get_choice(ballot), ballot.yes, voter, sig), network
-    )
 
 
 def _build_ballot(slot: Slot, choice: Choice, yes: bool, network: str) -> Ballot:
@@ -203,26 +160,19 @@ def compute_quorum(voter_count: int) -> int:
 
 @record
 class Electorate:
-    """The members that may vote under one version of a roster.
+    """The members that may vote in some slots.
 
     Attributes:
-        roster: The roster's version.
-        hash: The roster's hash.
+        roster: The `roster` of those slots.
+        hash: Their `roster_hash`.
         names: The voters' names, sorted.
-        keys: Each voter's active keys, in the same order.
-        name_by_key: The voter's name for each key.
+        name_by_key: The voter's name for each key whose ballots count.
     """
 
     roster: int
     hash: str
     names: tuple[str, ...]
-    keys: tuple[tuple[str, ...], ...]
     name_by_key: Mapping[str, str] = field(compare=False, repr=False)
-
-    @property
-    def quorum(self) -> int:
-        """The number of yes votes that decide: two thirds of the voters, rounded up, at least 1."""
-        return compute_quorum(len(self.names))
 
     def make_slot(self, key: str, version: int) -> Slot:
         """Return the identifier (slot) of this electorate's `version`-th voting round on `key`."""
@@ -234,15 +184,13 @@ def build_electorate(roster: Roster, digest: str) -> Electorate:
     members = [
         member for member in roster.members if member.active and STEWARD_ROLE not in member.roles
     ]
-    keys = [
-        tuple(member_key.key for member_key in member.keys if member_key.state == "active")
+    name_by_key = {
+        entry.key: member.name
         for member in members
-    ]
-    names = tuple(member.name for member in members)
-    by_key = {
-        key: name for name, member_keys in zip(names, keys, strict=True) for key in member_keys
+        for entry in member.keys
+        if entry.state == "active"
     }
-    return Electorate(roster.version, digest, names, tuple(keys), by_key)
+    return Electorate(roster.version, digest, tuple(member.name for member in members), name_by_key)
 
 
 @record
@@ -261,7 +209,6 @@ def tally_ballots(
     electorate: Electorate,
     slot: Slot,
     ballots: Iterable[SignedBallot],
-    compromised_keys: Collection[str] = (),
 ) -> Tally:
     """Count the electorate's ballots in one voting round (slot), ignoring all others.
 
@@ -269,7 +216,6 @@ def tally_ballots(
         electorate: The members that may vote.
         slot: The decision to count.
         ballots: Verified ballots.
-        compromised_keys: Keys whose ballots are not counted. They can still disqualify their owner.
     """
     eligible = [
         ballot
@@ -282,7 +228,7 @@ def tally_ballots(
     counted: dict[bool, dict[Choice, set[str]]] = {True: {}, False: {}}
     for ballot in eligible:
         name = electorate.name_by_key[ballot.voter]
-        if name not in disqualified and ballot.voter not in compromised_keys:
+        if name not in disqualified:
             counted[ballot.yes].setdefault(ballot.choice, set()).add(name)
     return Tally(_freeze_counts(counted[True]), _freeze_counts(counted[False]), disqualified)
 
@@ -305,154 +251,19 @@ def _freeze_counts(counted: Mapping[Choice, set[str]]) -> dict[Choice, frozenset
     return {choice: frozenset(counted[choice]) for choice in sorted(counted)}
 
 
-def find_double_votes(
-    electorate: Electorate, slot: Slot, ballots: Iterable[SignedBallot]
-) -> dict[str, list[SignedBallot]]:
-    """Return two conflicting ballots as proof for each member that voted twice in one round.
-
-    The result depends only on the set of ballots.
-
-    Args:
-        electorate: The members that may vote.
-        slot: The voting round to examine.
-        ballots: Verified ballots.
-    """
-    by_voter: dict[str, list[SignedBallot]] = {}
-    for ballot in sorted(set(ballots)):
-        if ballot.slot == slot and (name := electorate.name_by_key.get(ballot.voter)) is not None:
-            by_voter.setdefault(name, []).append(ballot)
-    pairs = {
-        name: next(
-            (
-                [first, second]
-                for first in cast
-                for second in cast
-                if first < second and ballots_conflict(first, second)
-            ),
-            None,
-        )
-        for name, cast in by_voter.items()
-    }
-    return {name: pair for name, pair in sorted(pairs.items()) if pair is not None}
-
-
-def build_certificate(
-    electorate: Electorate,
-    slot: Slot,
-    ballots: Collection[SignedBallot],
-    compromised_keys: Collection[str] = (),
-) -> Certificate | None:
-    """Build the signed proof (certificate) that a choice won a vote, or return None if none did.
-
-    It contains exactly a quorum of the counted yes votes, taken in name order.
-
-    Args:
-        electorate: The members that may vote.
-        slot: The decision to certify.
-        ballots: Verified ballots.
-        compromised_keys: Keys whose ballots are not counted.
-    """
-    tally = tally_ballots(electorate, slot, ballots, compromised_keys)
-    choice = next(
-        (option for option, voters in tally.yes.items() if len(voters) >= electorate.quorum), None
-    )
-    if choice is None:
-        return None
-    sigs: dict[str, str] = {}
-    for ballot in sorted(ballots):
-        name = electorate.name_by_key.get(ballot.voter, "")
-        is_in_favour = ballot.slot == slot and ballot.choice == choice and ballot.yes
-        if is_in_favour and ballot.voter not in compromised_keys and name in tally.yes[choice]:
-            sigs.setdefault(name, ballot.sig)
-    signers = sorted(sigs)[: electorate.quorum]
-    bits = _pack_bits([name in signers for name in electorate.names])
-    signature_bytes = b"".join(
-        canonical.decode_base64(sigs[name], _SIGNATURE_BYTES) for name in signers
-    )
-    return Certificate(
-        **slot._asdict(),
-        **choice._asdict(),
-        voters=canonical.encode_base64(bits),
-        sigs=canonical.encode_base64(signature_bytes),
-    )
-
-
-def _pack_bits(flags: list[bool]) -> bytes:
-    padded = flags + [False] * (-len(flags) % 8)
-    number = int("".join("01"[flag] for flag in padded) or "0", 2)
-    return number.to_bytes(len(padded) // 8, "big")
-
-
-def verify_certificate(
-    certificate: Certificate, network: str, electorate: Electorate
-) -> tuple[SignedBallot, ...]:
-    """Verify that a proof of a vote's result has enough valid signatures; return its ballots.
-
-    Args:
-        certificate: The certificate.
-        network: The network id.
-        electorate: The voters of the roster that the certificate must refer to.
-
-    Raises:
-        RuleError: VOTE-5 to VOTE-8.
-    """
-    slot = get_slot(certificate)
-    choice = get_choice(certificate)
-    if (slot.roster, slot.roster_hash) != (electorate.roster, electorate.hash):
-        raise RuleError(
-            "VOTE-5",
-            f"the vote certificate refers to a different roster than version {electorate.roster}",
-        )
-    voter_indexes = _unpack_voter_indexes(certificate.voters, len(electorate.names))
-    signature_bytes = canonical.decode_base64(
-        certificate.sigs, len(voter_indexes) * _SIGNATURE_BYTES
-    )
-    if len(voter_indexes) < electorate.quorum:
-        raise RuleError(
-            "VOTE-7",
-            f"the vote certificate has {len(voter_indexes)} ballots but needs {electorate.quorum}",
-        )
-    message = _ballot_message(slot, choice, True, network)
-    ballots = []
-    for position, index in enumerate(voter_indexes):
-        sig = signature_bytes[position * _SIGNATURE_BYTES : (position + 1) * _SIGNATURE_BYTES]
-        voter = next(
-            (key for key in electorate.keys[index] if _is_signed_by(key, message, sig)), None
-        )
-        if voter is None:
-            raise RuleError(
-                "VOTE-8", f"the ballot of {electorate.names[index]} has an invalid signature"
-            )
-        ballots.append(SignedBallot(slot, choice, True, voter, canonical.encode_base64(sig)))
-    return tuple(ballots)
-
-
-def _unpack_voter_indexes(voters: str, count: int) -> list[int]:
-    """Return the indexes that are set in a bitmap of `count` voters."""
-    raw = canonical.decode_base64(voters, -(-count // 8))
-    bits = "".join(f"{byte:08b}" for byte in raw)
-    if "1" in bits[count:]:
-        raise RuleError("VOTE-6", "the vote certificate marks more voters than the roster has")
-    return [index for index, bit in enumerate(bits) if bit == "1"]
-
-
-def _is_signed_by(key: str, message: bytes, sig: bytes) -> bool:
-    return verify_signature(canonical.decode_base64(key, limits.key_bytes), message, sig)
-
-
 def resolve_decisions(
-    certified: Iterable[tuple[Slot, Choice]], denied: Collection[str]
+    passed: Iterable[tuple[Slot, Choice]], denied: Collection[str]
 ) -> dict[Slot, Choice | None]:
     """Return the winning choice of each decided voting round (slot), or None if it is invalid.
 
-    A slot is invalid if two choices were certified or a steward denied its choice.
+    A slot is invalid if two choices have passed or a steward denied its choice.
 
     Args:
-        certified: The slot and choice of each valid certificate.
+        passed: The slot and choice of each proposal that has reached its quorum.
         denied: The hashes of the proposals that a steward denied.
     """
     choices_by_slot: dict[Slot, set[Choice]] = {}
-    for slot, choice in certified:
+    for slot, choice in passed:
         choices_by_slot.setdefault(slot, set()).add(choice)
     return {
         slot: None
@@ -492,7 +303,7 @@ def next_version(
     Args:
         electorate: The members that will vote.
         key: The votable key.
-        slots: The voting rounds that have a certificate.
+        slots: The voting rounds that have a result.
         closed: The versions to skip because a steward denied a proposal in them.
     """
     versions = [
@@ -507,6 +318,6 @@ def next_version(
 def compute_region_digest(network: str, region: str) -> str:
     """Return the `roster_hash` field of ballots on a region's proposals (REGION-2).
 
-    It differs from every roster's digest, so such a ballot never counts in a cluster's own vote.
+    It differs from every proposal's hash, so such a ballot never counts in a team's vote.
     """
     return sha256(f"soma/region/1 {network} {region}".encode()).hexdigest()

@@ -118,7 +118,7 @@ def _set_up_expiring_data(world: World) -> None:
 
 
 def _set_up_governance(world: World) -> None:
-    """Publish one insight, then require approval for further ones and enable voting."""
+    """Publish one insight, then require approval for further ones."""
     world.set_up_network()
     _run_round(world)
     world.run_all(Operation("", "share", "core", (ALL,), "copper conducts"))
@@ -137,7 +137,6 @@ def _set_up_open_vote(world: World) -> None:
     _set_up_governance(world)
     world.run_all(Operation("", "propose", "smith", (ALL,), "slow"))
     _run_round(world)
-    world.run_all(Operation("", "vote", "scout", (ALL,), "slow"))
 
 
 SCENES: dict[str, tuple[Scene, ...]] = {

@@ -38,11 +38,11 @@ from peer.stewards.store import FolderArchive
 from peer.storage.paths import list_identities, select_identity
 from peer.tick.phases import run_tick
 from peer.views.action_items import list_action_items
-from peer.voting import proposals, tally
+from peer.voting import proposals
 from peer.voting.publishing import cast_vote, publish_proposal
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
-from soma_protocol.governance.documents import Rule, VotableKey
+from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Body, Dispute, Note, Question, Retraction
 from soma_registry.interface import Share
 from tests.crash.ledger import (
@@ -164,15 +164,12 @@ class World:
         install_audit_triggers(self.home)
 
     def enable_governance(self) -> None:
-        """Require steward approval for insights and make one key votable."""
+        """Require steward approval for insights."""
         self.run(Operation("", "join", MAILBOX), seed=MAILBOX)
         signing = self.open_signing("govern")
-        roster, _ = admit_peer(
-            signing, MAILBOX, None, reuse=False, confirm=lambda shown: False, steward=True
-        )
+        admit_peer(signing, MAILBOX, None, reuse=False, confirm=lambda shown: False, steward=True)
         sections = {
             "policy": (Rule(effect="publish", kind="insight", verdict="approve"),),
-            "votable": (VotableKey(key=VOTE_KEY, cluster="lab", roster=roster.version),),
         }
         signing.sign(build_next_charter(signing, "*", sections, get_base_charter(signing, "*")))
         install_audit_triggers(self.home)
@@ -413,7 +410,7 @@ class World:
     def describe_beliefs(self, name: str) -> str:
         """Summarise a peer's agreed values and its beliefs about insights, for comparison."""
         peer = self.open_context(name)
-        agreed = {key: entry.value for key, entry in tally.get_agreed_values(peer).items()}
+        agreed = proposals.list_agreed_values(peer)
         nodes = homes.list_nodes(peer, "insight")
         beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms()).compute_beliefs(nodes)
         peer.home.close()

@@ -21,7 +21,6 @@ from soma_protocol.governance.documents import (
     Revocation,
     Rule,
     Steward,
-    VotableKey,
 )
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.signing import Signer
@@ -39,13 +38,11 @@ DEPUTIES = (Signer(b"d" * 32), Signer(b"e" * 32))
 
 
 def set_up_governance(network: Network, compromised: Signer) -> None:
-    """Sign a charter with an approval policy and a votable key, a delegation and a revocation."""
+    """Sign a charter with an approval policy, a delegation and a revocation."""
     signing = network.signing
     now_ms = network.clock.wall_ms()
-    roster = max(signing.list_documents("soma/roster/1"), key=lambda document: document.number)
     first = signing.list_documents("soma/charter/1")[-1]
     rules = (Rule(effect="publish", kind="announcement", verdict="approve"),)
-    votable = (VotableKey(key=VOTE_KEY, cluster=CLUSTER, roster=roster.number),)
     signing.sign(
         Charter(
             network=network.network,
@@ -53,7 +50,6 @@ def set_up_governance(network: Network, compromised: Signer) -> None:
             prev=first.hash,
             at=now_ms,
             policy=rules,
-            votable=votable,
         )
     )
     signing.sign(

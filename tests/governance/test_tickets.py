@@ -18,8 +18,6 @@ from peer.membership.admitter import admit_joiners
 from peer.membership.tickets import build_request, get_ticket_status, publish_request
 from peer.stewards.admission import absorb_admissions
 from peer.stewards.audit import read_history
-from peer.stewards.charter_toml import CharterDraft
-from peer.stewards.charters import sign_draft
 from peer.stewards.delegation import revoke_key
 from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.first_seen import FirstSeenLog
@@ -30,11 +28,10 @@ from peer.stewards.reset.plan import ResetPlan, sign_reset
 from peer.stewards.signing import load_current_roster
 from peer.stewards.squads import set_coordinator, update_squad
 from peer.views.revocation import list_names_to_review
-from peer.voting.electorate import get_electors
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import HumanNeededError, ShareError, UsageError
 from soma_protocol.file_encryption import FileKey
-from soma_protocol.governance.documents import Revocation, Roster, VotableKey
+from soma_protocol.governance.documents import Revocation, Roster
 from soma_protocol.governance.remote_roster import can_replace_chain, verify_roster_chain
 from soma_protocol.governance.tickets import JOIN_REQUEST, Admission
 from soma_protocol.governance.trust import find_authorization_error
@@ -422,18 +419,6 @@ def test_ticket_cannot_displace_a_member_or_exceed_a_member_limit(invitation: In
         grants = tuple(replace(grant, members_max=limit) for grant in trust.grants)
         error = find_authorization_error(roster, "*", signers, replace(trust, grants=grants))
         assert (error is None) == (limit == 3)
-
-
-def test_new_votable_key_includes_the_invited_member(invitation: Invitation) -> None:
-    """JOIN-8."""
-    invitation.join()
-    roster = invitation.get_roster()
-    key = VotableKey(key="pace", cluster=roster.cluster, roster=roster.version)
-    for is_new in (True, False):
-        charter, changed = sign_draft(invitation.signing, "*", CharterDraft(votable=(key,)))
-        electors = get_electors(invitation.refresh(), charter.votable[0].roster)
-        assert electors is not None
-        assert (changed, electors.names) == (is_new, ("ann", "core", "scout"))
 
 
 def test_audit_shows_the_key_of_an_unabsorbed_member(invitation: Invitation) -> None:

@@ -115,8 +115,6 @@ def test_plugin_adds_its_settings_and_lets_the_users_settings_win(cli: PeerCli) 
         ("peer_submit_plan", "ask"),
         ("peer_hand_off", "ask"),
         ("peer_update_task", "ask"),
-        ("peer_propose", "ask"),
-        ("peer_vote", "ask"),
         ("peer_*", "deny"),
     ]
     assert config["instructions"] == ["mine.md"]

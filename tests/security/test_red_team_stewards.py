@@ -23,16 +23,13 @@ from peer.stewards.decisions import DecisionSubject, _quote_item, sign_decision
 from peer.stewards.delegation import delegate_roles, revoke_key
 from peer.stewards.halts import sign_halt
 from peer.stewards.key_rotation import update_cluster_keys
-from peer.voting.electorate import get_electors, get_vetoed_hashes
+from peer.voting.electorate import get_vetoes
 from soma_protocol import canonical, wire
 from soma_protocol.errors import WaitingError
 from soma_protocol.governance.documents import (
     HEAD,
-    ROSTER,
     Decision,
     DocumentHead,
-    Member,
-    MemberKey,
 )
 from soma_protocol.governance.request import parse_request
 from soma_protocol.governance.verify import verify_partial_document
@@ -330,7 +327,7 @@ def test_veto_is_kept_for_newcomers_when_its_signer_is_revoked(stewards: Steward
     stewards.sign(stewards.roster("smith"), "kay")
     stewards.tick()
     assert {
-        name: get_vetoed_hashes(peer) for name, peer in stewards.network.peers.items()
+        name: set(get_vetoes(peer)) for name, peer in stewards.network.peers.items()
     } == dict.fromkeys(("core", "scout", "smith"), frozenset({REQUEST_HASH}))
 
 
@@ -372,37 +369,6 @@ def test_audit_does_not_show_documents_of_removed_key_as_effective(stewards: Ste
     states = {row["hash"]: row["state"] for row in rows}
     assert [states[digest] for digest in signed] == ["unconfirmed"] * 3
     assert {states[digest] for digest in homes.get_documents(core)} == {"in effect", "superseded"}
-
-
-def test_voter_list_ignores_conflicting_roster_of_revoked_steward(stewards: Stewards) -> None:
-    """AUTH-17."""
-    number, genuine = stewards.last["soma/roster/1", "lab.eu"]
-    stewards.sign(stewards.delegation("lab.eu", "eve"), "kay")
-    first = next(
-        document
-        for document in stewards.network.signing.archive
-        if (document.type, document.number) == (ROSTER, 1)
-    )
-    forged_members = (Member(name="core", keys=(MemberKey(key=stewards.keys["eve"].key),)),)
-    fields: dict[str, Any] = {"version": number, "prev": first.hash, "members": forged_members}
-    forged = next(
-        data
-        for signed_ms in count()
-        if get_path_and_digest(
-            data := stewards.sign_to_bytes(stewards.roster(at=signed_ms, **fields), "eve")
-        )[1]
-        < genuine
-    )
-    stewards.publish(forged)
-    stewards.tick()
-    stewards.sign(stewards.revocation(stewards.keys["eve"].key), "kay")
-    stewards.network.add_peer("smith")
-    stewards.sign(stewards.roster("smith"), "kay")
-    stewards.tick()
-    for peer in stewards.network.peers.values():
-        electors = get_electors(peer, number)
-        assert electors is not None
-        assert electors.hash == genuine
 
 
 def test_request_preview_shows_unknown_fields_of_the_item() -> None:

@@ -20,10 +20,8 @@ from peer.stewards.reset.evidence import ResetEvidence
 from peer.stewards.reset.plan import ResetPlan, sign_reset
 from peer.storage import state_keys
 from peer.views.clusters import ClusterStatus, build_cluster_report
-from peer.voting.electorate import get_electors
-from peer.voting.proposals import ProposalStatus, list_proposals
+from peer.voting.proposals import ProposalStatus, list_agreed_values, list_proposals
 from peer.voting.regional import RegionalVotes
-from peer.voting.tally import get_agreed_values
 from soma_protocol import DAY_MS, canonical, limits, voting, wire
 from soma_protocol.cache import enable_cache
 from soma_protocol.governance.documents import Charter, Rule, VotableKey
@@ -279,8 +277,6 @@ def test_bridge_cannot_invent_repeat_or_borrow_ballots(region: Region) -> None:
 
     ada = region.lab.peers["ada"].signer
     own = sign(region.lab.peers["to-eu"].signer)
-    local_electors = get_electors(region.lab.peers["ada"], 1)
-    assert local_electors is not None
     for extra in (
         own,
         sign(STRANGER),
@@ -288,7 +284,7 @@ def test_bridge_cannot_invent_repeat_or_borrow_ballots(region: Region) -> None:
         (ada.key, own[1]),
         sign(ada, yes=False),
         sign(ada, version=2),
-        sign(ada, roster_hash=local_electors.hash),
+        sign(ada, roster_hash=vote.proposal.hash),
     ):
         ballots = ClusterBallots(proposal=vote.proposal.hash, yes=(own, extra))
         region.publish(region.forge(ballots=(ballots, ballots)))
@@ -314,16 +310,14 @@ def test_members_of_the_region_cannot_decide_with_their_own_ballots(region: Regi
     """REGION-1."""
     region.start_vote()
     [vote] = RegionalVotes(region.observer).list_own()
-    electors = get_electors(region.observer, 1)
-    assert electors is not None
-    for slot in (vote.slot, electors.make_slot("pace", 1)):
+    for slot in (vote.slot, vote.slot._replace(roster_hash=vote.proposal.hash)):
         for name, peer in region.eu.peers.items():
             body = voting.cast_vote(
                 slot, vote.proposal.choice, True, region.eu.network, peer.signer
             )
             region.eu.send(name, "all", body)
     region.sync()
-    assert get_agreed_values(region.observer) == {}
+    assert list_agreed_values(region.observer) == []
 
 
 @pytest.mark.integration
@@ -336,7 +330,7 @@ def test_result_outlasts_roster_change_until_next_vote_or_veto(region: Region) -
     key = region.lab.add_peer("new").signer.key
     region.lab.sign_roster(region.lab.members() | {"new": {key: "active"}})
     region.sync()
-    assert get_agreed_values(region.observer)["pace"].value == "slow"
+    assert list_agreed_values(region.observer)[0]["value"] == "slow"
     assert [status.state for status in list_proposals(region.lab.peers["new"])] == ["unverified"]
     assert [status.state for status in list_proposals(region.lab.peers["ada"])] == ["agreed"]
 
@@ -345,10 +339,10 @@ def test_result_outlasts_roster_change_until_next_vote_or_veto(region: Region) -
     for network in (region.lab, region.plant):
         cast_votes(network, network.peers, second_id)
     region.sync()
-    assert get_agreed_values(region.observer)["pace"].value == "fast"
+    assert list_agreed_values(region.observer)[0]["value"] == "fast"
     veto_proposal(region.eu, second_id, "eu")
     region.sync()
-    assert get_agreed_values(region.observer)["pace"].value == "slow"
+    assert list_agreed_values(region.observer)[0]["value"] == "slow"
     assert [status.value for status in list_proposals(region.lab.peers["ada"])] == ["slow"]
 
 
@@ -381,7 +375,7 @@ def test_reset_counts_a_result_again_without_the_thiefs_members(
         del lab.peers[name]
     region.sync()
     assert region.count_yes() == [len(honest_voters), 2]
-    assert bool(get_agreed_values(region.observer)) == bool(honest_voters)
+    assert bool(list_agreed_values(region.observer)) == bool(honest_voters)
     for network in region.networks:
         [status] = list_proposals(network.peers["ada"])
         assert status.state == ("agreed" if honest_voters else "open")

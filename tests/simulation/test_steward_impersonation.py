@@ -25,7 +25,7 @@ def test_forged_steward_documents_pause_no_peer_and_approve_nothing(seed: int) -
 
 @pytest.mark.slow
 def test_simulation_with_approvals_denials_and_votes_violates_no_invariant() -> None:
-    """ASK-2, VOTE-18."""
+    """ASK-2."""
     result = run_simulation(Plan(load_scenario("approvals"), 5, ticks=20, quiet=8))
     assert result.violations == ()
     assert {"asked", "vote", "usurp"} <= {fault.fault for fault in result.injected_faults}

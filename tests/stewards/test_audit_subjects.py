@@ -10,7 +10,7 @@ import pytest
 from peer.stewards.audit import open_network_homes, read_history
 from soma_protocol.governance.documents import Decision
 from tests.support.governance.two_homes import TwoHomeNetwork
-from tests.support.governance.votes import SALT, allow_voting, propose_value, veto_proposal
+from tests.support.governance.votes import SALT, propose_value, veto_proposal
 from tests.support.network import Network, make_network, sign_halt
 from tests.support.peer_cli import PeerCli
 
@@ -39,7 +39,7 @@ def sign_approval(network: Network, request_hash: str, scope: str) -> None:
 
 def test_audit_on_a_voters_machine_describes_the_content_of_a_vetoed_proposal() -> None:
     network = make_network("core", "scout")
-    allow_voting(network, "pace")
+    network.form_squad()
     network.run_rounds()
     slow = propose_value(network, "core", "slow")
     network.run_rounds()

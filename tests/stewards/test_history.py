@@ -17,10 +17,9 @@ from peer.stewards.admission import sign_member_changes
 from peer.stewards.audit import AuditHistory, read_history
 from peer.stewards.halts import sign_halt
 from peer.stewards.signing import SigningSession, get_roster_and_draft, load_current_roster
-from peer.voting.electorate import get_electors
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, ShareError
-from soma_protocol.governance.documents import ROSTER, Member, MemberKey, Roster, VotableKey
+from soma_protocol.governance.documents import ROSTER, Member, MemberKey, Roster
 from soma_protocol.governance.history_pack import HistoryPack, decode_pack, encode_pack
 from soma_protocol.signing import Envelope
 from soma_registry import layout, steward_documents
@@ -166,15 +165,14 @@ def test_compaction_does_not_change_the_audit(
 def test_revoking_a_delegate_does_not_bring_back_a_removed_member_or_retired_key(
     network: Network, stewards: Stewards, kay: SigningSession
 ) -> None:
-    """HIST-3. The vote keeps an old roster in the folder, in which both are still active."""
-    kay.sign(stewards.charter(votable=(VotableKey(key="pace", cluster=CLUSTER, roster=2),)))
+    """HIST-3."""
     change_member(kay, "scout", None)
     retired = MemberKey(key=network.peers["core"].signer.key, state="retired")
     change_member(kay, "core", Member(name="core", keys=(retired,)))
     expected = load_current_roster(kay).body
     kay.sign(stewards.delegation(CLUSTER, "lee"))
     admit_members(stewards.signing("lee"), 6)
-    assert list_versions(network) == [2, 4, 9, 10]
+    assert list_versions(network) == [4, 9, 10]
     stewards.sign(stewards.revocation(stewards.keys["lee"].key), "kay")
     assert load_current_roster(stewards.signing("ned")).body == expected
     assert_complete_history(network, 10)
@@ -189,18 +187,6 @@ def test_rosters_of_a_revoked_delegate_are_packed_and_do_not_displace_valid_ones
     sign_halt(kay, "*", "drill")
     assert list_versions(network) == [1, 2, 12]
     assert_complete_history(network, 12)
-
-
-def test_charter_that_names_a_packed_roster_gets_its_electorate(
-    network: Network, stewards: Stewards, kay: SigningSession
-) -> None:
-    """HIST-4, signed on a machine that did not write the pack."""
-    admit_members(kay, 6)
-    votable = VotableKey(key="pace", cluster=CLUSTER, roster=4)
-    stewards.signing("kay").sign(stewards.charter(votable=(votable,)))
-    admit_members(kay, 2)
-    stewards.tick()
-    assert get_electors(network.peers["core"], 4) is not None
 
 
 @pytest.mark.integration

@@ -30,7 +30,6 @@ from soma_protocol.governance.documents import (
     ROSTER,
     Revocation,
     Steward,
-    VotableKey,
 )
 from soma_protocol.governance.effective import EffectiveDocuments
 from soma_protocol.governance.verify import verify_partial_document
@@ -141,19 +140,6 @@ def test_member_revoked_by_thief_is_active_again_after_revocation(
     assert "scout" not in get_authorization(stewards.network.peers["core"]).active_members
     revoked()
     assert "scout" in get_authorization(stewards.network.peers["core"]).active_members
-
-
-def test_thiefs_roster_is_not_adopted_even_if_a_charter_names_it_for_votes(
-    stewards: Stewards, revoked: Revoke
-) -> None:
-    """AUTH-24."""
-    good = stewards.get_effective_digest("core", ROSTER, CLUSTER)
-    assert good is not None
-    stewards.sign(stewards.roster(without="scout"), "max")
-    votable = VotableKey(key="pace", cluster=CLUSTER, roster=stewards.last[ROSTER, CLUSTER][0])
-    stewards.sign(stewards.charter(scope=CLUSTER, votable=(votable,)), "max")
-    revoked()
-    assert stewards.is_roster_effective(good)
 
 
 def test_withdrawing_delegation_without_revocation_keeps_its_documents(stewards: Stewards) -> None:

@@ -39,7 +39,6 @@ from soma_protocol.messages import (
     Announcement,
     Answer,
     Body,
-    Certificate,
     Digest,
     Dispute,
     Endorsement,
@@ -151,7 +150,6 @@ BODIES: tuple[Body, ...] = (
     Erasure(items=("5d" * 32,)),
     Proposal(key="pace", roster=1, version=1, value="slow", reason="drives are old"),
     Vote(**VOTE_FIELDS, yes=True, voter=CORE.key, sig="A" * 86),
-    Certificate(**VOTE_FIELDS, voters="gA", sigs="A" * 86),
     Escalation(key="quarantine", text="a fork", remedy="see to it", report_count=2),
     Request(
         audience="all",
@@ -320,10 +318,8 @@ ORDER_DATA = verify.sign_document(HALT, NETWORK, DEPUTY)
 HEAD_DATA = make_signed_head(ROSTER)
 MARKER_DATA = build_marker(CLUSTER, ROOT_DATA)
 
-_VOTE = voting.cast_vote(
-    voting.Slot("pace", 1, HASH, 1), voting.Choice(HASH, "slow"), True, NETWORK, CORE
-)
-BALLOT_DATA = voting.encode_ballot(voting.verify_vote(_VOTE, NETWORK), NETWORK)
+_BALLOT = voting.Ballot(network=NETWORK, **VOTE_FIELDS, yes=True)
+BALLOT_DATA = sign_envelope(voting.TYPE, wire.dump(_BALLOT), [CORE])
 SUMMARY = Summary(
     network=NETWORK,
     author=AUTHOR,

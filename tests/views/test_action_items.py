@@ -29,8 +29,8 @@ from peer.web.team import build_team_page
 from peer.worker.loop import run_slot
 from soma_protocol.messages import Question, Severity
 from tests.support import homes
-from tests.support.governance.votes import make_voting_network, propose_value
-from tests.support.network import make_network
+from tests.support.governance.votes import propose_value
+from tests.support.network import make_network, make_trusting_network
 from tests.support.tasks.network import make_governed_network, start_task
 
 STORED_KINDS = get_args(ProblemKind)
@@ -151,7 +151,7 @@ def test_briefing_does_not_quote_the_error_of_a_worker(monkeypatch: pytest.Monke
 
 
 def test_every_view_shows_an_open_vote() -> None:
-    network = make_voting_network()
+    network = make_trusting_network()
     propose_value(network, "core", "slow")
     network.run_rounds()
     assert_views_agree(network.peers["scout"], "vote")

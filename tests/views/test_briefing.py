@@ -40,8 +40,8 @@ from soma_protocol.messages import (
     load_stored_item,
 )
 from tests.support import homes
-from tests.support.governance.votes import KEY, cast_votes, make_voting_network, propose_value
-from tests.support.network import Network, make_network
+from tests.support.governance.votes import KEY, cast_votes, propose_value
+from tests.support.network import Network, make_network, make_trusting_network
 from tests.support.peer_cli import make_network as make_cli_network
 
 
@@ -267,7 +267,7 @@ def test_briefing_lists_own_pending_approval_requests(network: Network) -> None:
 
 
 def test_restart_briefing_lists_a_proposal_until_the_peer_has_voted_on_it() -> None:
-    network = make_voting_network()
+    network = make_trusting_network()
     proposal_id = propose_value(network, "scout", "fast")
     network.run_rounds()
     assert get_quotes(get_briefing(network), "votes") == [f"{KEY} = fast"]

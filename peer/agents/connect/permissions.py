@@ -19,5 +19,5 @@ PRE_APPROVED_TOOLS = (
     "recall",
     "status",
 )
-# These start or redirect work. A proposal starts other peers' agents, and a ballot is final.
-PROMPTED_TOOLS = ("add_task", "submit_plan", "hand_off", "update_task", "propose", "vote")
+# These start or redirect work.
+PROMPTED_TOOLS = ("add_task", "submit_plan", "hand_off", "update_task")

@@ -48,13 +48,11 @@ from peer.integrations.mcp.runner import (
 from peer.integrations.mcp.task_access import TaskAccess
 from peer.integrations.mcp.task_views import TaskViewer
 from peer.integrations.mcp.team_tools import TaskController
-from peer.integrations.mcp.vote_tools import propose, vote
 from peer.knowledge.curation.similar import find_similar
 from peer.knowledge.scope import describe_scope
 from peer.locator import Locator
 from peer.sessions.instructions import SESSION_INSTRUCTIONS
 from peer.views.models import Session
-from peer.voting.electorate import get_votable_keys
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 
@@ -100,8 +98,6 @@ def build_session_server(locator: Locator, get_session_id: Callable[[], int]) ->
         has_squad = any(
             not is_owner_squad(peer.local, name) for name in list_own_squads(peer.local)
         )
-        if get_votable_keys(peer.local):
-            handlers = [*handlers, propose, vote]
     tools = [
         make_strict_tool(InboxReader(runner).read_inbox),
         make_strict_tool(ResultReader(runner, access).read_result),

@@ -20,7 +20,6 @@ from peer.formatting.output import ID_CHARS
 from peer.integrations.mcp.runner import ToolHandler, ToolRunner
 from peer.locator import Locator
 from peer.turns.briefing import decode_briefing
-from peer.voting.electorate import get_votable_keys
 
 if TYPE_CHECKING:
     from mcp.server.mcpserver.tools import Tool
@@ -29,7 +28,7 @@ _MAX_HIT_CHARS = 2_000
 
 
 def build_turn_tools(locator: Locator) -> list[Tool]:
-    """Return the tools for the turn that PEER_TURN names. Those for votes need a votable key."""
+    """Return the tools for the turn that PEER_TURN names."""
     handlers: list[ToolHandler] = [
         send_message,
         reply,
@@ -38,12 +37,11 @@ def build_turn_tools(locator: Locator) -> list[Tool]:
         rate_insight,
         raise_alert,
         announce_work,
+        propose,
+        vote,
         add_task,
         finish,
     ]
-    with Peer(*locator.identity()) as peer:
-        if get_votable_keys(peer.local):
-            handlers += [propose, vote]
     return list(map(ToolRunner(locator).make_tool, handlers))
 
 
@@ -142,8 +140,12 @@ def add_task(
 
 
 def propose(peer: Peer, key: str, value: str, reason: str = "") -> Iterator[str]:
-    """Start a vote on the value of a key that your owner has made votable."""
-    yield f"Published as {_open_turn(peer).propose(key, value, reason)[:ID_CHARS]}."
+    """Put a decision on how the team works to its vote. This counts as your yes.
+
+    key: one lower-case word for the subject, such as release-day. value: the decision, one line.
+    """
+    proposal_id = _open_turn(peer).propose(key, value, reason)
+    yield f"Published as {proposal_id[:ID_CHARS]}. End your turn; the result will wake you."
 
 
 def vote(peer: Peer, id: str, ballot: Literal["yes", "no"]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Checkers for halts, approvals, steward authority and votes."""
+"""Checkers for halts, approvals and steward authority."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from typing import Any
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import (
-    BALLOT,
     CHARTER,
     DECISION,
     ORDER,
@@ -307,8 +306,8 @@ class HaltChecker(Checker):
         return announced
 
 
-# Peers can always reach a human and vote on keys that the charter allows (SPEC 16).
-ALWAYS_ALLOWED_KINDS = ("escalation", "request", "digest", "erasure", "vote", "certificate")
+# Peers can always reach a human and vote (SPEC 16).
+ALWAYS_ALLOWED_KINDS = ("escalation", "request", "digest", "erasure", "vote")
 
 
 @record
@@ -450,7 +449,6 @@ class AuthorizationChecker(Checker):
       to that item's author and is one level deeper. An automatic item gets a reply only if it is a
       direct question. Peers with custom handlers may also ask questions, which `TerminationChecker`
       bounds.
-    - A vote certificate, which `QuorumChecker` verifies.
     - A broadcast alert from the peer's self-checks that replies to nothing or follows up on its own
       earlier alert.
     - Gossip, which `GossipChecker` verifies.
@@ -506,8 +504,8 @@ class AuthorizationChecker(Checker):
     def _check_automatic_item(self, instance: Instance, item_id: str, audience: str) -> None:
         """Fail unless an automatic item has one of the permitted causes."""
         item = instance.read_item(item_id)
-        if item["kind"] in ("certificate", "mentoring") or item["kind"].startswith("task"):
-            return  # QuorumChecker, MentoringChecker and TaskChecker cover these.
+        if item["kind"] == "mentoring" or item["kind"].startswith("task"):
+            return  # MentoringChecker and TaskChecker cover these.
         if self.world.linked and audience == "all" and is_gossip_item(instance, item):
             return
         if self.world.linked and audience != "all" and item["kind"] == "relay":
@@ -566,73 +564,3 @@ def is_gossip_item(instance: Instance, item: dict[str, Any]) -> bool:
         return bool(instance.remote_identities)
     query = "SELECT 1 FROM forwarded_item WHERE id = ?"
     return instance.home.db.read_one(query, item.get("re") or "") is not None
-
-
-_BALLOT_FIELDS = ("key", "roster", "roster_hash", "version", "proposal", "value")
-
-
-class QuorumChecker(Checker):
-    """Check that every accepted vote result has yes votes from two thirds of the voters.
-
-    The checker counts the ballots that members' keys were seen to sign for exactly this vote and
-    value. The voters are those in the steward-signed roster that the certificate (the proof of the
-    result) names. A hostile member is assumed to have signed anything. Agreement is not required:
-    members may vote no or abstain.
-    """
-
-    name = "quorum"
-
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
-        self._yes_voters: dict[tuple[object, ...], set[str]] = {}  # Public keys by ballot.
-        self._seen: dict[Home, set[str]] = {}
-
-    def on_signed(self, instance: Instance, message: bytes) -> None:
-        """Record each yes vote that a member signs."""
-        ballot = parse_signed_message(message) if b" soma/ballot/1 " in message[:40] else None
-        if ballot is not None and ballot.type == BALLOT and ballot.body["yes"]:
-            fields = tuple(ballot.body[field] for field in _BALLOT_FIELDS)
-            self._yes_voters.setdefault(fields, set()).add(instance.signer.key)
-
-    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
-        """Check that each vote result that the peer newly accepted has enough real yes votes."""
-        if not instance.honest or not instance.has_changed(self.name, "certificate"):
-            return
-        seen = self._seen.setdefault(instance.home, set())
-        rows = instance.home.db.read(
-            f"SELECT item, {', '.join(_BALLOT_FIELDS)} FROM certificate WHERE verified"
-            " ORDER BY item"
-        )
-        for item, *fields in rows:
-            if item not in seen:
-                seen.add(item)
-                self._check_certificate(instance, tuple(fields))
-
-    def _check_certificate(self, instance: Instance, ballot: tuple[object, ...]) -> None:
-        key = ballot[0]
-        members = str(ballot[2])
-        value = ballot[5]
-        roster = parse_document(self.world.ledger.signed.get(members, b""))
-        if roster is None or roster.body.get("version") != ballot[1]:
-            self.fail(
-                instance.name,
-                f"wrongly accepted the vote result {key} = {value} under a roster that no steward "
-                "signed",
-            )
-        voters = [
-            {entry["key"] for entry in member["keys"] if entry.get("state", "active") == "active"}
-            for member in roster.body["members"]
-            if "steward" not in member.get("roles", ())
-        ]
-        active_voters = [keys for keys in voters if keys]
-        signed = self._yes_voters.get(ballot, set()) | self._list_hostile_keys()
-        count = sum(bool(keys & signed) for keys in active_voters)
-        if count * 3 < 2 * len(active_voters) or not count:
-            self.fail(
-                instance.name,
-                f"wrongly accepted the vote result {key} = {value} with only {count} of "
-                f"{len(active_voters)} votes",
-            )
-
-    def _list_hostile_keys(self) -> set[str]:
-        return {member.signer.key for member in self.world.instances.values() if not member.honest}

@@ -193,9 +193,9 @@ RIVAL_PROPOSAL_PERMILLE = 200
 
 @register_fault("vote")
 def inject_vote(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Make a peer propose a value, and let members vote on it and certify the result.
+    """Make a peer propose a value, and let members vote on it.
 
-    The steward first makes the key votable. If there are two rival proposals, each voter picks one.
+    If there are two rival proposals, each voter picks one.
 
     Args:
         world: The simulated network.
@@ -206,7 +206,7 @@ def inject_vote(world: World, instance: Instance, rng: SeededRng) -> str | None:
         A description of the fault, or None if it could not be injected.
     """
     key = rng.choice(VOTE_KEYS)
-    if not instance.honest or not is_admitted(instance) or not world.steward.allow_voting(key):
+    if not instance.honest or not is_admitted(instance):
         return None
     values = (
         rng.sample(VOTE_VALUES, 2)

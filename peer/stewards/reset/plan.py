@@ -51,7 +51,6 @@ from soma_protocol.governance.documents import (
 from soma_protocol.governance.effective import (
     DocumentSummary,
     EffectiveDocuments,
-    find_voting_dependencies,
     is_authorized,
 )
 from soma_protocol.governance.tickets import apply_admissions, parse_admission
@@ -203,7 +202,6 @@ class ResetPlan:
             )
         ]
         replaced = {roster.prev for roster in self.build_rosters(kept)}
-        replaced -= find_voting_dependencies([*self._earlier, *chosen], state)
         documents = [entry for entry in documents if entry.hash not in replaced]
         documents += [*newest.values(), *(entry for entry in chosen if not entry.number)]
         return [

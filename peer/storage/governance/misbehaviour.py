@@ -1,4 +1,4 @@
-"""Store proofs that one key signed conflicting pages, feed announcements or votes."""
+"""Store proofs that one key signed conflicting pages or feed announcements."""
 
 from __future__ import annotations
 

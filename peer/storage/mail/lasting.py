@@ -1,8 +1,9 @@
 """Find the published items that do not expire with age, and queue local ones for renewal.
 
-An item is *lasting* if it is an insight, an opinion or retraction about one, an erasure, or a relay
-that forwards any of these. A retracted item is not lasting. Its retraction is, because a member
-that was offline may still hold the item. `peer.delivery.renewal` keeps lasting items in the feed.
+An item is *lasting* if it is an insight, an opinion or retraction about one, an erasure, a relay
+that forwards any of these, a proposal or a vote. A retracted item is not lasting. Its retraction
+is, because a member that was offline may still hold the item. `peer.delivery.renewal` keeps lasting
+items in the feed.
 """
 
 from __future__ import annotations
@@ -14,7 +15,16 @@ from peer.storage.database import Store
 from peer.storage.lasting_sql import LASTING_NODE_SQL, build_withdrawn_sql
 from peer.storage.mail.retention import RetentionStore
 
-LASTING_KINDS = ("insight", "endorsement", "dispute", "retraction", "erasure", "relay")
+LASTING_KINDS = (
+    "insight",
+    "endorsement",
+    "dispute",
+    "retraction",
+    "erasure",
+    "relay",
+    "proposal",
+    "vote",
+)
 # Ranks of lasting items. If they do not all fit into a feed, higher ranks are dropped first.
 WITHDRAWAL = 0
 VALID = 1
@@ -61,7 +71,8 @@ class LastingStore(Store):
             " LEFT JOIN node ON node.id = item.id LEFT JOIN outgoing_page"
             " ON outgoing_page.epoch = item.epoch AND outgoing_page.audience = 'all'"
             " AND outgoing_page.seq = item.seq WHERE item.is_local = 1 AND item.audience = 'all'"
-            f" AND item.state = 'paged' AND (item.kind = 'erasure' OR {LASTING_NODE_SQL}"
+            " AND item.state = 'paged' AND (item.kind IN ('erasure', 'proposal', 'vote')"
+            f" OR {LASTING_NODE_SQL}"
             " OR (item.kind = 'relay' AND EXISTS (SELECT 1 FROM forwarded_item JOIN node"
             " ON node.id = forwarded_item.id WHERE forwarded_item.relay = item.id"
             f" AND source IN ({sources}) AND {LASTING_NODE_SQL}))) ORDER BY 3, item.row_id DESC",

@@ -352,9 +352,6 @@ class RetentionStore(Store):
         self._db.write("DELETE FROM recovered_item WHERE id NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM proposal WHERE id NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM ballot WHERE item NOT IN (SELECT id FROM item)")
-        self._db.write(
-            "DELETE FROM certificate WHERE NOT verified AND item NOT IN (SELECT id FROM item)"
-        )
         self._db.write("DELETE FROM incomplete_file WHERE tick < ?", tick)
         self._db.write(
             "DELETE FROM incoming_receipt WHERE (SELECT count(*) FROM incoming_receipt AS newer"

@@ -307,10 +307,12 @@ class Budget:
 
 @record(kw_only=True)
 class VotableKey:
-    """A setting that a charter lets a cluster decide by vote among roster version `roster`.
+    """A setting that a charter lets the clusters of a region decide by vote, one vote each.
 
     Attributes:
-        regional: True if the clusters of that cluster's region vote instead, one vote each.
+        cluster: The region's own cluster.
+        roster: Any number. Changing it starts the voting rounds afresh.
+        regional: True. An entry without it dates from version 0.4, and has no effect.
     """
 
     key: Word

@@ -12,7 +12,7 @@ cancel a document that has not been replaced. The version numbers that the key u
 
 The effective charters form one `Policy`. Within a charter, the first matching rule decides. Across
 charters, the strictest verdict wins and all budgets apply. If two charters declare the same votable
-key, the one with the broader scope selects the roster.
+key, the one with the broader scope applies.
 """
 
 from __future__ import annotations
@@ -22,14 +22,12 @@ from itertools import chain
 from typing import Final, Literal, TypeVar
 
 from soma_protocol.governance.documents import (
-    CHARTER,
     CLUSTER_RESOURCES,
     DECISION,
     DELEGATION,
     ORDER,
     REVOCATION,
     ROOT,
-    ROSTER,
     Budget,
     Charter,
     Delegation,
@@ -271,47 +269,6 @@ def is_authorized(document: DocumentSummary, trust: Trust) -> bool:
     return trust.authorizes(document.hash, document.load_body(), document.keys)
 
 
-def find_voting_dependencies(
-    stored: Sequence[DocumentSummary], effective: EffectiveDocuments
-) -> frozenset[str]:
-    """Return the digests of the charters and rosters that are needed to verify past votes.
-
-    For each key that an effective charter declares votable, these are the charter versions that
-    declare it and the rosters that they name. They matter even if superseded, because new peers
-    must be able to verify earlier decisions.
-    """
-    charters = {document.hash: document for document in stored if document.type == CHARTER}
-    rosters: dict[tuple[str, int], list[DocumentSummary]] = {}
-    for document in stored:
-        if document.type == ROSTER:
-            rosters.setdefault((document.scope, document.number), []).append(document)
-    needed: set[str] = set()
-    for (type_, scope), digest in effective.newest.items():
-        charter = _load_body_as(charters[digest], Charter) if type_ == CHARTER else None
-        keys = {(votable.key, votable.cluster) for votable in (charter.votable if charter else ())}
-        for document in charters.values() if keys else ():
-            if document.scope != scope or document.number > charters[digest].number:
-                continue
-            declared = [
-                votable
-                for votable in _load_body_as(document, Charter).votable
-                if (votable.key, votable.cluster) in keys
-            ]
-            needed.update([document.hash] if declared else [])
-            roster_groups = [
-                rosters.get((votable.cluster, votable.roster), []) for votable in declared
-            ]
-            needed.update(
-                _select_roster(group, effective.trust).hash for group in roster_groups if group
-            )
-    return frozenset(needed)
-
-
-def _select_roster(rosters: list[DocumentSummary], trust: Trust) -> DocumentSummary:
-    """Among rosters of one version, prefer an authorized one, then the lowest digest."""
-    return min(rosters, key=lambda roster: (not is_authorized(roster, trust), roster.hash))
-
-
 def _collect_active_halts(orders: list[DocumentSummary], trust: Trust) -> dict[str, Order]:
     """Return the halts that have not been lifted by a steward who may still resume."""
     valid_orders: dict[str, Order] = {}
@@ -410,14 +367,14 @@ class Policy:
         return tuple(dict.fromkeys(budgets))
 
     def list_votable_keys(self, cluster: str) -> tuple[VotableKey, ...]:
-        """Return the settings that the charters let a cluster decide by vote.
+        """Return the settings that the charters let the region of a cluster decide by vote.
 
         If several charters declare the same setting, the one with the widest scope applies.
         """
         by_key: dict[str, VotableKey] = {}
         for charter in self.charters:
             for votable in charter.votable:
-                if votable.cluster == cluster:
+                if votable.cluster == cluster and votable.regional:
                     by_key.setdefault(votable.key, votable)
         return tuple(by_key.values())
 

@@ -1,4 +1,4 @@
-"""Planted bugs in approvals and votes: sending without approval, passing without quorum."""
+"""Planted bugs in approvals: sending without approval."""
 
 from __future__ import annotations
 
@@ -58,17 +58,5 @@ BUGS = (
             ),
         ),
         scenario="approvals",
-    ),
-    Bug(
-        "quorum-too-small",
-        "Uses half of the electorate as the quorum instead of two thirds.",
-        (
-            Edit(
-                "soma_protocol.voting:Electorate.quorum",
-                "compute_quorum(len(self.names))",
-                "max(len(self.names) // 2, 1)",
-            ),
-        ),
-        scenario="votes",
     ),
 )

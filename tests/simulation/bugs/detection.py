@@ -98,7 +98,6 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "faults": {"asked": 100, "vanished": 150},
         "traffic": {"note": 60, "question": 60, "insight": 60},
     },
-    "votes": {"peers": (5, 5), "faults": {"vote": 100, "kill": 20}},
     "steward-impersonation": {
         "faults": {"usurp": 250, "asked": 60},
         "traffic": {"note": 60, "question": 20, "insight": 30},

@@ -12,7 +12,7 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.core.text import format_count, format_minute
 from peer.formatting import output
-from peer.voting.proposals import ProposalStatus, find_round_blocker
+from peer.voting.proposals import ProposalStatus
 from peer.voting.regional import ClusterTally
 
 
@@ -40,23 +40,22 @@ def command(invocation: Invocation) -> None:
 @reason_option("Why the others should agree")
 @allow_secret_option
 def propose_value(invocation: Invocation, key: str, value: str, reason: str) -> None:
-    """Publicly propose VALUE for KEY.
+    """Put VALUE for KEY to the vote of your team's agents.
 
-    The proposal passes once two thirds of the voters have voted yes. The charter defines the
-    votable keys and the voters. Proposing does not cast a vote; use `peer charter vote cast ID
-    yes`.
+    KEY is any one word. The proposal passes once more than half of the voters have voted yes, and
+    lapses after 24 hours. A voter's proposal counts as its yes. The decision is shown in every
+    later turn. It cannot change goals, values or permissions.
     """
     peer = invocation.open_peer()
     sent = peer.propose(key, value, reason=reason)
     output.print_sent(invocation, sent)
-    if invocation.json:
-        return
-    if any(proposal.region and proposal.id in sent.ids for proposal in peer.proposals()):
-        output.print_note("the members of the region's clusters can vote once their bridges sync")
-    else:
-        output.print_note(
-            f"to vote for it: peer charter vote cast {sent.ids[0][: output.ID_CHARS]} yes"
-        )
+    for proposal in [] if invocation.json else peer.proposals():
+        if proposal.id in sent.ids and proposal.region:
+            output.print_note(
+                "the members of the region's clusters can vote once their bridges sync"
+            )
+        elif proposal.id in sent.ids:
+            output.print_note(f"waiting for the votes of{_format_names(proposal.missing)}")
 
 
 @command.command("cast", examples=["peer charter vote cast k3vab2c7 yes"])
@@ -65,24 +64,24 @@ def propose_value(invocation: Invocation, key: str, value: str, reason: str) -> 
 def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
     """Publicly vote on a proposal from `peer charter vote list`.
 
-    A vote is signed and final, and repeating it is safe. Voting both yes and no on a proposal, or
-    yes on two values of one key, would void your votes, so the command refuses to do that.
+    A vote is signed and final, and repeating it is safe. Conflicting votes would void each other,
+    so the command refuses them.
     """
     output.print_sent(invocation, invocation.open_peer().vote(id, ballot == "yes"))
 
 
 @command.command("list", examples=["peer charter vote list", "peer charter vote list --all --json"])
-@click.option(
-    "--all", "include_all", is_flag=True, help="Include vetoed, void and outdated proposals"
-)
+@click.option("--all", "include_all", is_flag=True, help="Include outdated and older proposals")
 def list_proposals(invocation: Invocation, include_all: bool) -> None:
-    """List open, agreed and rejected proposals as of your last tick.
+    """List open, agreed and recent proposals as of your last tick.
 
-    open: vote with `peer charter vote cast ID yes|no`. agreed: the value is in effect. rejected:
-    too many members voted no. vetoed: a steward denied it. void: a steward closed the vote, or it
-    was decided twice. outdated: another value won, the vote ended long ago, or the charter changed
-    the voters. early: this peer has not yet seen an earlier vote on the key finish. unverified: a
-    region reports it as agreed, but the ballots received here do not prove that.
+    open: vote with `peer charter vote cast ID yes|no`. agreed: the decision stands. rejected: too
+    many voted no. lapsed: it was undecided after 24 hours. vetoed: a steward denied it. outdated:
+    another decision on its key stands. untrusted: its author is not in your team.
+
+    Only for regions: void: a steward closed the vote, or it was decided twice. early: this peer has
+    not yet seen an earlier vote on the key finish. unverified: a region reports it as agreed, but
+    the ballots received here do not prove that.
     """
     proposals = invocation.open_peer().proposals(everything=include_all)
     output.print_result(invocation, proposals, lambda: _format_proposals(proposals, include_all))
@@ -95,10 +94,6 @@ def _format_proposals(proposals: list[ProposalStatus], include_closed: bool) -> 
         if number:
             yield ""
         yield from _format_proposal(proposal)
-        if proposal == find_round_blocker([each for each in proposals if each.key == proposal.key]):
-            yield "    no other value can pass, because a member votes yes only once per round"
-            short_id = proposal.id[: output.ID_CHARS]
-            yield f"    a steward starts a new round with `peer steward deny {short_id}`"
 
 
 def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:
@@ -110,10 +105,9 @@ def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:
         f"{output.sanitize_line(proposal.value)}  {state}"
     )
     proposed_at = format_minute(proposal.at)
-    yield output.dim(
-        f"    by {output.sanitize_line(proposal.sender)}, {proposed_at}, "
-        f"vote {proposal.version} on {output.sanitize_line(proposal.key)}"
-    )
+    deadline = proposal.deadline if proposal.state == "open" else None
+    until = f", open until {format_minute(deadline)}" if deadline else ""
+    yield output.dim(f"    by {output.sanitize_line(proposal.sender)}, {proposed_at}{until}")
     if proposal.reason:
         yield f"{output.MARGIN}{output.sanitize_line(proposal.reason)}"
     if proposal.region is not None:
@@ -123,8 +117,8 @@ def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:
         if proposal.needed is None:
             return
         yield "    in your cluster:"
-    if proposal.needed is None:
-        yield "    the list of voters has not been received yet; run `peer tick`"
+    if proposal.needed is None or proposal.state == "untrusted":
+        yield "    its author is not in your team, so its votes are not counted here"
         return
     yield (
         f"    {len(proposal.yes)} of {proposal.voters} voted yes, "
@@ -135,12 +129,8 @@ def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:
     if proposal.missing and proposal.state == "open":
         count = format_count(len(proposal.missing), "has", "have")
         yield f"    {count} not voted yet{_format_names(proposal.missing)}"
-    if proposal.void:
-        names = _format_names([voter["name"] for voter in proposal.void])
-        yield output.style_error(
-            f"    {len(proposal.void)} voted both yes and no, which does not count{names}"
-        )
-    yield from _format_compromised_votes(proposal, short_id)
+    if proposal.deadline and proposal.state == "agreed" and len(proposal.yes) < proposal.needed:
+        yield "    it passed with votes of peers that are no longer in your team"
 
 
 def _format_region(tally: ClusterTally, indent: str) -> Iterator[str]:
@@ -153,22 +143,6 @@ def _format_region(tally: ClusterTally, indent: str) -> Iterator[str]:
     yield f"{indent}{tally.cluster}: {tally.vote} ({counts})"
     for part in tally.clusters:
         yield from _format_region(part, indent + "  ")
-
-
-def _format_compromised_votes(proposal: ProposalStatus, short_id: str) -> Iterator[str]:
-    """Yield the votes that were discarded because of compromised keys, and the remedy."""
-    if not proposal.compromised:
-        return
-    count = format_count(len(proposal.compromised), "vote does", "votes do")
-    names = _format_names(proposal.compromised)
-    yield output.style_error(f"    {count} not count, because the key may be compromised{names}")
-    if proposal.needed and proposal.state == "agreed" and len(proposal.yes) < proposal.needed:
-        yield (
-            "    the proposal passed only with a suspect key's vote; a steward can undo it with "
-            f"`peer steward deny {short_id}`"
-        )
-    elif proposal.state == "open":
-        yield "    to let new keys vote, a steward must name a newer roster in the charter"
 
 
 def _format_names(names: Sequence[str]) -> str:
