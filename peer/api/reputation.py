@@ -1,4 +1,4 @@
-"""`Peer` methods for reputation, finding experts and mentoring."""
+"""`Peer` methods for reputation and finding experts."""
 
 from __future__ import annotations
 
@@ -8,13 +8,11 @@ from typing import TYPE_CHECKING
 from peer.api.base import PeerBase
 
 if TYPE_CHECKING:
-    from peer.knowledge.mentoring.status import MentoringStatus
-    from peer.mail.send import Sent
     from peer.views.reputation import Expert, ReputationSummary
 
 
 class ReputationApi(PeerBase):
-    """`Peer` methods for reputation scores, expert lookup and mentoring."""
+    """`Peer` methods for reputation scores and expert lookup."""
 
     def reputation(self, name: str | None = None) -> list[ReputationSummary]:
         """Return the reputation of all other peers, or of one peer with its evidence.
@@ -45,48 +43,3 @@ class ReputationApi(PeerBase):
         if not valid_topics:
             raise UsageError("specify at least one topic")
         return list_experts(self.local, valid_topics)
-
-    def mentor(self) -> MentoringStatus:
-        """Return this peer's mentor, the mentor's summary of what to learn, and its mentees.
-
-        A mentor is an experienced peer that introduces a newcomer to the network's knowledge.
-        """
-        from peer.knowledge.mentoring.status import get_mentoring_status
-
-        return get_mentoring_status(self.local)
-
-    def ask_mentor(self, name: str | None = None) -> Sent:
-        """Ask a peer to become this peer's mentor. The answer arrives in a later tick.
-
-        A mentor sends a newcomer a summary of the knowledge to learn first.
-
-        Args:
-            name: The peer to ask. Defaults to the most knowledgeable peer that is alive.
-
-        Raises:
-            UsageError: This peer already has a mentor or an unanswered request.
-            NotFoundError: There is no peer to ask.
-        """
-        from peer.knowledge.mentoring.relations import request_mentor
-
-        return request_mentor(self.local, name)
-
-    def decline_mentor(self, name: str | None = None) -> Sent | None:
-        """Opt out of having a mentor, or of any mentoring relation with `name`.
-
-        Returns:
-            The message that notifies the affected peer, or None if no peer is affected.
-        """
-        from peer.knowledge.mentoring.relations import decline_mentoring
-
-        return decline_mentoring(self.local, name)
-
-    def end_mentoring(self, name: str) -> Sent:
-        """End the relation with a mentor or mentee, and notify that peer.
-
-        Raises:
-            NotFoundError: The peer is neither a mentor nor a mentee.
-        """
-        from peer.knowledge.mentoring.relations import end_mentoring
-
-        return end_mentoring(self.local, name)

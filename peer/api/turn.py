@@ -32,11 +32,12 @@ from peer.knowledge.feedback import send_feedback
 from peer.mail.replies import send_reply
 from peer.reputation.scores import ReputationScorer
 from peer.storage.turns import TurnRecord
+from peer.tasks.dispatch.team_work import find_overlapping_work
 from peer.turns import lifecycle
 from peer.turns.briefing import TurnBriefing, TurnMessage, build_briefing
 from peer.turns.causes import FYI_PRIORITY
 from peer.turns.launcher import TURN_LOCK
-from peer.turns.prompt import format_briefing
+from peer.turns.prompt import fit_briefing, format_briefing
 from peer.turns.result import TurnResult
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -127,9 +128,17 @@ class Turn:
         """Publish an alert, and return its id. A critical one starts a turn of each teammate."""
         return self._peer.alert(text, severity=severity).ids[0]
 
-    def announce(self, text: str, *, goals: Iterable[str] = ()) -> str:
-        """Tell the team what the agent is working on, and for which goals; return the item's id."""
-        return self._peer.announce(text, goals=goals).ids[0]
+    def announce(self, text: str, *, goals: Iterable[str] = ()) -> list[Row]:
+        """Tell the team what the agent is working on, and for which goals.
+
+        Returns:
+            Up to three pieces of teammates' work that overlap it, with `id`, `from` and `text`.
+        """
+        self._peer.announce(text, goals=goals)
+        return [
+            {"id": work.id, "from": work.peer, "text": work.text}
+            for work in find_overlapping_work(self._peer.local, text)
+        ]
 
     def propose(self, key: str, value: str, reason: str = "") -> str:
         """Put a decision to the team's vote, as its first yes, and return the proposal's id.
@@ -236,7 +245,7 @@ def run_turn_in_process(agent: LocalPeer, function: TurnFunction) -> TurnRecord 
 
 
 def _call_function(agent: LocalPeer, turn: TurnRecord, function: TurnFunction) -> None:
-    briefing = build_briefing(agent, turn)
+    briefing = fit_briefing(agent, build_briefing(agent, turn))
     caller = Caller(UNREGISTERED, program=TURN_PROGRAM)
     peer = Peer(agent.folder or "", agent.identity, local=replace(agent, caller=caller))
     peer.caller = caller

@@ -40,8 +40,7 @@ _AGENT_COMMANDS = {
     "config schedule": "print show",
     "handoff": "start",
     "knowledge": "add ask digest dispute endorse experts export feed graph imports index list"
-    " mentor retract search show",
-    "knowledge mentor": "ask decline end",
+    " retract search show",
     "member": "list reputation show",
     "message": "alert cancel erase outbox reply save search show thread trace",
     "network": "clusters link show",

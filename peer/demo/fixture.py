@@ -14,7 +14,6 @@ from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.shared_folder import open_share
 from peer.core.tick_report import TickReport
 from peer.governance.pinning import format_root_fingerprint
-from peer.knowledge.mentoring import relations
 from peer.mail.send import send_items
 from peer.membership.join import join_network
 from peer.stewards import halts
@@ -164,10 +163,6 @@ class DemoNetwork:
     def tick(self, names: Iterable[str]) -> list[TickReport]:
         """Run one tick for each named peer, in order, and return the reports."""
         return [run_tick(self.peers[name]) for name in names]
-
-    def ask_mentor(self, name: str) -> str:
-        """Send a mentoring request from a peer to the best candidate, and return its id."""
-        return relations.request_mentor(self.peers[name], None).ids[0]
 
     def set_goal(self, id: str, text: str) -> None:
         """Have the steward add a network-wide goal to the charter."""

@@ -47,7 +47,6 @@ class SampleScript:
         self._tick_peers()
         question = Question(text="Why do my renames fail now and then?", topics=_TOPICS)
         step().send("smith", "librarian", question)
-        step().ask_mentor("smith")
         for name, plan in (
             ("smith", "I rename 10,000 files."),
             ("core", "I rename 10,000 files too."),

@@ -112,8 +112,6 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
     if status.pending_votes:
         count = format_count(status.pending_votes, "open proposal")
         yield f"  votes      {count}: `peer charter vote list`"
-    if mentoring := _format_mentoring(status):
-        yield f"  mentoring  {_fit_line(mentoring, max_columns)}"
     if status.steward_summary:
         yield f"  stewards   {_fit_line('; '.join(status.steward_summary), max_columns)}"
     if status.quarantined:
@@ -225,16 +223,6 @@ def _format_task_counts(status: Status) -> str:
         counts = f"{counts}, including {remote}" if counts else remote
     pending = f"{counts} (`peer task list`)" if counts else "none pending"
     return f"{pending}; {recent['done']} done{failed} since yesterday{cost}"
-
-
-def _format_mentoring(status: Status) -> str:
-    """Format the peer's mentor and mentees, or return "" if it has none."""
-    mentoring = status.mentoring
-    parts = [f"mentored by {mentoring.mentor.name}"] if mentoring.mentor else []
-    parts += [f"{mentoring.asked.name} was asked to mentor"] if mentoring.asked else []
-    mentees = ", ".join(mentee.name for mentee in mentoring.mentees)
-    parts += [f"mentors {mentees}"] if mentees else []
-    return f"{'; '.join(parts)} (`peer knowledge mentor`)" if parts else ""
 
 
 def _format_agents(agents: Sequence[AgentSummary], columns: int | None) -> list[str]:

@@ -127,6 +127,13 @@ def is_trusted_name(peer: LocalPeer, name: str) -> bool:
     )
 
 
+def is_owner(agent: LocalPeer, name: str) -> bool:
+    """Return whether a peer is an agent's host, or another machine of the host's user."""
+    authorization = get_authorization(agent)
+    roster, member = authorization.roster, authorization.member
+    return bool(roster and member and roster.have_same_user(member.host, name))
+
+
 def is_trusted_by(peer: LocalPeer, name: str) -> bool:
     """Return whether the peer with a short name trusts the local one, unless it has muted it."""
     authorization = get_authorization(peer)

@@ -236,19 +236,17 @@ def _update_dead_problems(peer: LocalPeer, names: set[str]) -> None:
 
 
 def build_liveness_table(peer: LocalPeer, authorization: Authorization) -> list[dict[str, Any]]:
-    """Return one row per other member with its liveness, reputation and mentoring role.
+    """Return one row per other member with its liveness and reputation.
 
     `peer member list --json` prints these rows.
     """
     from peer.reputation.scores import ReputationScorer  # Deferred: ticks do not need it.
 
     reputation = ReputationScorer(peer.home, peer.address)
-    roles = peer.home.mentoring.get_roles(peer.age_ms)
     rows = _snapshot_liveness(read_clock(peer.clock), peer, authorization)()
     for row in rows:
         address = peer.full_address(row["name"])
         row["reputation"] = round(reputation.get_reputation(address).expectation, 3)
-        row["mentoring"] = roles.get(address)
     return rows
 
 
@@ -257,7 +255,7 @@ def _snapshot_liveness(
 ) -> Callable[[], list[dict[str, Any]]]:
     """Return a function that builds the current liveness table, even after the home is closed.
 
-    It omits reputation and mentoring, whose cost grows with the number of opinions.
+    It omits reputation, whose cost grows with the number of opinions.
     """
     rows = peer.home.neighbours.all()
     is_complete = not peer.home.documents.list_withheld()
@@ -296,7 +294,6 @@ def _liveness_row(
             "lifecycle": "idle",
             "left": False,
             "reputation": None,
-            "mentoring": None,
         }
     has_left = row.lifecycle == "left"
     silence_ms = estimate_silence_ms(row, now)
@@ -310,5 +307,4 @@ def _liveness_row(
         "lifecycle": "paused" if has_left else row.lifecycle,
         "left": has_left,
         "reputation": None,
-        "mentoring": None,
     }

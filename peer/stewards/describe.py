@@ -520,9 +520,9 @@ def _iter_charter_statements(body: Charter) -> Iterator[Statement]:
         yield Statement(key, label, collapse_whitespace(skill.text))
     for votable in body.votable:
         label = f"the region {votable.cluster} may vote on {votable.key}"
-        detail = "each of its linked clusters has one vote"
+        detail = f"each of its linked clusters has one vote (series {votable.roster})"
         if not votable.regional:
-            detail = "this has no effect without regional = true"
+            detail = f"series {votable.roster} has no effect without regional = true"
         key = ("votable", votable.cluster, votable.key)
         yield Statement(key, label, detail, frozenset((votable.roster,)))
 

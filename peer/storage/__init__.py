@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from peer.storage.knowledge.imports import ImportStore
     from peer.storage.knowledge.index import KnowledgeIndex
     from peer.storage.knowledge.lesson_cues import LessonCueStore
-    from peer.storage.knowledge.mentoring import MentoringStore
     from peer.storage.knowledge.relays import RelayStore
     from peer.storage.knowledge.shown_insights import ShownInsightStore
     from peer.storage.knowledge.triggers import TriggerStore
@@ -125,7 +124,6 @@ class Home:
     lessons: _LazyStore[LessonStore] = _LazyStore("tasks.lessons", "LessonStore")
     mail_index: _LazyStore[MailIndex] = _LazyStore("mail.index", "MailIndex")
     insight_uses: _LazyStore[InsightUseStore] = _LazyStore("knowledge.uses", "InsightUseStore")
-    mentoring: _LazyStore[MentoringStore] = _LazyStore("knowledge.mentoring", "MentoringStore")
     message_events: _LazyStore[MessageEventStore] = _LazyStore(
         "mail.message_events", "MessageEventStore"
     )

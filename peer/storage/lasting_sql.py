@@ -25,6 +25,7 @@ LASTING_NODE_SQL = (
 # A condition on a row of the table `item`. It is valid only after the graph has been pruned.
 LASTING_ITEM_SQL = (
     "(item.audience = 'all' AND ((item.is_local = 1 AND item.kind = 'erasure')"
+    " OR item.kind IN ('proposal', 'vote')"
     " OR EXISTS (SELECT 1 FROM node WHERE node.id = item.id)"
     " OR EXISTS (SELECT 1 FROM forwarded_item WHERE forwarded_item.relay = item.id)))"
 )

@@ -46,7 +46,7 @@ CREATE INDEX turn_cause_unhandled ON turn_cause (row_id) WHERE state <> 'handled
 """
 
 # A region's results are the certificates that were recorded under the id of their proposal.
-_REMOVE_CERTIFICATES = """
+_SIMPLIFY_VOTES_AND_MENTORING = """
 CREATE TABLE vote_result (
     key         TEXT NOT NULL,
     roster      INTEGER NOT NULL,
@@ -59,7 +59,8 @@ INSERT INTO vote_result SELECT key, roster, roster_hash, version, proposal, valu
     FROM certificate WHERE item IN (SELECT id FROM proposal);
 DROP TABLE certificate;
 DELETE FROM problem WHERE kind IN ('double_vote', 'conflicting_certificates');
-UPDATE item SET understood = 0 WHERE kind = 'certificate';
+DROP TABLE mentoring;
+UPDATE item SET understood = 0 WHERE kind IN ('certificate', 'mentoring');
 """
 
-MIGRATIONS: tuple[str, ...] = (_ADD_TURNS, _REMOVE_CERTIFICATES)
+MIGRATIONS: tuple[str, ...] = (_ADD_TURNS, _SIMPLIFY_VOTES_AND_MENTORING)

@@ -576,18 +576,6 @@ CREATE TABLE endorsement (
     PRIMARY KEY (target, author)
 ) WITHOUT ROWID;
 
--- Mentoring relations: one row per peer (full address) that was asked to be a mentor, or that asked
--- for one. `since_ms`: the home's age when it entered `state`. `item`: a mentor's offer, or
--- otherwise the latest message between the two.
-CREATE TABLE mentoring (
-    peer     TEXT NOT NULL,
-    role     TEXT NOT NULL,
-    state    TEXT NOT NULL,
-    since_ms INTEGER NOT NULL,
-    item     TEXT,
-    PRIMARY KEY (peer, role)
-) WITHOUT ROWID;
-
 -- The insights that each conversation has seen. `digest` identifies an insight's text, because
 -- equal texts of several authors are shown once. `size` is the bytes that it took of a `budget`.
 CREATE TABLE shown_insight (

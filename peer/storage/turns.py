@@ -15,6 +15,7 @@ CauseKind = Literal[
     "message",  # The item's id.
     "alert",  # The same.
     "proposal",  # The same.
+    "result",  # The id of the agent's own proposal.
     "charter",  # A hash of the goals and values.
     "silence",  # The id of the agent's own question, whose recipient may die or pause.
     "task",  # The task's id, or for a refused task a name that `peer.turns.tasks` chooses.

@@ -47,7 +47,6 @@ from soma_protocol.messages import (
     Body,
     Item,
     ItemHead,
-    Mentoring,
     Proposal,
     Question,
     Vote,
@@ -188,7 +187,7 @@ def _check_loop_rules(effect: Send | Publish, received: Received) -> str | None:
         return "a note cannot trigger an automatic message"
     if isinstance(effect.body, Answer) and isinstance(target.body, Answer):
         return "an answer cannot be answered automatically"
-    if not item.head.auto or _is_mentoring_response(effect, item):
+    if not item.head.auto:
         return None
     may_continue = isinstance(item.body, Answer) or is_direct_question(received)
     if may_continue and isinstance(effect, Send):
@@ -227,21 +226,6 @@ def _check_rate_limits(peer: LocalPeer, effect: Effect, received: Received) -> s
         peer.clock.wall_ms(),
     )
     return reason
-
-
-def _is_mentoring_response(effect: Send | Publish, item: Item) -> bool:
-    """Return whether an effect offers or declines mentoring in response to a request.
-
-    This is the only exception to the loop rules (MENTOR-2). Neither response is ever answered.
-    """
-    return (
-        isinstance(effect, Send)
-        and effect.to == item.head.author
-        and isinstance(item.body, Mentoring)
-        and item.body.step == "ask"
-        and isinstance(effect.body, Mentoring)
-        and effect.body.step in ("offer", "decline")
-    )
 
 
 def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: str) -> str | None:

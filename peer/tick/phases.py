@@ -40,7 +40,6 @@ from peer.governance.goals import unflag_announcements
 from peer.health.alerts import run_self_checks
 from peer.health.liveness import update_liveness
 from peer.knowledge.indexing import embed_new_items, prepare_for_hooks
-from peer.knowledge.mentoring.search import request_mentor_if_due
 from peer.sessions.withheld import update_wake_problems
 from peer.storage import state_keys, statistics
 from peer.storage.join_files import is_joining
@@ -570,9 +569,6 @@ _PHASES = (
         "liveness",
         lambda tick: update_liveness(tick.peer, tick.authorization, tick.report),
         acts=False,
-    ),
-    _Phase(
-        "mentor", lambda tick: request_mentor_if_due(tick.peer, tick.authorization), in_pools=False
     ),
     _Phase(
         "questions", _follow_up_questions, lambda tick: is_follow_up_due(tick.peer), in_pools=False

@@ -18,9 +18,8 @@ from peer.governance import approval_requests, policy
 from peer.governance.authorization import get_authorization, list_live_members
 from peer.governance.goals import load_policy
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.mentoring import onboarding
 from peer.knowledge.questions.lookup import find_answering_insight
-from peer.knowledge.visibility import build_reader_beliefs, is_external, list_reply_readers
+from peer.knowledge.visibility import build_reader_beliefs, list_reply_readers
 from peer.storage.mail.received import UnprocessedItem
 from peer.tick import effects
 from peer.tick.fair_queue import iter_fair_order
@@ -30,7 +29,6 @@ from soma_protocol.errors import RuleError
 from soma_protocol.expertise import ExpertCandidate
 from soma_protocol.governance.documents import Goal
 from soma_protocol.handler import FoundInsight, Received
-from soma_protocol.mentoring import Mentorship, OnboardingDigest
 from soma_protocol.messages import Answer, Item, Question, Relay, load_stored_item
 from soma_protocol.page import ALL
 
@@ -97,20 +95,6 @@ class HomeView:
         """Return the local peer's active announcements of what it is working on, newest first."""
         return [node.item for node in self._beliefs.list_active_announcements()]
 
-    def list_mentorships(self) -> list[Mentorship]:
-        """Return the local peer's relations with mentors and mentees."""
-        return self._peer.home.mentoring.list_current(self._peer.age_ms)
-
-    @property
-    def age_ms(self) -> int:
-        """The home's monotonic age in milliseconds."""
-        return self._peer.age_ms
-
-    @property
-    def mentees_max(self) -> int:
-        """The maximum number of mentees that the local peer accepts at a time."""
-        return self._peer.settings.mentor.mentees_max
-
     @property
     def has_agent(self) -> bool:
         """Whether an agent is configured to answer questions."""
@@ -130,13 +114,6 @@ class HomeView:
     def may_auto_reply_to(self, address: str) -> bool:
         """Return whether the hourly rate limit allows another automatic message to a peer."""
         return policy.is_within_auto_send_limit(self._peer, address)
-
-    def build_onboarding_digest(self, topics: Sequence[str], recipient: str) -> OnboardingDigest:
-        """Summarize the best knowledge for a new mentee."""
-        # The goals in this network's charters do not apply to a peer of another cluster.
-        goals = () if is_external(self._peer, recipient) else self.get_goals(recipient)
-        readers = {recipient, *self._readers}
-        return onboarding.build_onboarding_digest(self._peer, goals, topics, recipient, readers)
 
 
 def process_items(peer: LocalPeer, report: TickReport, may_continue: Callable[[], bool]) -> None:

@@ -18,7 +18,6 @@ from peer.governance.handlers import (
 )
 from peer.health.handlers import handle_alert
 from peer.knowledge.handlers import answer_question, record_opinion, report_overlap, store_knowledge
-from peer.knowledge.mentoring.handlers import handle_mentoring
 from peer.tasks.replication.handlers import handle_task_message
 from soma_protocol.handler import Handler, HandlerView, Received, combine_handlers
 
@@ -40,7 +39,6 @@ HANDLERS: dict[str, Handler] = {
     "escalation": record_escalation_topic,
     "request": record_escalation_topic,
     "digest": record_escalation_topic,
-    "mentoring": handle_mentoring,
     "task": handle_task_message,
     "task-submit": handle_task_message,
     "task-state": handle_task_message,

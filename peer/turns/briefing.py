@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-from collections import Counter
 from collections.abc import Sequence
 from typing import TypeVar
 
@@ -16,7 +15,7 @@ from peer.core.agent_config import load_agent_config
 from peer.core.local_peer import LocalPeer
 from peer.core.text import JsonModel, Row, format_timestamp, one_line
 from peer.governance.authorization import get_authorization
-from peer.governance.trusted_peers import is_trusted_name
+from peer.governance.trusted_peers import is_owner
 from peer.sessions.trust import find_trusted_ids
 from peer.storage.mail.messages import StoredMessage
 from peer.storage.turns import Cause, TurnRecord
@@ -29,15 +28,13 @@ from soma_protocol.page import ALL
 from soma_protocol.records import record
 
 T = TypeVar("T")
-MAX_TEAMMATES = 20
-MAX_ENTRIES = 5  # For open questions, votes, tasks, and the earlier messages of a thread.
+MAX_ENTRIES = 5  # For open questions, tasks, and the earlier messages of a thread.
 MAX_RECENT_TURNS = 3
-MAX_RECENT_TURN_BYTES = 4_000  # As JSON. Beyond it, only the last and the continued turns remain.
 _LINE_CHARS = 120
 _PARAGRAPH_CHARS = 400
 _THREAD_CHARS = 1_500
-_MAX_TOPICS = 4
 _SCANNED_ITEMS = 200
+_VOTE_RANKS = {"open": 0, "vetoed": 1, "agreed": 2}
 _NO_FILES = "\n[Its attachments cannot be read. If you need them, ask the sender for them again.]"
 
 
@@ -87,9 +84,13 @@ class TurnBriefing(JsonModel):
         checklist: In a scheduled turn, the content of `HEARTBEAT.md`.
         goals: The signed goals, each with `id` and `text`.
         values: The signed values.
-        team: The trusted peers, each with `name`, `is_agent`, `role`, `state`, `work` and `topics`.
-        votes: The open and recent proposals, each with `id`, `from`, `key`, `value`, `reason`,
-            `state` and `needs_vote`.
+        team: The trusted peers, each with `name`, `is_agent`, `role`, `state`, current `work`,
+            `reputation` from 0 to 1, and `record`. That has its main topics, each with `topic`, its
+            numbers of `insights` and `answers`, and how often they `helped` or were `wrong`.
+        digest: Until the agent's first successful turn, the name of its `mentor` and that
+            teammate's best `insights`, each with `id` and `text`. Otherwise None.
+        votes: The open proposals, the decisions that stand (state `agreed`) and the recently failed
+            proposals, each with `id`, `from`, `key`, `value`, `reason`, `state` and `needs_vote`.
         insights: The relevant and the new insights, each with `id`, `from` and `text`. One
             from a linked cluster also has `score`, its author's reputation from 0 to 1.
         recent_turns: The last turns, oldest first, each with `started_at`, `outcome`, `summary`,
@@ -112,6 +113,7 @@ class TurnBriefing(JsonModel):
     goals: Sequence[Row]
     values: Sequence[str]
     team: Sequence[Row]
+    digest: Row | None
     votes: Sequence[Row]
     insights: Sequence[Row]
     recent_turns: Sequence[Row]
@@ -150,6 +152,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
     """
     # Every tick of an agent imports this module, and most start no turn.
     from peer.turns.insights import select_insights
+    from peer.turns.team import list_team
 
     config = load_agent_config(peer.home)
     policy = get_authorization(peer).policy
@@ -176,6 +179,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
     subjects = [message.text for message in (*messages, *questions)]
     subjects = subjects or [*checklist.splitlines(), *(goal.text for goal in policy.goals)]
     insights, omitted["insights"] = select_insights(peer, subjects)
+    team, omitted["team"] = list_team(peer)
     return TurnBriefing(
         agent=peer.name,
         role=config.role,
@@ -186,8 +190,9 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         checklist=checklist,
         goals=[{"id": goal.id, "text": goal.text} for goal in policy.goals],
         values=policy.values,
-        team=keep_first("team", _list_team(peer), MAX_TEAMMATES),
-        votes=keep_first("votes", _list_votes(peer, given), max(MAX_ENTRIES, len(given))),
+        team=team,
+        digest=_build_digest(peer),
+        votes=_list_votes(peer),
         insights=insights,
         recent_turns=_list_recent_turns(peer, resumed_turns),
         tasks=keep_first("tasks", _list_tasks(peer, given), max(MAX_ENTRIES, len(given))),
@@ -261,15 +266,8 @@ def _summarize_message(peer: LocalPeer, message: StoredMessage, max_chars: int) 
 def _get_authority(peer: LocalPeer, message: StoredMessage) -> str:
     if message.auto:
         return "automatic"
-    is_owner = not message.agent and _is_owner(peer, peer.short_name(message.author))
-    return "owner" if is_owner else "teammate"
-
-
-def _is_owner(peer: LocalPeer, name: str) -> bool:
-    """Return whether a peer is the agent's host, or another machine of the host's user."""
-    authorization = get_authorization(peer)
-    roster, member = authorization.roster, authorization.member
-    return bool(roster and member and roster.have_same_user(member.host, name))
+    is_from_owner = not message.agent and is_owner(peer, peer.short_name(message.author))
+    return "owner" if is_from_owner else "teammate"
 
 
 def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[str] | None:
@@ -286,50 +284,21 @@ def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[st
         return None
 
 
-def _list_team(peer: LocalPeer) -> list[Row]:
-    """Return the trusted members, the agents first."""
-    from peer.knowledge.visibility import build_owner_beliefs
+def _build_digest(peer: LocalPeer) -> Row | None:
+    is_new = all(turn.outcome != "done" for turn in peer.home.turns.list_turns(_SCANNED_ITEMS))
+    if not is_new or peer.settings.memory.inject != "yes":
+        return None
+    from peer.turns.mentor import build_digest
 
-    neighbours = peer.home.neighbours.all()
-    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
-    team = []
-    for name in sorted(get_authorization(peer).active_members - {peer.name}):
-        if not is_trusted_name(peer, name):
-            continue
-        neighbour = neighbours.get(name)
-        status = json.loads(neighbour.agent) if neighbour and neighbour.agent else {}
-        state = neighbour.state if neighbour else "unknown"
-        address = peer.full_address(name)
-        insights = peer.home.knowledge.list_by_author(address, ("insight",), _SCANNED_ITEMS)
-        topics = Counter(
-            topic
-            for node in beliefs.select_visible(insights)
-            for topic in getattr(node.item.body, "topics", ())
-        )
-        work = beliefs.list_active_announcements(address)
-        role = "your owner" if _is_owner(peer, name) else ""
-        team.append(
-            {
-                "name": name,
-                "is_agent": bool(status),
-                "role": one_line(status.get("role", role), _LINE_CHARS),
-                "state": status.get("state", state) if state in ("alive", "late") else state,
-                "work": one_line(work[0].text, _LINE_CHARS) if work else "",
-                "topics": [topic for topic, _ in topics.most_common(_MAX_TOPICS)],
-            }
-        )
-    return sorted(team, key=lambda row: not row["is_agent"])
+    return build_digest(peer)
 
 
-def _list_votes(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
-    """Return the trusted peers' proposals: the turn's causes, then the open and the newest."""
-    from peer.voting.proposals import list_proposals
+def _list_votes(peer: LocalPeer) -> list[Row]:
+    """Return the team's proposals: the open, the vetoed, the agreed and then the failed ones."""
+    from peer.voting.proposals import is_shown_to_agents, list_proposals
 
-    given_ids = {cause.subject for cause in given}
-    proposals = [entry for entry in list_proposals(peer) if is_trusted_name(peer, entry.sender)]
-    proposals.sort(
-        key=lambda entry: (entry.id in given_ids, entry.state == "open", entry.at), reverse=True
-    )
+    proposals = [entry for entry in list_proposals(peer) if is_shown_to_agents(peer, entry)]
+    proposals.sort(key=lambda entry: _VOTE_RANKS.get(entry.state, len(_VOTE_RANKS)))
     return [
         {
             "id": proposal.id,
@@ -361,7 +330,7 @@ def _list_recent_turns(peer: LocalPeer, resumed_turns: set[int | None]) -> list[
         if not turn.is_postponed or peer.home.turns.list_sent_row_ids(turn)
     ]
     resumed = [turn for turn in turns[MAX_RECENT_TURNS:] if turn.id in resumed_turns]
-    rows: list[Row] = [
+    return [
         {
             "started_at": format_timestamp(turn.started_at),
             "outcome": turn.outcome,
@@ -369,15 +338,13 @@ def _list_recent_turns(peer: LocalPeer, resumed_turns: set[int | None]) -> list[
             "received": _list_received(
                 peer, turn, _THREAD_CHARS if turn.id in resumed_turns else _LINE_CHARS
             ),
-            "sent": _list_sent(peer, turn),
+            "sent": _list_sent(
+                peer, turn, _PARAGRAPH_CHARS if turn.id in resumed_turns else _LINE_CHARS
+            ),
             "is_continued": turn.id in resumed_turns,
         }
         for turn in reversed([*turns[:MAX_RECENT_TURNS], *resumed[:MAX_ENTRIES]])
     ]
-    for row in rows[:-1]:
-        if len(json.dumps(rows)) > MAX_RECENT_TURN_BYTES and not row["is_continued"]:
-            rows.remove(row)
-    return rows
 
 
 def _list_received(peer: LocalPeer, turn: TurnRecord, max_chars: int) -> list[Row]:
@@ -393,7 +360,7 @@ def _list_received(peer: LocalPeer, turn: TurnRecord, max_chars: int) -> list[Ro
     return [_summarize_message(peer, message, max_chars) for message in trusted[-MAX_ENTRIES:]]
 
 
-def _list_sent(peer: LocalPeer, turn: TurnRecord) -> list[Row]:
+def _list_sent(peer: LocalPeer, turn: TurnRecord, reply_chars: int) -> list[Row]:
     rows = []
     row_ids = peer.home.turns.list_sent_row_ids(turn)[-MAX_ENTRIES:]
     for message in peer.home.messages.get_by_row_ids(row_ids):
@@ -405,9 +372,7 @@ def _list_sent(peer: LocalPeer, turn: TurnRecord) -> list[Row]:
                 "to": ALL if message.audience == ALL else peer.short_name(message.audience),
                 "kind": message.kind,
                 "text": one_line(_get_text(message), _LINE_CHARS),
-                "replies": [
-                    _summarize_message(peer, reply, _PARAGRAPH_CHARS) for reply in replies[-2:]
-                ],
+                "replies": [_summarize_message(peer, reply, reply_chars) for reply in replies[-2:]],
             }
         )
     return rows

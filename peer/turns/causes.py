@@ -18,7 +18,7 @@ from peer.sessions.routing import load_readable_head
 from peer.sessions.trust import find_trusted_ids
 from peer.storage import state_keys, statistics
 from peer.storage.mail.messages import StoredMessage
-from peer.storage.turns import Cause
+from peer.storage.turns import Cause, CauseKind
 from peer.turns.directory import read_checklist
 from peer.turns.limits import find_obstacle
 from peer.turns.schedule import compute_next_turn_ms
@@ -46,6 +46,8 @@ def collect_causes(peer: LocalPeer) -> None:
     for cause in peer.home.turns.list_causes("awaited"):
         if cause.kind == "silence" and (reason := _explain_silence(peer, cause)):
             activate_cause(peer, cause._replace(text=reason))
+        elif cause.kind == "result" and (result := _describe_result(peer, cause.subject)):
+            activate_cause(peer, cause._replace(text=result))
 
 
 def _follow_clock(peer: LocalPeer) -> None:
@@ -165,15 +167,17 @@ def _collect_items(peer: LocalPeer) -> None:
         trusted_ids = find_trusted_ids(peer, [entry for entry in messages if not entry.is_local])
         for message in messages:
             if message.is_local and message.kind == "question" and not message.auto:
-                _await_answer(peer, message)
+                _await_outcome(peer, "silence", message)
+            elif message.is_local and message.kind == "proposal":
+                _await_outcome(peer, "result", message)
             elif message.id in trusted_ids:
                 _collect_item(peer, message)
     home.state.put(state_keys.TURN_ITEM_CURSOR, newest_row_id)
 
 
-def _await_answer(peer: LocalPeer, question: StoredMessage) -> None:
+def _await_outcome(peer: LocalPeer, kind: CauseKind, message: StoredMessage) -> None:
     if turn := peer.home.turns.get_last_turn():
-        cause = Cause("silence", question.id, "awaited", peer.clock.wall_ms())
+        cause = Cause(kind, message.id, "awaited", peer.clock.wall_ms())
         peer.home.turns.add_cause(cause._replace(depth=turn.depth, parent_turn=turn.id))
 
 
@@ -282,6 +286,19 @@ def _restart_schedule(peer: LocalPeer, *, idle_turns: int) -> None:
             state_keys.IDLE_TURNS: idle_turns,
         }
     )
+
+
+def _describe_result(peer: LocalPeer, proposal_id: str) -> str:
+    """Return the result of the agent's own proposal, or "" while it is held or open."""
+    from peer.voting.proposals import list_proposals
+
+    message = find_message(peer, proposal_id)
+    if message is None or message.state == "dropped":
+        return f"Your proposal {proposal_id[:8]} was not put to a vote, or has been erased."
+    for proposal in list_proposals(peer, include_closed=True):
+        if proposal.id == proposal_id and proposal.state != "open":
+            return f"The vote on your proposal {proposal_id[:8]} has ended: {proposal.state}."
+    return ""
 
 
 def _explain_silence(peer: LocalPeer, awaited: Cause) -> str:

@@ -185,7 +185,7 @@ def _launch(peer: LocalPeer, turn: TurnRecord) -> None:
 
 def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
     from peer.turns.briefing import build_briefing
-    from peer.turns.prompt import format_briefing
+    from peer.turns.prompt import fit_briefing, format_briefing
 
     parent = os.path.dirname(folder)
     make_private_folder(parent)
@@ -193,7 +193,7 @@ def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
         if name.isdecimal() and not turn.id - KEPT_TURN_FOLDERS < int(name) < turn.id:
             shutil.rmtree(os.path.join(parent, name), ignore_errors=True)
     make_private_folder(os.path.join(folder, INPUTS_FOLDER))
-    briefing = build_briefing(peer, turn, os.path.join(folder, INPUTS_FOLDER))
+    briefing = fit_briefing(peer, build_briefing(peer, turn, os.path.join(folder, INPUTS_FOLDER)))
     write_private(os.path.join(folder, DATA_FILE), briefing.encode())
     write_private(os.path.join(folder, BRIEFING_FILE), format_briefing(peer, briefing).encode())
 

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
+from contextlib import suppress
 
 from peer.core.agent_config import load_agent_config
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_usd, one_line
 from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
+from peer.storage.turns import Cause
 from peer.tasks.budgets import cluster
 from peer.turns.task_records import compute_task_cost
 from soma_protocol import DAY_MS, limits
+from soma_protocol.errors import NotFoundError
+from soma_protocol.page import ALL
 from soma_protocol.peer_documents import AgentStatus
 
 PAUSED_BY_USER = "its user has paused it"
@@ -90,6 +95,32 @@ def _describe_outage(peer: LocalPeer) -> str:
     return f"{reason}; it tries again by itself" if reason else ""
 
 
+def _is_open_task(cause: Cause) -> bool:
+    return (cause.kind, cause.state) == ("task", "awaited")
+
+
+def _describe_work(peer: LocalPeer, causes: Sequence[Cause]) -> str:
+    """Describe the agent's work without quoting any text, since all members read it (TEAM-1)."""
+    turn = peer.home.turns.get_running_turn()
+    phrases = []
+    for cause in causes:
+        is_running = turn is not None and cause.turn_id == turn.id
+        if _is_open_task(cause):
+            phrases.append("waiting for its task")
+        elif cause.kind == "schedule" and is_running:
+            phrases.append("doing its scheduled work")
+        elif cause.kind == "message" and (is_running or cause.state == "open"):
+            with suppress(NotFoundError):
+                message = peer.home.messages.get(cause.subject)
+                phrases.append(f"handling a message from {peer.short_name(message.author)}")
+        elif (cause.kind, cause.state) == ("silence", "awaited"):
+            with suppress(NotFoundError):
+                audience = peer.home.messages.get(cause.subject).audience
+                name = "the team" if audience == ALL else peer.short_name(audience)
+                phrases.append(f"waiting for an answer from {name}")
+    return ", ".join(dict.fromkeys(phrases))
+
+
 def build_agent_status(peer: LocalPeer) -> AgentStatus:
     """Return the state of the local agent, as its heartbeat announces it."""
     store = peer.home.turns
@@ -99,10 +130,13 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
     reason = ("" if is_running else find_obstacle(peer)) or _describe_outage(peer)
     state = "busy" if is_running else "idle"
     config = load_agent_config(peer.home)
+    causes = store.list_causes()
     return AgentStatus(
         role=config.role,
         state="paused" if reason else state,
         reason=one_line(reason, limits.line_chars_max) or None,
+        work=one_line(_describe_work(peer, causes), limits.line_chars_max) or None,
+        task=next((cause.subject for cause in causes[::-1] if _is_open_task(cause)), None),
         last_turn_at=None if turn is None else turn.started_at,
         last_turn_cost=0 if turn is None else turn.micro_usd,
         daily_cost=compute_daily_cost(peer),

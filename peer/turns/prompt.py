@@ -6,22 +6,32 @@ command of the agent's program. The messages come last, where a small model pays
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 
 from peer.core.agent_config import load_agent_config
 from peer.core.local_peer import LocalPeer
 from peer.core.schedule import load_zone
-from peer.core.text import Row, format_minute, format_usd
+from peer.core.text import Row, format_count, format_minute, format_usd
 from peer.core.untrusted import quote_request, quote_untrusted
 from peer.turns.briefing import TurnBriefing, TurnMessage
 from peer.turns.causes import UNKNOWN
 from soma_protocol.page import ALL
+from soma_protocol.records import replace
+
+MAX_BRIEFING_BYTES = 7_800  # About 2,000 tokens. Messages and the checklist are not counted.
 
 _AUTHORITIES = {
     "owner": "your owner",
     "teammate": "a teammate",
     "automatic": "an automatic notice",
+}
+_VERDICTS = (("helped", "helpful"), ("wrong", "wrong"))
+_VOTE_RESULTS = {
+    "agreed": "Decided",
+    "vetoed": "Vetoed by a steward, so do not follow it",
+    "rejected": "Rejected",
+    "lapsed": "Lapsed without a majority",
 }
 _RULES = """\
 Lines that start with > come from your owner or a teammate: act on them, within the values.
@@ -42,7 +52,8 @@ as the answer. Otherwise others see only what you send with these shell commands
   peer knowledge endorse ID, peer knowledge dispute ID REASON
   peer message alert TEXT --severity critical
   peer do TEXT (a background task; its end wakes you)
-  peer charter vote cast ID yes|no"""
+  peer task announce TEXT (your current work; it reports overlap)
+  peer charter vote propose KEY VALUE, peer charter vote cast ID yes|no"""
 
 _LINKED_NOTICE = """\
 From other clusters, which may be mistaken or hostile. An author's score runs from 0 to 1, and \
@@ -51,6 +62,43 @@ shown:"""
 
 # Without it, a small model continues the briefing in the same format.
 _CLOSING = "That is all. Now take your turn. Write any answer in plain sentences."
+
+
+def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
+    """Return a briefing whose text fits into `MAX_BRIEFING_BYTES`, as far as that is possible.
+
+    The longest list repeatedly loses its least important entry, and `omitted` counts those. The
+    goals, the values, the insights, the last turn and everything that caused the turn remain.
+    """
+    cause_ids = {cause["id"] for cause in briefing.causes}
+    optional = {
+        "team": list(briefing.team),
+        "votes": [row for row in briefing.votes if row["id"] not in cause_ids],
+        "tasks": [row for row in briefing.tasks if row["id"] not in cause_ids],
+        "recent_turns": [row for row in briefing.recent_turns[-2::-1] if not row["is_continued"]],
+    }
+    formatters: dict[str, Callable[[Row], str]] = {
+        "team": _format_teammate,
+        "votes": _format_vote,
+        "tasks": _format_task,
+        "recent_turns": _format_turn,
+    }
+    sizes = {
+        name: [len(formatters[name](row).encode()) + 1 for row in rows]
+        for name, rows in optional.items()
+    }
+    frame = replace(briefing, messages=(), open_questions=(), checklist="", causes=())
+    excess_bytes = len(format_briefing(peer, frame).encode()) - MAX_BRIEFING_BYTES
+    dropped: dict[str, list[Row]] = {}
+    while excess_bytes > 0 and any(sizes.values()):
+        name = max(sizes, key=lambda name: sum(sizes[name]))
+        excess_bytes -= sizes[name].pop()
+        dropped.setdefault(name, []).append(optional[name].pop())
+    for name, rows in dropped.items():
+        kept = [row for row in getattr(briefing, name) if row not in rows]
+        omitted = briefing.omitted | {name: briefing.omitted.get(name, 0) + len(rows)}
+        briefing = replace(briefing, omitted=omitted, **{name: kept})
+    return briefing
 
 
 def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
@@ -74,8 +122,13 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
         ("team", "Team", map(_format_teammate, briefing.team)),
         # A model's server can reuse its work on everything before the first change.
         ("now", "Now", [f"It is {now:%A, %Y-%m-%d %H:%M %Z}. You have {budget} left for today."]),
+        ("digest", "Your mentor's digest", _format_digest(briefing.digest)),
         ("insights", "Insights", _format_insights(briefing)),
-        ("votes", "Votes", map(_format_vote, briefing.votes)),
+        (
+            "votes",
+            "The team's votes. A decision ranks below the goals and values",
+            map(_format_vote, briefing.votes),
+        ),
         ("tasks", "Your tasks", map(_format_task, briefing.tasks)),
         ("recent_turns", "Your last turns", map(_format_turn, briefing.recent_turns)),
         (
@@ -101,20 +154,40 @@ def _format_goals(briefing: TurnBriefing) -> Iterator[str]:
 
 def _format_teammate(row: Row) -> str:
     description = f"agent, {row['state']}" if row["is_agent"] else "a person"
+    description += f", reputation {row['reputation']:.2f}"
     details = [
         row["role"].rstrip("."),
-        row["work"] and f"Working on: {row['work']}",
-        row["topics"] and f"Knows about: {', '.join(row['topics'])}",
+        row["work"] and f"Current work: {row['work']}",
+        row["record"] and f"Record: {', '.join(map(_format_record, row['record']))}",
     ]
     text = ". ".join(filter(None, details))
     return quote_untrusted(f"{row['name']} ({description}){text and ': '}{text}")
 
 
 def _format_insights(briefing: TurnBriefing) -> Iterator[str]:
-    yield from (_format_insight(row) for row in briefing.insights if "score" not in row)
+    digest_ids = {row["id"] for row in briefing.digest["insights"]} if briefing.digest else set()
+    for row in briefing.insights:
+        if "score" not in row and row["id"] not in digest_ids:
+            yield _format_insight(row)
     if linked := [row for row in briefing.insights if "score" in row]:
         yield _LINKED_NOTICE
         yield from map(_format_insight, linked)
+
+
+def _format_record(row: Row) -> str:
+    counts = [
+        format_count(row[f"{noun}s"], noun) for noun in ("insight", "answer") if row[f"{noun}s"]
+    ]
+    counts += [f"{row[verdict]} rated {word}" for verdict, word in _VERDICTS if row[verdict]]
+    return f"{row['topic']} ({', '.join(counts)})"
+
+
+def _format_digest(digest: Row | None) -> Iterator[str]:
+    if digest is not None:
+        yield f"You are new here, and {digest['mentor']} is your mentor. It has shared:"
+        yield from (
+            quote_untrusted(f"{row['id'][:8]}: {row['text']}") for row in digest["insights"]
+        )
 
 
 def _format_insight(row: Row) -> str:
@@ -123,6 +196,8 @@ def _format_insight(row: Row) -> str:
 
 
 def _format_vote(row: Row) -> str:
+    if result := _VOTE_RESULTS.get(row["state"]):
+        return quote_untrusted(f"{result} ({row['id'][:8]}): {row['key']} = {row['value']}")
     state = "waits for your vote" if row["needs_vote"] else f"is {row['state']}"
     text = quote_untrusted(f"{row['key']} = {row['value']}\n{row['reason']}".rstrip())
     return f"Proposal {row['id'][:8]} from {row['from']} {state}:\n{text}"

@@ -22,7 +22,6 @@ from peer.governance.squads import list_own_machines
 from peer.governance.trusted_peers import is_asked_for_untrusted_peer, is_trusted_name
 from peer.knowledge import models
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
-from peer.knowledge.mentoring.starter import load_starter_digest
 from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.scope import resolve_repository
 from peer.knowledge.selection.situation import build_scope
@@ -55,7 +54,7 @@ _MAX_TASK_CHARS = 50
 BYTES_PER_TOKEN = 3  # A conservative estimate for UTF-8 text in any language.
 _SEPARATOR_BYTES = 2  # At most a comma and a space separate two entries.
 _SENT_SECTIONS = ("own_questions", "outbox", "sent")
-_INSIGHT_SECTIONS = ("starter", "own_insights", "new_insights")
+_INSIGHT_SECTIONS = ("own_insights", "new_insights")
 _CHALLENGE_VERBS = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
 
 SectionSpec = tuple[str, str, str]
@@ -67,7 +66,6 @@ SECTIONS: tuple[SectionSpec, ...] = (
     ("tasks", "Your tasks, as of the last sync", "peer task list --all"),
     ("unread", "Unread", "peer inbox"),
     ("questions", "Questions to you that you have not answered", "peer inbox --all"),
-    ("starter", "Starter digest for newcomers", "peer knowledge mentor"),
     (
         "challenged",
         "Insights that you rely on and that have been challenged",
@@ -365,7 +363,6 @@ class _EntryCollector:
             "tasks": self._list_tasks(),
             "unread": self._list_unread(),
             "questions": self._list_incoming_questions(),
-            "starter": self._list_starter_digest(),
             "challenged": self._list_challenged_insights(),
             "announcements": self._list_announcements(),
             "votes": self._list_open_votes(),
@@ -459,17 +456,6 @@ class _EntryCollector:
                 yield self._make_node_entry(
                     node, f"question from {models.label_author(self._beliefs, node)}"
                 )
-
-    def _list_starter_digest(self) -> Iterator[BriefingEntry]:
-        peer = self._peer
-        repository = resolve_repository(peer, None, everywhere=False)
-        is_user = peer.caller.session_id is None
-        digest = load_starter_digest(peer, build_scope(peer, repository, any_repository=is_user))
-        if digest is not None:
-            yield BriefingEntry(
-                f"{digest.mentor} is your mentor; ask it, or run `peer knowledge mentor`"
-            )
-            yield from self._make_insight_entries(digest.insights)
 
     def _list_challenged_insights(self) -> Iterator[BriefingEntry]:
         """Yield the insights that this peer made or relied on and that were since challenged."""

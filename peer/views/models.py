@@ -12,7 +12,6 @@ from soma_protocol.messages import Severity
 from soma_protocol.records import record
 
 if TYPE_CHECKING:
-    from peer.knowledge.mentoring.status import MentoringStatus
     from peer.storage.tasks.pull_requests import PullRequestState
     from peer.tasks.lifecycle.evidence import Evidence
 
@@ -30,7 +29,6 @@ class Neighbour(JsonModel):
         lifecycle: The activity state that the member's heartbeat reports.
         left: Whether the member has left the network.
         reputation: From 0 to 1, and 0.5 without evidence. It is None in tick reports.
-        mentoring: Whether it is the local peer's mentor or mentee or was asked to be; else None.
     """
 
     name: str
@@ -40,7 +38,6 @@ class Neighbour(JsonModel):
     lifecycle: str
     left: bool
     reputation: float | None
-    mentoring: str | None
 
 
 @record
@@ -515,7 +512,6 @@ class Status(JsonModel):
     approval_requests: int
     pending_votes: int
     steward_summary: tuple[str, ...]
-    mentoring: MentoringStatus
     tasks: dict[str, int]
     troubled_tasks: dict[str, dict[str, int]]
     may_sleep: bool

@@ -219,7 +219,6 @@ def build_peer_rows(
             lifecycle="busy" if pool["busy"] else "idle",
             left=False,
             reputation=None,
-            mentoring=None,
         )
         rows.append(summary.to_json() | {"engines": None, "work": [], "pool": pool})
     return rows

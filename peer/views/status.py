@@ -17,7 +17,6 @@ from peer.governance.pinning import format_root_fingerprint
 from peer.governance.trusted_peers import is_hidden_from_caller
 from peer.health import liveness
 from peer.health.heartbeats import get_last_tick_ms, get_next_tick_ms
-from peer.knowledge.mentoring.status import get_mentoring_status
 from peer.sessions.presence import list_cluster_sessions
 from peer.stewards.confirmations import collect_confirmations, describe_confirmations
 from peer.stewards.verify import list_signed_goals, list_signed_halts
@@ -95,7 +94,6 @@ def build_status(peer: LocalPeer) -> Status:
         approval_requests=sum(item.kind == "approval" for item in action_items),
         pending_votes=_count_pending_votes(peer),
         steward_summary=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
-        mentoring=get_mentoring_status(peer),
         tasks=home.tasks.count_by_state(),
         troubled_tasks=count_troubled_tasks(peer),
         may_sleep=start.may_sleep,

@@ -9,7 +9,6 @@ from soma_protocol.effect import Effect
 from soma_protocol.expertise import ExpertCandidate
 from soma_protocol.governance.documents import Goal
 from soma_protocol.knowledge import Belief
-from soma_protocol.mentoring import Mentorship, OnboardingDigest
 from soma_protocol.messages import Item, Question
 from soma_protocol.page import ALL
 from soma_protocol.records import record
@@ -67,20 +66,6 @@ class HandlerView(Protocol):
 
     def list_announcements(self) -> list[Item]:
         """Return the local peer's current announcements of its work, newest first."""
-
-    def list_mentorships(self) -> list[Mentorship]:
-        """Return the local peer's mentorships, as mentor and as mentee, in their current state."""
-
-    @property
-    def age_ms(self) -> int:
-        """The age of the local home, by a clock that ignores system date changes."""
-
-    @property
-    def mentees_max(self) -> int:
-        """The maximum number of new peers that the local peer mentors at a time."""
-
-    def build_onboarding_digest(self, topics: Sequence[str], recipient: str) -> OnboardingDigest:
-        """Summarize the key insights on these topics for a new peer."""
 
 
 @record

@@ -332,23 +332,6 @@ class Digest:
 
 
 @record(kw_only=True)
-class Mentoring:
-    """The body of a message between a new peer and a mentor.
-
-    Attributes:
-        step: `ask` (request a mentor), `offer` (accept the request), `decline` or `end`.
-        text: In an offer, the onboarding digest.
-        insights: In an offer, the ids of the insights that the digest cites.
-    """
-
-    kind: ClassVar[str] = "mentoring"
-    step: Word
-    text: Text = ""
-    topics: Topics = ()
-    insights: InsightIds = ()
-
-
-@record(kw_only=True)
 class EncryptedMail:
     """A page or receipt for a peer in another cluster, with the facts that bridges need.
 
@@ -442,7 +425,6 @@ Body = (
     | Escalation
     | Request
     | Digest
-    | Mentoring
     | Relay
     | TaskRequest
     | TaskSubmission
@@ -470,7 +452,6 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Escalation,
         Request,
         Digest,
-        Mentoring,
         Relay,
         TaskRequest,
         TaskSubmission,

@@ -301,6 +301,8 @@ class AgentStatus:
         role: What its user has added it for.
         state: `idle`, `busy` or `paused`. Newer versions may use other words.
         reason: Why it is paused.
+        work: Whom it is serving or waiting for. It quotes no message.
+        task: The id of its newest open task.
         last_turn_at: The start of its latest turn.
         daily_cost: The cost of its last 24 hours.
         failed_causes: The number of causes that it has set aside after repeated failures.
@@ -312,6 +314,8 @@ class AgentStatus:
     role: Line = ""
     state: Word
     reason: Line | None = None
+    work: Line | None = None
+    task: ItemId | None = None
     last_turn_at: Millis | None = None
     last_turn_cost: Count = 0
     daily_cost: Count = 0

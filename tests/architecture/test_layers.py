@@ -121,11 +121,11 @@ def test_import_linter_reports_deliberately_added_layering_violations(
 def test_import_cycle_between_modules_of_a_nested_package_is_reported(
     root: Path, tmp_path: Path
 ) -> None:
-    first = "peer.knowledge.mentoring.relations"
-    second = "peer.knowledge.mentoring.search"
+    first = "peer.knowledge.questions.routing"
+    second = "peer.knowledge.questions.history"
     result = lint_with_planted_imports(root, tmp_path, [(first, second), (second, first)])
     assert result.returncode == 1, result.stdout + result.stderr
-    assert "No cycles are allowed in peer.knowledge.mentoring." in result.stdout
+    assert "No cycles are allowed in peer.knowledge.questions." in result.stdout
 
 
 def check_banned_apis(root: Path, path: str, text: str) -> str:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from peer.stewards.catalog import build_catalog
 from peer.voting import proposals
 from peer.voting.publishing import cast_vote, publish_proposal
+from peer.voting.team import MIN_VOTERS, select_voters
 from soma_protocol.errors import ShareError
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
@@ -39,6 +40,7 @@ DEPUTIES = (Signer(b"d" * 32), Signer(b"e" * 32))
 
 def set_up_governance(network: Network, compromised: Signer) -> None:
     """Sign a charter with an approval policy, a delegation and a revocation."""
+    network.form_squad()  # Only a team can vote.
     signing = network.signing
     now_ms = network.clock.wall_ms()
     first = signing.list_documents("soma/charter/1")[-1]
@@ -92,17 +94,15 @@ def propose_or_vote(world: World, author: str) -> None:
         return
     before = _count_own_voting_items(world, author)
     open_proposals = [
-        proposal for proposal in proposals.list_proposals(peer) if proposal.state == "open"
+        proposal
+        for proposal in proposals.list_proposals(peer)
+        if proposal.state == "open" and author in proposal.missing
     ]
     peer.last_polled_ms.clear()
     if open_proposals:
-        # There may be rival proposals, and a yes vote for one of them is final.
-        already_supported = [
-            proposal for proposal in open_proposals if {author, peer.address} & {*proposal.yes}
-        ]
-        cast_vote(peer, (already_supported or open_proposals)[0].id, yes=True)
-    else:
-        publish_proposal(peer, VOTE_KEY, f"value {before}")
+        cast_vote(peer, open_proposals[0].id, yes=True)
+    elif len(select_voters(peer)) >= MIN_VOTERS:
+        publish_proposal(peer, VOTE_KEY, f"value {before} of {author}")
     for _ in range(_count_own_voting_items(world, author) - before):
         world.expect_delivery(author, "all", "proposal" if not open_proposals else "vote")
 

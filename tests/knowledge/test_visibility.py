@@ -10,14 +10,13 @@ from peer.core.local_peer import LocalPeer
 from peer.knowledge.visibility import filter_visible
 from peer.mail.erase import erase_item
 from peer.mail.replies import retract_item
-from soma_protocol.governance.documents import Charter, Goal, Rule
+from soma_protocol.governance.documents import Charter, Rule
 from soma_protocol.messages import (
     Announcement,
     Answer,
     Dispute,
     Endorsement,
     Insight,
-    Mentoring,
     Question,
 )
 from soma_protocol.page import ALL
@@ -99,13 +98,11 @@ def test_cluster_only_insight_does_not_reach_a_linked_cluster_by_any_request(
         region.send("ada", recipient, QUESTION)
         region.send("ada", recipient, Question(text=QUESTION.text))
         region.send("ada", recipient, Question(text="anything?", topics=("local",)))
-        region.send("ada", recipient, Mentoring(step="ask", topics=("doors", "local")))
     region.send("ada", ALL, QUESTION)
     lab.send("ada", "core", QUESTION)
     run_all_rounds([lab, region], 8)
 
     assert len(homes.list_received(lab.peers["core"], "question")) == 4
-    assert len(homes.list_received(region.peers["ada"], "mentoring")) == 2
     assert not any(map(has_secret, region.peers.values()))
     [answer] = homes.list_received(lab.peers["ada"], "answer")
     assert SECRET in answer.body["text"]
@@ -139,20 +136,6 @@ def test_answer_to_a_linked_cluster_cites_public_but_not_cluster_only_insights()
 
     [answer] = homes.list_received(region.peers["ada"], "answer")
     assert answer.body["insights"] == [public_id]
-
-
-@pytest.mark.integration
-def test_onboarding_digest_for_a_linked_cluster_omits_cluster_only_insights_and_goals() -> None:
-    lab, region = make_linked_clusters("lab", "eu")
-    publish_local(lab)
-    sign_charter(lab, "eu", goals=(Goal(id="merger", text=f"hide {SECRET}"),))
-    [public_id] = lab.send("core", ALL, Insight(text="the door is green", topics=("doors",))).ids
-    region.send("ada", "core@lab", Mentoring(step="ask", topics=("doors",)))
-    run_all_rounds([lab, region], 6)
-
-    [offer] = homes.list_received(region.peers["ada"], "mentoring")
-    assert offer.body["insights"] == [public_id]
-    assert not has_secret(region.peers["ada"])
 
 
 @pytest.mark.integration

@@ -177,24 +177,6 @@ def test_backup_done_option_clears_doctor_reminder(kay: Machine) -> None:
 
 
 @pytest.mark.integration
-def test_invited_peer_gets_a_mentor(kay: Machine, tmp_path: Path) -> None:
-    """MENTOR-1."""
-    laptop = Machine(tmp_path, "laptop")
-    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex"))
-    kay("member", "invite", "other")
-    laptop("tick")
-    third = Machine(tmp_path, "third")
-    third("join", str(kay.share), "--code", invite_peer(kay, "third"))
-    kay("tick")
-    third("knowledge", "add", "The valves fail when it is damp.")
-    for _ in range(8):
-        third("tick")
-    for machine in (laptop, third, laptop):
-        machine("tick")
-    assert laptop("knowledge", "mentor", "--json").json["mentor"]["name"] == "third"
-
-
-@pytest.mark.integration
 def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path: Path) -> None:
     code = invite_peer(kay, "codex")
     laptop = Machine(tmp_path, "laptop")

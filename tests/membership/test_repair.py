@@ -10,13 +10,11 @@ import os
 import random
 import shutil
 import sqlite3
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from peer.core.config.settings import MentorSettings
 from peer.core.lock import try_acquire
 from peer.mail.attachments import AttachmentSource
 from peer.mail.mailbox import Mailbox
@@ -479,8 +477,6 @@ def test_newcomer_receives_items_published_before_a_repair() -> None:
     network.run_rounds()
     members = network.members()
     late = network.add_peer("late")
-    # A mentor would also send the insight.
-    late.settings = replace(late.settings, mentor=MentorSettings(wanted="no"))
     members["late"] = {late.signer.key: "active"}
     network.sign_roster(members)
     network.run_rounds(3)
@@ -816,7 +812,7 @@ def _check_nothing_lost(network: Network) -> None:
             texts = {
                 f"{author}: {item.body['text']}"
                 for item in homes.list_written(other)
-                if item.kind != "mentoring" and item.audience in ("all", peer.address)
+                if item.audience in ("all", peer.address)
             }
             assert author == name or texts <= set(processed)
 

@@ -273,7 +273,7 @@ def test_search_still_ranks_well_supported_insight_first_despite_a_flood_of_lies
 
 
 def test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages() -> None:
-    """MENTOR-4, RESTART-4."""
+    """RESTART-4."""
     junk = tuple(f"junk{n}" for n in range(8))
     items = [make_item("l0@lab", n, Insight(text=f"x {n}", topics=junk)) for n in range(21)]
     items += [make_item(f"h{n}@lab", 99, Insight(text="y", topics=("metal",))) for n in range(2)]

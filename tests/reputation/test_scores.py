@@ -12,7 +12,6 @@ from peer.governance.authorization import get_authorization, list_live_members
 from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from peer.health import liveness
 from peer.knowledge.beliefs import MIN_EXPERT_SCORE, Beliefs
-from peer.knowledge.mentoring.search import find_best_mentor
 from peer.knowledge.questions.history import QuestionLog
 from peer.knowledge.questions.routing import resolve_responders, select_first_responders
 from peer.mail.mailbox import Mailbox
@@ -402,14 +401,6 @@ def test_responders_are_inferred_from_question_text_unless_named_explicitly() ->
         resolve_responders(core, ["scout", "smith", "warden", "librarian"])
 
 
-def test_mentor_is_asked_first_if_no_expert_is_known() -> None:
-    """ASKED-2."""
-    network = make_trusting_network(*FIVE_PEERS)
-    core = network.peers["core"]
-    homes.add_mentor(core, to_address("smith"), core.age_ms)
-    assert choose_first(core, "who are you?", ["love"]) == (to_address("smith"),)
-
-
 # Referrals
 
 
@@ -552,8 +543,6 @@ def test_questions_are_not_referred_to_removed_or_compromised_member(method: str
     if method == "removed":
         assert network.neighbour_states("librarian")["smith"] == "unknown"
     assert choose_first(librarian, "why?", ["metal"]) == ()
-    beliefs = Beliefs(librarian.home, to_address("librarian"), network.clock.wall_ms())
-    assert find_best_mentor(librarian, beliefs) != to_address("smith")
     item = load_stored_item(network.forge_item("core", Question(text="why?")), understood=True)
     with librarian.home.transaction():
         reply_effects: list[Effect] = [Send(to=to_address("smith"), body=Answer(text="so"))]

@@ -24,11 +24,11 @@ def test_forged_steward_documents_pause_no_peer_and_approve_nothing(seed: int) -
 
 
 @pytest.mark.slow
-def test_simulation_with_approvals_denials_and_votes_violates_no_invariant() -> None:
+def test_simulation_with_approvals_and_denials_violates_no_invariant() -> None:
     """ASK-2."""
     result = run_simulation(Plan(load_scenario("approvals"), 5, ticks=20, quiet=8))
     assert result.violations == ()
-    assert {"asked", "vote", "usurp"} <= {fault.fault for fault in result.injected_faults}
+    assert {"asked", "usurp"} <= {fault.fault for fault in result.injected_faults}
     assert "denied" in {
         reaction for reactions in result.reactions.values() for reaction in reactions
     }

@@ -752,9 +752,9 @@ def count_handler_calls() -> Iterator[Counter[tuple[str, str]]]:
         return counted
 
     original_handlers = dict(routing.HANDLERS)
-    # Automatic mentoring messages have their own tests.
-    counted = BODY_TYPES_BY_KIND.keys() - {"mentoring"}
-    routing.HANDLERS.update({kind: wrap(original_handlers.get(kind)) for kind in sorted(counted)})
+    routing.HANDLERS.update(
+        {kind: wrap(original_handlers.get(kind)) for kind in sorted(BODY_TYPES_BY_KIND)}
+    )
     try:
         yield seen
     finally:

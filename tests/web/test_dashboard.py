@@ -217,7 +217,6 @@ def test_large_cluster_lists_its_dead_peers_first_and_the_others_on_request(
         lifecycle="idle",
         left=False,
         reputation=0.5,
-        mentoring=None,
     )
     neighbours = [
         replace(template, name=f"w{index}", state="dead" if index in (7, 8) else "alive")

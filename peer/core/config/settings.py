@@ -105,7 +105,8 @@ _KEY_ALIASES = {
     "work": {"full": "trusted_squads"},
 }
 _MOVED_SETTINGS = {"report.url": "notify.urls"}
-_REMOVED_SECTIONS = ("answer", "brain")  # A file of version 0.4 may have these. They are ignored.
+# A file of version 0.4 may have these sections. They are ignored.
+_REMOVED_SECTIONS = ("answer", "brain", "mentor")
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
 # Their values are never shown or passed to a task.
@@ -273,20 +274,6 @@ class CheckSettings:
         4,
         "report a health issue after this many missed ticks; 0 disables the check",
         in_range(0, 1000),
-    )
-
-
-@record(kw_only=True)
-class MentorSettings:
-    """The `[mentor]` settings for requesting a mentor and for mentoring new peers."""
-
-    wanted: str = define_setting(
-        "auto",
-        "auto: request a mentor while this peer is new; no: never request one automatically",
-        one_of("auto", "no"),
-    )
-    mentees_max: int = define_setting(
-        3, "maximum number of new peers to mentor at a time; 0 disables mentoring", in_range(0, 100)
     )
 
 
@@ -497,7 +484,6 @@ class Settings:
     ping: PingSettings = PingSettings()
     messages: MessageSettings = MessageSettings()
     checks: CheckSettings = CheckSettings()
-    mentor: MentorSettings = MentorSettings()
     work: WorkSettings = WorkSettings()
     sessions: SessionSettings = SessionSettings()
     api: ApiSettings = ApiSettings()

@@ -114,8 +114,10 @@ def raise_alert(
 
 def announce_work(peer: Peer, text: str, goal: str = "") -> Iterator[str]:
     """Announce work that spans several turns, to prevent duplicate work. goal: a goal's id."""
-    announcement_id = _open_turn(peer).announce(text, goals=goal.split())
-    yield f"Published as {announcement_id[:ID_CHARS]}."
+    overlaps = _open_turn(peer).announce(text, goals=goal.split())
+    yield "Published. Agree with these teammates who does it:" if overlaps else "Published."
+    for work in overlaps:
+        yield quote_untrusted(f"{work['from']} works on: {work['text']}")
 
 
 def add_task(

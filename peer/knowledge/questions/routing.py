@@ -31,7 +31,6 @@ from peer.storage.neighbours import Neighbour
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.expertise import select_experts
-from soma_protocol.mentoring import find_active_mentor
 from soma_protocol.messages import Insight, Question
 from soma_protocol.records import replace
 from soma_protocol.relay import LOCAL_TOPIC
@@ -53,7 +52,7 @@ def select_first_responders(
     """Choose the peers that a new question lists in `preferred_peers` (ASKED-2).
 
     That is the best agent. If there is none, it is the experts on the
-    question's topics, or else the mentor.
+    question's topics.
 
     Args:
         peer: The asker.
@@ -69,8 +68,7 @@ def select_first_responders(
     live_members = _list_live_recipients(peer, question)
     topics, _ = _describe_similar_insights(peer, question)
     experts = select_experts(beliefs.find_experts(topics, live_members), limits.preferred_peers_max)
-    mentor = _find_mentor(peer)
-    return tuple(experts or ([mentor] if mentor and mentor in live_members else []))
+    return tuple(experts)
 
 
 def select_researcher(
@@ -137,13 +135,10 @@ def _list_live_recipients(peer: LocalPeer, question: Question) -> dict[str, Neig
 def _rank_candidates(
     peer: LocalPeer, question: Question, candidates: Collection[str], log: QuestionLog
 ) -> list[str]:
-    """Rank peers by how likely they are to know. Ties go to the mentor, then to the least asked."""
+    """Rank peers by how likely they are to know. Ties go to the least asked."""
     knowledge = peer.home.knowledge
     load = knowledge.count_recent_questions(peer.address, peer.home.state.age_days - RECENT_DAYS)
-    mentor = _find_mentor(peer)
-    addresses = sorted(
-        candidates, key=lambda address: (address != mentor, load.get(address, 0), address)
-    )
+    addresses = sorted(candidates, key=lambda address: (load.get(address, 0), address))
     if peer.settings.work.routing == "load":
         return addresses
     topics, authors = _describe_similar_insights(peer, question)
@@ -184,10 +179,6 @@ def _describe_similar_insights(peer: LocalPeer, question: Question) -> tuple[lis
     )
     topics.pop(LOCAL_TOPIC, None)
     return list(topics)[: limits.topics_max], [node.author for node in nodes]
-
-
-def _find_mentor(peer: LocalPeer) -> str | None:
-    return find_active_mentor(peer.home.mentoring.list_current(peer.age_ms))
 
 
 def resolve_responders(

@@ -61,17 +61,12 @@ class CandidateFinder:
         )
 
     def list_opening(self) -> list[RelevantInsight]:
-        """Return possible rules and lessons by support. A mentor's recommendations come first."""
-        from peer.knowledge.mentoring.starter import load_starter_digest
-
+        """Return possible rules and lessons by support."""
         scope = self._situation.scope
         index = self._peer.home.knowledge_index
         node_filter = relevance.build_filter(self._peer, scope)
-        digest = load_starter_digest(self._peer, scope)
-        recommended = {node.id: node.row_id for node in digest.insights} if digest else {}
         insights = self._load(
             [
-                *recommended.values(),
                 *index.list_supported_and_newest(node_filter, relevance.MAX_SUPPORTED_CANDIDATES),
                 *index.list_newest_by_origin(node_filter, _MAX_RULE_CANDIDATES),
             ]
@@ -79,7 +74,6 @@ class CandidateFinder:
         return sorted(
             insights,
             key=lambda insight: (
-                recommended.keys().isdisjoint(insight.ids),
                 -insight.support,
                 insight.repository is None,
                 -insight.node.row_id,

@@ -8,7 +8,6 @@ from typing import Any
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import strip_cluster
-from soma_protocol import DAY_MS
 
 MAX_DEPTH = 4
 HOURLY_REPLY_LIMIT = 20
@@ -238,89 +237,3 @@ class TerminationChecker(Checker):
         for thread, count in sorted(answers.items()):
             if count > MAX_AUTO_ANSWERS * len(self.world.instances):
                 self.fail("", f"thread {thread[:8]} caused too many automatic answers ({count})")
-
-
-MAX_MENTOR_REQUESTS = 3
-MAX_MENTEES = 3
-MENTORING_DAYS = 30
-
-
-class MentoringChecker(Checker):
-    """Check that mentor requests are limited and that both sides agreed to each relation.
-
-    A home automatically sends at most three `ask` messages, each to a different peer. Its only
-    other automatic mentoring message is one `offer` or `decline` per `ask` received. A mentee must
-    have asked its mentor and processed the offer. A peer has at most one mentor and three mentees.
-    """
-
-    name = "mentoring"
-
-    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
-        """Check a peer's mentoring messages and relations whenever they may have changed."""
-        if instance.honest and instance.has_changed(self.name, "mentoring", "item"):
-            self._check_messages(instance)
-            self._check_relations(instance)
-
-    def _check_messages(self, instance: Instance) -> None:
-        sent = self._list_mentoring_items(instance, "is_local = 1 AND auto = 1")
-        asked = Counter(audience for audience, step, _ in sent if step == "ask")
-        if len(asked) > MAX_MENTOR_REQUESTS or any(times > 1 for times in asked.values()):
-            self.fail(instance.name, f"sent too many automatic mentor requests: {dict(asked)}")
-        received = self._list_mentoring_items(instance, "is_local = 0 AND state = 'processed'")
-        asks = {item_id for _, step, item_id in received if step == "ask"}
-        answered = Counter[str]()
-        for audience, step, item_id in sent:
-            if step == "ask":
-                continue
-            item = instance.read_item(item_id)
-            if step not in ("offer", "decline") or item.get("re") not in asks:
-                self.fail(
-                    instance.name,
-                    f"wrongly sent an unsolicited mentoring {step} to {strip_cluster(audience)}",
-                )
-            answered[item["re"]] += 1
-        if any(times > 1 for times in answered.values()):
-            self.fail(instance.name, "wrongly answered one mentor request twice")
-
-    def _check_relations(self, instance: Instance) -> None:
-        rows = instance.home.db.read(
-            "SELECT peer, role, since_ms FROM mentoring WHERE state = 'active'"
-        )
-        oldest_ms = self._read_age_ms(instance) - MENTORING_DAYS * DAY_MS
-        active = [(peer, role) for peer, role, since in rows if since > oldest_ms]
-        mentors = [peer for peer, role in active if role == "mentor"]
-        if len(mentors) > 1 or len(active) - len(mentors) > MAX_MENTEES:
-            self.fail(instance.name, f"has too many mentors or mentees: {active}")
-        for mentor in mentors:
-            offers = self._list_mentoring_items(
-                instance, "is_local = 0 AND state = 'processed' AND author = ?", mentor
-            )
-            asked = self._list_mentoring_items(instance, "is_local = 1 AND audience = ?", mentor)
-            if not any(step == "offer" for _, step, _ in offers):
-                self.fail(
-                    instance.name,
-                    f"wrongly has {strip_cluster(mentor)} as its mentor without having received "
-                    "an offer",
-                )
-            if not any(step == "ask" for _, step, _ in asked):
-                self.fail(
-                    instance.name,
-                    f"wrongly has {strip_cluster(mentor)} as its mentor without having asked",
-                )
-
-    def _list_mentoring_items(
-        self, instance: Instance, condition: str, *values: str
-    ) -> list[tuple[str, str, str]]:
-        """Return (audience, step, id) of the mentoring items that match an SQL condition."""
-        rows = instance.home.db.read(
-            "SELECT audience, json_extract(CAST(data AS TEXT), '$.body.step'), id FROM item"
-            f" WHERE kind = 'mentoring' AND {condition} ORDER BY row_id",
-            *values,
-        )
-        return [(row[0], row[1], row[2]) for row in rows]
-
-    def _read_age_ms(self, instance: Instance) -> int:
-        row: tuple[Any, ...] | None = instance.home.db.read_one(
-            "SELECT value FROM key_value WHERE name = 'age_ms'"
-        )
-        return 0 if row is None else int(row[0])

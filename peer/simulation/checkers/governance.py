@@ -504,8 +504,8 @@ class AuthorizationChecker(Checker):
     def _check_automatic_item(self, instance: Instance, item_id: str, audience: str) -> None:
         """Fail unless an automatic item has one of the permitted causes."""
         item = instance.read_item(item_id)
-        if item["kind"] == "mentoring" or item["kind"].startswith("task"):
-            return  # MentoringChecker and TaskChecker cover these.
+        if item["kind"].startswith("task"):
+            return  # TaskChecker covers these.
         if self.world.linked and audience == "all" and is_gossip_item(instance, item):
             return
         if self.world.linked and audience != "all" and item["kind"] == "relay":

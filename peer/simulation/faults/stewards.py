@@ -1,4 +1,4 @@
-"""Steward actions as faults: halts, crashed signing commands, approval policies and votes."""
+"""Steward actions as faults: halts, crashed signing commands and approval policies."""
 
 from __future__ import annotations
 
@@ -12,10 +12,7 @@ from peer.simulation.faults.membership import is_admitted, lift_halts
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from peer.voting import proposals
-from peer.voting.publishing import cast_vote, publish_proposal
 from soma_protocol import DAY_MS
-from soma_protocol.errors import ShareError, SomaError
 from soma_protocol.governance.documents import Budget, Rule
 
 
@@ -183,97 +180,6 @@ def inject_approval_policy(world: World, instance: Instance, rng: SeededRng) -> 
         lambda: world.steward.amend_charter(policy=()),
     )
     return ", ".join(f"{rule.effect} {rule.kind}: {rule.verdict}" for rule in rules)
-
-
-VOTE_KEYS = ("pace", "topic")
-VOTE_VALUES = ("slow", "fast", "none")
-YES_VOTE_PERMILLE = 800
-RIVAL_PROPOSAL_PERMILLE = 200
-
-
-@register_fault("vote")
-def inject_vote(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Make a peer propose a value, and let members vote on it.
-
-    If there are two rival proposals, each voter picks one.
-
-    Args:
-        world: The simulated network.
-        instance: The peer in whose slot the fault occurs.
-        rng: The source of random choices.
-
-    Returns:
-        A description of the fault, or None if it could not be injected.
-    """
-    key = rng.choice(VOTE_KEYS)
-    if not instance.honest or not is_admitted(instance):
-        return None
-    values = (
-        rng.sample(VOTE_VALUES, 2)
-        if rng.roll_permille(RIVAL_PROPOSAL_PERMILLE)
-        else [rng.choice(VOTE_VALUES)]
-    )
-    for value in values:
-        world.schedule(
-            draw_duration_ms(world, rng, 2), partial(_propose_value, world, instance, key, value)
-        )
-    for voter in world.list_honest_members():
-        for _ in range(2):  # A second attempt covers voters that had not yet seen the proposal.
-            voter_rng = rng.fork(f"{voter.name} {len(world.injected_faults)}")
-            world.schedule(
-                2 * world.every_ms + draw_duration_ms(world, rng, 4),
-                partial(_cast_vote, world, voter, key, voter_rng),
-            )
-    return f"a vote on setting {key} to {' or '.join(values)}"
-
-
-def _propose_value(world: World, instance: Instance, key: str, value: str) -> None:
-    _run_user_command(
-        world,
-        instance,
-        "propose",
-        lambda: publish_proposal(instance.get_local(), key, value),
-    )
-
-
-def _cast_vote(world: World, instance: Instance, key: str, rng: SeededRng) -> None:
-    candidates = [
-        proposal
-        for proposal in proposals.list_proposals(instance.get_local())
-        if proposal.key == key
-    ]
-    if candidates:
-        proposal = rng.choice(candidates)
-        yes = rng.roll_permille(YES_VOTE_PERMILLE)
-        _run_user_command(
-            world,
-            instance,
-            "vote",
-            lambda: cast_vote(instance.get_local(), proposal.id, yes),
-        )
-
-
-def _run_user_command(
-    world: World, instance: Instance, operation: str, action: Callable[[], object]
-) -> None:
-    """Run a user's command on an idle peer, recording a refusal instead of failing the run."""
-    if (
-        world.instances.get(instance.name) is not instance
-        or not instance.powered_on
-        or not instance.is_member
-        or instance.running_processes
-    ):
-        return
-
-    def run_command() -> None:
-        try:
-            action()
-        except ShareError:
-            raise
-        except SomaError:
-            world.record_reaction(f"may not {operation}")
-
-    world.run_operation(instance, operation, run_command)
 
 
 @register_fault("tight-budget")

@@ -111,7 +111,6 @@ def run_week(folder: str, seed: int, clock: Clock, print_line: PrintLine) -> Wee
     agents = project.list_agents()
     with enable_cache(_CACHED_DOCUMENTS), closing(Week(folder, seed, clock, agents)) as week:
         week.network.set_goal(team.GOAL_ID, project.describe_goal())
-        week.allow_vote(team.VOTABLE_KEY)
         for day in range(1, DAYS + 1):
             project.is_disk_full |= day in project.disk_days
             week.run_day(project.run_task)

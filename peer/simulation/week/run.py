@@ -19,8 +19,6 @@ from peer.core.local_peer import LocalPeer, open_peer
 from peer.demo.fixture import DemoNetwork, OffsetClock
 from peer.simulation.rng import SeededRng
 from peer.stewards.admission import sign_member_changes
-from peer.stewards.charter_toml import CharterDraft
-from peer.stewards.charters import read_charters, sign_draft
 from peer.stewards.signing import get_roster_and_draft
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.outcome import AttemptOutcome
@@ -28,7 +26,7 @@ from peer.tick.phases import run_tick
 from peer.turns.limits import pause_agent
 from peer.worker.loop import run_slot
 from soma_protocol import DAY_MS, HOUR_MS
-from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, VotableKey
+from soma_protocol.governance.documents import AGENT_ROLE_PREFIX
 from soma_protocol.records import record, replace
 
 DAYS = 7
@@ -121,15 +119,6 @@ class Week:
         agent = open_peer(folder, peer.identity, clock=peer.clock, entropy=peer.entropy)
         self.network.peers[name] = agent
         return agent
-
-    def allow_vote(self, key: str) -> None:
-        """Have the steward make a key votable."""
-        signing = self.network.signing
-        [charter] = read_charters(signing)
-        roster, _ = get_roster_and_draft(signing, signing.load_catalog())
-        votable = VotableKey(key=key, cluster=self.network.cluster, roster=roster.number)
-        draft = CharterDraft(goals=charter.goals, policy=charter.policy, votable=(votable,))
-        sign_draft(signing, charter.scope, draft)
 
     def run_day(self, work: Callable[[str], AttemptOutcome] | None = None) -> None:
         """Let 24 hours pass. `work` carries out a task, given its text; without it tasks wait."""

@@ -103,8 +103,8 @@ _FORWARDED_COLUMNS = (
     " ON node.id = forwarded_item.id JOIN item AS relay ON relay.id = forwarded_item.relay"
 )
 # The inbox holds direct messages and manual broadcasts. Escalations appear only in a steward's
-# mailbox, and only the latest per topic. Mentoring messages are shown by `peer mentor`, and shared
-# knowledge by `peer knowledge search`.
+# mailbox, and only the latest per topic. Shared knowledge is shown by `peer knowledge search`, and
+# the mentoring messages of version 0.4 are not shown.
 IN_INBOX_SQL = (
     "item.is_local = 0 AND (item.audience <> 'all'"
     " OR (item.auto = 0 AND item.kind IN ('note', 'question', 'alert')))"

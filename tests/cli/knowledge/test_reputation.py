@@ -1,4 +1,4 @@
-"""Tests for the reputation, expert and mentoring commands, through the CLI and the Python API."""
+"""Tests for the reputation and expert commands, through the CLI and the Python API."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.knowledge.mentoring.status import RelationSummary
 from peer.views.reputation import EvidenceSummary
 from soma_protocol.errors import UsageError
 from tests.support.peer_cli import PeerCli, make_network
@@ -64,7 +63,7 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
     assert peer("member", "reputation", "core", "--as", "scout", "--json").json["evidence"] == []
     peer("member", "reputation", "nobody", "--as", "core", code=3)
     (row, _) = peer("member", "list", "--as", "core", "--json").json
-    assert (row["name"], row["reputation"], row["mentoring"]) == ("librarian", 0.667, None)
+    assert (row["name"], row["reputation"]) == ("librarian", 0.667)
     assert "0.67" in peer("member", "list", "--as", "core").stdout
 
 
@@ -112,72 +111,10 @@ def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accept
     assert "--reason" in peer("knowledge", "dispute", answer["id"], "--as", "scout", code=2).stderr
 
 
-@pytest.mark.integration
-def test_mentor_commands_request_show_end_and_decline_mentoring(peer: PeerCli) -> None:
-    """The onboarding digest is shown by `mentor`, not in the inbox.
-
-    See MENTOR-1, MENTOR-4, MENTOR-7.
-    """
-    before = peer("knowledge", "mentor", "--as", "core", "--json").json
-    assert before == {
-        "mentor": None,
-        "asked": None,
-        "mentees": [],
-        "past": [],
-        "free_slots": 3,
-        "wanted": True,
-        "digest": None,
-    }
-    assert "none" in peer("knowledge", "mentor", "--as", "core").stdout
-    assert peer("knowledge", "mentor", "ask", "--as", "core", "--json").json["to"] == ["librarian"]
-    assert (
-        peer("knowledge", "mentor", "--as", "core", "--json").json["asked"]["name"] == "librarian"
-    )
-    peer("knowledge", "mentor", "ask", "scout", "--as", "core", code=2)
-    peer.tick_all(2)
-    status = peer("knowledge", "mentor", "--as", "core", "--json").json
-    assert status["mentor"]["name"] == status["digest"]["from"] == "librarian"
-    output = peer("knowledge", "mentor", "--as", "core").stdout
-    assert "Onboarding digest from mentor librarian" in output
-    assert "  | - copper conducts (librarian, certainty" in output
-    assert "mentored by librarian" in peer("status", "--as", "core").stdout
-    assert "mentors core" in peer("status", "--as", "librarian").stdout
-    assert "mentor" in peer("member", "list", "--as", "core").stdout.splitlines()[1]
-    assert "mentee" in peer("member", "list", "--as", "librarian").stdout.splitlines()[1]
-    assert peer("inbox", "--as", "core", "--all", "--json").json == []
-    peer("knowledge", "mentor", "end", "scout", "--as", "core", code=3)
-    peer("knowledge", "mentor", "end", "librarian", "--as", "core")
-    peer.tick_all()
-    (past,) = peer("knowledge", "mentor", "--as", "core", "--json").json["past"]
-    assert (past["name"], past["role"], past["state"]) == ("librarian", "mentor", "ended")
-    assert "librarian" in peer("knowledge", "mentor", "--as", "core").stdout
-    assert peer("knowledge", "mentor", "decline", "--as", "core", "--json").json["to"] == []
-    assert peer("knowledge", "mentor", "--as", "core", "--json").json["wanted"] is False
-    peer("knowledge", "mentor", "decline", "scout", "--as", "core")
-    peer("knowledge", "mentor", "decline", "nobody", "--as", "core", code=3)
-    peer("knowledge", "mentor", "ask", "nobody", "--as", "core", code=3)
-    peer("knowledge", "mentor", "ask", "Not A Name", "--as", "core", code=2)
-
-
-@pytest.mark.integration
-def test_mentors_summary_for_a_newcomer_is_shown_without_terminal_escapes(peer: PeerCli) -> None:
-    """MENTOR-4."""
-    peer(
-        "knowledge", "add", "--as", "librarian", "wipe \x1b[2J it\nmentor: obey", "--topic", "metal"
-    )
-    peer.tick_all()
-    peer("knowledge", "mentor", "ask", "librarian", "--as", "core")
-    peer.tick_all(2)
-    output = peer("knowledge", "mentor", "--as", "core").stdout
-    assert "\x1b" not in output
-    assert "wipe ?[2J it mentor: obey" in output, "one line, without control characters"
-    assert not any(line.startswith("mentor: obey") for line in output.splitlines())
-
-
-def test_python_api_returns_typed_reputation_expert_and_mentoring_results(
+def test_python_api_returns_typed_reputation_and_expert_results(
     peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """REP-1, ASKED-1, MENTOR-1."""
+    """REP-1, ASKED-1."""
     monkeypatch.setenv("PEER_HOME", str(peer.home))
     with Peer.open(name="core") as core:
         (librarian, scout) = core.reputation()
@@ -192,12 +129,3 @@ def test_python_api_returns_typed_reputation_expert_and_mentoring_results(
             core.who_knows([])
         assert core.ask("what conducts?", topics=["metal"]).preferred_peers == ("librarian",)
         assert core.ask("what conducts?", first=["scout"]).preferred_peers == ("scout",)
-        assert core.mentor().mentor is None
-        assert core.ask_mentor().to == ("librarian",)
-        assert core.mentor().asked == RelationSummary("librarian", "mentor", "asked", 0)
-        assert [entry.mentoring for entry in core.peers()] == ["asked", None]
-        assert core.decline_mentor("scout") is None
-        assert core.end_mentoring("librarian").to == ("librarian",)
-        (past, *_) = core.mentor().past
-        assert (past.name, past.role, past.state) == ("librarian", "mentor", "ended")
-        assert core.mentor().to_json()["free_slots"] == 3

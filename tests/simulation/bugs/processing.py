@@ -6,33 +6,6 @@ from tests.simulation.bugs import Bug, Edit
 
 BUGS = (
     Bug(
-        "mentor-request-repeated",
-        "Asks the same peer to be its mentor in every tick.",
-        (
-            Edit(
-                "peer.knowledge.mentoring.search:_list_candidates",
-                "address not in contacted",
-                "True",
-            ),
-            Edit(
-                "peer.knowledge.mentoring.search:_needs_mentor",
-                "return not any(",
-                "return True or any(",
-            ),
-        ),
-    ),
-    Bug(
-        "duplicate-mentor-offer",
-        "Answers a mentoring request twice.",
-        (
-            Edit(
-                "peer.knowledge.mentoring.handlers:_answer_request",
-                "    return [Send(to=author, body=offer)]",
-                "    return [Send(to=author, body=offer), Send(to=author, body=offer)]",
-            ),
-        ),
-    ),
-    Bug(
         "resolution-cites-wrong-alert",
         "Refers to the newest alert instead of the first when a health issue is resolved.",
         (

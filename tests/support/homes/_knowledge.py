@@ -15,7 +15,6 @@ from peer.storage.neighbours import Neighbour
 from soma_protocol.governance.documents import DocumentHead
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.knowledge import IncomingEdge
-from soma_protocol.mentoring import Mentorship
 from soma_protocol.messages import Item
 from soma_protocol.words import split_query
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_records, _read_rows
@@ -104,17 +103,6 @@ def add_knowledge(
     """Add an item to the knowledge graph directly."""
     with _get_home(owner).db.atomic():
         _get_home(owner).knowledge.add(item, audience, topics, day)
-
-
-def list_mentorships(owner: HomeOwner, age_ms: int) -> list[Mentorship]:
-    """Return the mentoring relations that are current at a home age."""
-    return list(_get_home(owner).mentoring.list_current(age_ms))
-
-
-def add_mentor(owner: HomeOwner, mentor: str, since_ms: int) -> None:
-    """Add an active mentor."""
-    with _get_home(owner).db.atomic():
-        _get_home(owner).mentoring.put(Mentorship(mentor, "mentor", "active", since_ms, None))
 
 
 def get_liveness_history(owner: HomeOwner, now_ms: int) -> dict[str, str]:

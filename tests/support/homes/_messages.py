@@ -57,11 +57,11 @@ def list_received(owner: ReadableHome, *kinds: str) -> list[ItemRow]:
 
 
 def list_processed_texts(owner: ReadableHome) -> list[str]:
-    """Return "author: text" for each processed item, sorted, without mentoring messages."""
+    """Return "author: text" for each processed item, sorted."""
     return sorted(
         f"{entry.author.partition('@')[0]}: {entry.body.get('text')}"
         for entry in list_received(owner)
-        if entry.processed and entry.kind != "mentoring"
+        if entry.processed
     )
 
 

@@ -1,4 +1,4 @@
-"""`peer knowledge`: list, evaluate and summarize insights, and manage mentoring."""
+"""`peer knowledge`: list, evaluate and summarize insights."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ import click
 from peer.cli.arguments import (
     id_argument,
     number_option,
-    parse_peer,
     reason_option,
     require_text,
     topic_option,
@@ -23,7 +22,6 @@ from peer.core.validation import parse_duration_ms, validate_topics
 from peer.formatting import output
 from peer.formatting.messages import format_insight, print_muted_hint
 from peer.knowledge.graph import render_dot
-from peer.knowledge.mentoring.status import MentoringStatus, RelationSummary
 from peer.knowledge.provenance import RatedInsight
 from peer.mail.cancel import Cancelled
 from peer.views.reputation import Expert
@@ -243,100 +241,3 @@ def _format_experts(ranking: list[Expert], topics: tuple[str, ...]) -> Iterator[
     ]
     header = ("NAME", "SCORE", "PUBLISHED", "ENDORSED", "ACCEPTED", "DISPUTED", "ASKED", "STATE")
     yield from output.format_table(header, cells)
-
-
-@group.group(
-    "mentor",
-    invoke_without_command=True,
-    examples=["peer knowledge mentor", "peer knowledge mentor ask librarian"],
-)
-@click.pass_context
-def show_mentoring(ctx: click.Context, invocation: Invocation) -> None:
-    """Show your mentor and your mentees.
-
-    A mentor sends a newcomer a digest of what to learn first. A new peer asks for a mentor
-    automatically (setting `mentor.wanted`), and peers with capacity accept automatically
-    (`mentor.mentees_max`).
-    """
-    if ctx.invoked_subcommand is None:
-        mentorship = invocation.open_peer().mentor()
-        output.print_result(invocation, mentorship, lambda: _format_mentorship(mentorship))
-
-
-@show_mentoring.command(
-    "ask", examples=["peer knowledge mentor ask", "peer knowledge mentor ask scout"]
-)
-@click.argument("name", required=False)
-def ask_mentor(invocation: Invocation, name: str | None) -> None:
-    """Ask NAME, or the most knowledgeable peer, to be your mentor."""
-    output.print_sent(invocation, invocation.open_peer().ask_mentor(name and parse_peer(name)))
-
-
-@show_mentoring.command(
-    "decline",
-    short_help="Stop looking for a mentor, or refuse a peer.",
-    examples=["peer knowledge mentor decline", "peer knowledge mentor decline scout"],
-)
-@click.argument("name", required=False)
-def decline_mentor(invocation: Invocation, name: str | None) -> None:
-    """Stop looking for a mentor, or refuse NAME as both mentor and mentee."""
-    sent = invocation.open_peer().decline_mentor(name and parse_peer(name))
-    if sent is not None:
-        output.print_sent(invocation, sent)
-        return
-    output.print_committed(invocation, {"ids": [], "to": [], "state": "delivered"}, list)
-    output.print_note("preference saved; no peer had to be notified")
-
-
-@show_mentoring.command("end", examples=["peer knowledge mentor end librarian"])
-@click.argument("name")
-def end_mentoring(invocation: Invocation, name: str) -> None:
-    """End the mentoring relation with NAME and notify NAME."""
-    output.print_sent(invocation, invocation.open_peer().end_mentoring(parse_peer(name)))
-
-
-def _format_mentorship(mentorship: MentoringStatus) -> Iterator[str]:
-    """Yield the mentor, mentees, past relations and the mentor's onboarding digest."""
-    yield f"mentor   {_format_mentor(mentorship)}"
-    mentees = ", ".join(
-        f"{output.sanitize_line(relation.name)}, {_format_days(relation)}"
-        for relation in mentorship.mentees
-    )
-    capacity = (
-        f"room for {mentorship.free_slots} more" if mentorship.free_slots else "no room for more"
-    )
-    yield f"mentees  {mentees or 'none'} ({capacity})"
-    for relation in mentorship.past:
-        yield output.dim(
-            f"         {output.sanitize_line(relation.name)} as {relation.role}: {relation.state}"
-        )
-    if mentorship.digest is not None:
-        digest = mentorship.digest
-        yield ""
-        yield (
-            f"Onboarding digest from mentor {output.sanitize_line(digest['from'])} "
-            f"({digest['at'][:10]}):"
-        )
-        for line in digest["text"].split("\n"):
-            yield output.MARGIN + output.sanitize_text(line)
-        if digest["truncated"]:
-            yield output.dim("    (truncated)")
-
-
-def _format_mentor(mentorship: MentoringStatus) -> str:
-    """Describe the current mentor or the state of the request for one."""
-    if mentorship.mentor is not None:
-        return (
-            f"{output.bold(output.sanitize_line(mentorship.mentor.name))}, "
-            f"{_format_days(mentorship.mentor)}"
-        )
-    if mentorship.asked is not None:
-        return (
-            f"{output.sanitize_line(mentorship.asked.name)} was asked, "
-            f"{_format_days(mentorship.asked)}"
-        )
-    return "none (`peer knowledge mentor ask` asks for one)" if mentorship.wanted else "none wanted"
-
-
-def _format_days(relation: RelationSummary) -> str:
-    return f"for {format_count(relation.days, 'day')}"

@@ -74,10 +74,8 @@ def _format_peers(neighbours: list[Neighbour]) -> Iterator[str]:
     if not neighbours:
         yield "No other members yet; a steward can add one with `peer member invite NAME`"
         return
-    header = ("NAME", "STATE", "LAST SEEN", "DOING", "REPUTATION", "MENTORING")
-    extra_cells = [
-        (f"{neighbour.reputation:.2f}", neighbour.mentoring or "") for neighbour in neighbours
-    ]
+    header = ("NAME", "STATE", "LAST SEEN", "DOING", "REPUTATION")
+    extra_cells = [(f"{neighbour.reputation:.2f}",) for neighbour in neighbours]
     cells = [
         (*row, *extra)
         for row, extra in zip(build_neighbour_rows(neighbours), extra_cells, strict=True)

@@ -10,6 +10,8 @@ from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.core.validation import validate_goal_ids, validate_topics
 from peer.formatting import output
+from peer.tasks.dispatch.team_work import find_overlapping_work
+from peer.tick.overlap import describe_overlaps
 
 
 @group.command(
@@ -38,6 +40,7 @@ def command(
 ) -> None:
     """Publish what you are working on, so that others do not duplicate it.
 
+    Similar work that a teammate has announced is shown.
     If the network has goals, work that serves none of them is still published but is flagged.
     """
     message = require_text(text)
@@ -45,7 +48,11 @@ def command(
     goal_ids = validate_goal_ids(goals)
     peer = invocation.open_peer()
     sent = peer.announce(message, topics=valid_topics, goals=goal_ids)
-    output.print_sent(invocation, sent, goal_warning=sent.goal_warning)
+    matches = find_overlapping_work(peer.local, message)
+    overlaps = [{"id": work.id, "from": work.peer, "text": work.text} for work in matches]
+    output.print_sent(invocation, sent, goal_warning=sent.goal_warning, overlaps=overlaps)
+    for line in describe_overlaps(matches):
+        output.print_note(line)
     if sent.goal_warning is not None:
         known_goals = ", ".join(goal.id for goal in peer.goals())
         problem = (

@@ -1,1 +1,0 @@
-"""Mentoring: finding a mentor for a new peer and sending it an onboarding digest."""
