@@ -1,4 +1,4 @@
-"""The code with which a steward completes a link: `BRIDGE@CLUSTER:SOURCE:ROOT` and a digest.
+"""The code with which a steward completes a link: `BRIDGE@CLUSTER:SOURCE:ROOT:DIGEST`.
 
 The machine that hosts a bridge prints the code, and its user sends it to a steward of CLUSTER. The
 code is no secret and grants nothing. It only has to arrive unchanged, because it tells the steward
@@ -17,7 +17,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.signing import normalize_fingerprint, root_fingerprint
 
 _DIGEST_CHARS = 26  # 130 bits, like a fingerprint.
-_PATTERN = r"([a-z0-9-]+)@([a-z0-9.-]+):([a-z0-9.-]+):([a-z2-7]{26})([a-z2-7]{26})"
+_PATTERN = r"([a-z0-9-]+)@([a-z0-9.-]+):([a-z0-9.-]+):([a-z2-7]{26}):([a-z2-7]{26})"
 
 
 class LinkCode(NamedTuple):
@@ -56,7 +56,7 @@ def format_link_command(address: str, key: str, root: str, source: str, source_r
     """
     name, _, cluster = address.partition("@")
     code = LinkCode(name, cluster, source, normalize_fingerprint(source_root))
-    text = f"{address}:{source}:{code.source_root}{code.compute_digest(key, root)}"
+    text = f"{address}:{source}:{code.source_root}:{code.compute_digest(key, root)}"
     return f"peer network link add --code {text}"
 
 
