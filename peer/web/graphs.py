@@ -17,8 +17,8 @@ MAX_NODES = 60
 MAX_EDGES = 150
 # Sizes in pixels. Two boxes of the default width fit side by side on a phone.
 BOX_HEIGHT = 46
-_CHAR_WIDTH = 7.6
-_PADDING = 22
+_CHAR_WIDTH = 7.5
+_PADDING = 28
 _BOX_GAP = 12
 _ROW_GAP = 34
 _COLUMN_GAP = 72
@@ -36,7 +36,7 @@ class Node(NamedTuple):
     detail: str = ""
     href: str = ""
     tone: str = ""
-    max_chars: int = 19
+    max_chars: int = 18
 
 
 class Edge(NamedTuple):
@@ -90,12 +90,12 @@ def draw_graph(nodes: Sequence[Node], edges: Sequence[Edge], *, in_columns: bool
         len(shown), [pair for pair, edge in zip(pairs, drawn, strict=True) if edge.affects_layout]
     )
     texts = [
-        (one_line(node.label, node.max_chars), one_line(node.detail, node.max_chars + 4))
+        (one_line(node.label, node.max_chars), one_line(node.detail, node.max_chars + 5))
         for node in shown
     ]
     widths = [0.0] * (max(layer for layer, _ in cells) + 1)
     for (layer, _), (label, detail) in zip(cells, texts, strict=True):
-        char_count = max(len(label), len(detail) * 0.85)  # The second line is smaller.
+        char_count = max(len(label), len(detail) * 0.8)  # The second line is smaller.
         widths[layer] = max(widths[layer], round(char_count * _CHAR_WIDTH + _PADDING))
     grid = _Grid(widths, in_columns=in_columns)
     boxes = [

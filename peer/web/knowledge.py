@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import pairwise
@@ -86,34 +87,46 @@ def build_graph_page(peer: Peer, request: PageRequest) -> Page:
 
 
 def _draw_knowledge(peer: Peer, graph: Row, insight_ids: Sequence[str]) -> Drawing:
-    """Draw some insights of `Peer.graph` between their authors and raters, and their topics."""
+    """Draw some insights of `Peer.graph` between their authors and their topics.
+
+    Ratings are only counted, because a line for each would hide the authors.
+    """
     scorer = ReputationScorer(peer.home, peer.address)
     rows = {row["id"]: row for row in graph["nodes"]}
-    nodes = {}
-    for insight_id in insight_ids:
-        row = rows[insight_id]
-        caveat = "contested" if row["contested"] else ""
-        caveat = caveat if row["state"] == "current" else row["state"]
-        detail = f"certainty {row['certainty']:.2f}" + (f", {caveat}" if caveat else "")
-        path = f"/knowledge/{insight_id}"
-        tone = "faint" if caveat else ""
-        nodes[insight_id] = Node(insight_id, row["label"], detail, path, tone, _INSIGHT_CHARS)
+    nodes = {key: _describe_insight(rows[key], graph["edges"]) for key in insight_ids}
     edges = []
-    for edge in sorted(graph["edges"], key=lambda edge: edge["link"] in _TONES):
+    for edge in graph["edges"]:
         source, target, link = edge["from"], edge["to"], edge["link"]
-        if link == "authored-by":
-            source, target = target, source
-        kinds = rows[source]["kind"], rows[target]["kind"]
-        tone = _TONES.get(link, "")
-        if kinds[0] == "peer" and target in insight_ids:
-            nodes[source] = _describe_peer(peer, scorer, source, rows[source]["label"])
-        elif kinds[1] == "topic" and source in insight_ids:
-            name = rows[target]["label"]
-            nodes[target] = Node(target, name, "", f"/knowledge/graph?topic={name}", "topic")
-        elif not (source in insight_ids and target in insight_ids):
+        if source not in insight_ids:
             continue
-        edges.append(Edge(source, target, tone, affects_layout=kinds[0] != kinds[1]))
+        label = rows[target]["label"]
+        if link == "authored-by":
+            nodes[target] = _describe_peer(peer, scorer, target, label)
+            edges.append(Edge(target, source))
+        elif link == "about":
+            nodes[target] = Node(target, label, "", f"/knowledge/graph?topic={label}", "topic")
+            edges.append(Edge(source, target))
+        elif target in insight_ids:
+            edges.append(Edge(source, target, "faint", affects_layout=False))
     return draw_graph(list(nodes.values()), edges, in_columns=True)
+
+
+def _describe_insight(row: Row, edges: Sequence[Row]) -> Node:
+    """Return the node of an insight of `Peer.graph`, with its certainty and its ratings."""
+    ratings = {(edge["link"], edge["from"]) for edge in edges if edge["to"] == row["id"]}
+    counts = Counter(link for link, _ in ratings)
+    facts = [f"certainty {row['certainty']:.2f}"]
+    facts += [
+        f"{_RATING_LABELS[link]} by {counts[link]}"
+        for link in ("supports", "refutes")
+        if counts[link]
+    ]
+    tone = "bad" if counts["refutes"] > counts["supports"] else ""
+    if row["state"] != "current":
+        facts.append(row["state"])
+        tone = "faint"
+    path = f"/knowledge/{row['id']}"
+    return Node(row["id"], row["label"], " · ".join(facts), path, tone, _INSIGHT_CHARS)
 
 
 def _describe_peer(
@@ -144,7 +157,8 @@ def trace_insight(peer: Peer, insight: InsightExplanation) -> tuple[list[Node], 
         relays = peer.home.relays.list_first_relays(insight.id)
         for address in canonical.decode(relays[0])["body"].get("path", ()) if relays else ():
             route.append(Node(f"bridge {len(route)}", address, "bridge, as reported", tone="faint"))
-        route.append(_describe_peer(peer, scorer, "bridge", insight.via[0], "bridge, "))
+        bridge = peer.local.full_address(insight.via[0])
+        route.append(_describe_peer(peer, scorer, "bridge", bridge, "bridge, "))
     route.append(Node("here", peer.identity.cluster, "your cluster", tone="here"))
     nodes = list(route)
     edges = [Edge(source.id, target.id) for source, target in pairwise(route)]

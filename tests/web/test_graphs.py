@@ -72,7 +72,7 @@ def test_path_of_an_insight_leads_from_its_author_over_each_bridge_to_its_raters
     nodes, edges = trace_insight(reader, reader._provenance.explain_insight(insight_id))
     labels = {node.id: node.label for node in nodes}
     assert [labels[edges[0].source], *(labels[edge.target] for edge in edges)] == [
-        *("ada@far", "far", "to-far@middle", "to-middle", "lab", nodes[-1].label)
+        *("ada@far", "far", "to-far@middle", "to-middle@lab", "lab", nodes[-1].label)
     ]
     assert (nodes[-1].detail, nodes[-1].tone) == ("ada", "bad")
 

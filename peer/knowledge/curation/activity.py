@@ -10,7 +10,7 @@ from peer.governance.muting import list_muted
 from peer.knowledge.curation.editing import is_editable
 from peer.knowledge.models import KnowledgeItem, build_item_fields
 from peer.knowledge.trust import filter_trustworthy, list_approved_ids
-from peer.knowledge.visibility import build_owner_beliefs
+from peer.knowledge.visibility import build_owner_beliefs, is_external
 from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.knowledge.index import NodeFilter
@@ -28,7 +28,9 @@ class InsightActivity:
         origin: How it arose, as a phrase.
         is_own: Whether the local peer published it.
         is_editable: Whether the user can publish another wording.
-        is_trustworthy: Whether it may enter the prompts of the local peer's agents.
+        is_linked: Whether it comes from another cluster.
+        is_discredited: Whether its author has been wrong so often that agents are not shown it.
+        is_trustworthy: Whether it may enter the local peer's sessions and tasks unasked.
         is_approved: Whether a trusted person stands behind it.
         uses: The uses that this peer and its trusted members report, newest first.
         helped: The trusted peers whose agents reported that it helped.
@@ -39,6 +41,8 @@ class InsightActivity:
     origin: str
     is_own: bool
     is_editable: bool
+    is_linked: bool
+    is_discredited: bool
     is_trustworthy: bool
     is_approved: bool
     uses: tuple[UseRecord, ...]
@@ -87,7 +91,9 @@ def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, Insigh
             body=body,
             origin=_describe_origin(node, body),
             is_own=node.author == peer.address,
-            is_editable=is_editable(body),
+            is_editable=is_editable(body) and not is_external(peer, node.author),
+            is_linked=is_external(peer, node.author),
+            is_discredited=scorer.is_discredited(node.author),
             is_trustworthy=node in trustworthy,
             is_approved=node.id in approved_ids,
             uses=tuple(peer.home.insight_uses.list_for(same_ids, reporters)),
