@@ -164,7 +164,8 @@ class Selection:
                 ):
                     continue
                 elif node.kind in OPINION_KINDS:
-                    self._opinions[node.id] = node
+                    if node.item.head.is_by_user:  # Agents' ratings count only in their cluster.
+                        self._opinions[node.id] = node
                 elif candidate := self._check_insight(node, edges[node.id], bridges[node.id]):
                     yield candidate
 

@@ -106,8 +106,9 @@ class LinkedFilter:
             for node in insights
             if node.id not in approved_ids and node.author in self.authors.on_probation
         ]
-        others = [node for node in insights if node not in trials]
-        return [*others, *self.authors.assign_places(trials)]
+        unplaced_ids = {node.id for node in trials}
+        unplaced_ids -= {node.id for node in self.authors.assign_places(trials)}
+        return [node for node in insights if node.id not in unplaced_ids]
 
     def _has_reputation(self, node: KnowledgeNode) -> bool:
         if not self._is_agent or node.kind != Insight.kind:

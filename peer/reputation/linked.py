@@ -9,8 +9,9 @@ other. An author is in one of three states:
   insights in a briefing, and each of them that was just rated as wrong closes one place. Fifty new
   identities therefore get the same room as one, and lose it sooner.
 
-An author's error closes no place for those that arrived on an earlier day, so a flood of new
-identities does not keep an older author from proving itself.
+Two refinements keep liars from shutting honest newcomers out. An error closes no place for the
+authors that arrived on an earlier day. And an author that has just become established reopens a
+place for those that arrived on the same day.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from soma_protocol.relay import cluster_of
 
 ESTABLISHED_SCORE = 0.6  # One good rating gives 0.67, and as many good as bad ones give 0.5.
 PROBATION_PLACES = 3
-ERROR_MEMORY_DAYS = 2  # An error closes a place on the day of its rating and on the next.
+RECENT_DAYS = 2  # A rating affects the places on its own day and on the next.
 
 
 class LinkedAuthors:
@@ -46,11 +47,8 @@ class LinkedAuthors:
         self.established = {
             author for author in readable if self.get_score(author) > ESTABLISHED_SCORE
         }
-        self._recently_wrong = [
-            author
-            for author in self._links.keys() - self.established
-            if scorer.has_recent_error(author, ERROR_MEMORY_DAYS)
-        ]
+        self._failed = list(filter(self._has_recent_error, self._links.keys() - self.established))
+        self._promoted = list(filter(self._has_only_recent_ratings, self.established))
         self._used_places = Counter[str]()
         self.on_probation = set(filter(self._has_place, readable - self.established))
 
@@ -61,15 +59,13 @@ class LinkedAuthors:
     def assign_places(self, insights: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         """Return the insights of authors on probation that get one of the remaining places.
 
-        The authors take turns, the best rated and then the earliest first.
+        Each author's first insight is considered before any author's second.
         """
         turns = Counter[str]()
         ranked = []
         for insight in insights:
-            author = insight.author
-            turns[author] += 1
-            rank = turns[author], -self.get_score(author), self._arrivals[author].row_id
-            ranked.append((rank, insight))
+            turns[insight.author] += 1
+            ranked.append((turns[insight.author], insight))
         placed = []
         for _, insight in sorted(ranked, key=lambda entry: entry[0]):
             if self._has_place(insight.author):
@@ -78,12 +74,22 @@ class LinkedAuthors:
         return placed
 
     def _has_place(self, author: str) -> bool:
-        link = self._links[author]
-        closed_count = sum(
-            self._links[other] == link and self._arrivals[other].day <= self._arrivals[author].day
-            for other in self._recently_wrong
-        )
-        return self._used_places[link] + closed_count < PROBATION_PLACES
+        link, day = self._links[author], self._arrivals[author].day
+
+        def list_arrival_days(others: Iterable[str]) -> list[int]:
+            return [self._arrivals[other].day for other in others if self._links[other] == link]
+
+        closed = sum(other_day <= day for other_day in list_arrival_days(self._failed))
+        reopened = list_arrival_days(self._promoted).count(day)
+        return self._used_places[link] + max(closed - reopened, 0) < PROBATION_PLACES
+
+    def _has_recent_error(self, author: str) -> bool:
+        evidence = self._scorer.list_counted_evidence(author)
+        return any(not entry.good and entry.age_days < RECENT_DAYS for entry in evidence)
+
+    def _has_only_recent_ratings(self, author: str) -> bool:
+        evidence = self._scorer.list_counted_evidence(author)
+        return all(entry.age_days < RECENT_DAYS for entry in evidence)
 
     def _find_open_links(self, roster: Roster) -> dict[str, str]:
         """Return the link that answers for each author, if it requires no endorsement.

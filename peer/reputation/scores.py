@@ -93,12 +93,9 @@ class ReputationScorer:
         ledger = self._get_ledger()
         return author != self.address and author in ledger.suspects and author in ledger.discredited
 
-    def has_recent_error(self, author: str, days: int) -> bool:
-        """Return whether evidence that counts against a peer is less than some days old."""
-        return any(
-            entry.counts and not entry.good and entry.age_days < days
-            for entry in self._get_ledger().list_overall(author)
-        )
+    def list_counted_evidence(self, author: str) -> list[Evidence]:
+        """Return the evidence from which a peer's reputation is computed."""
+        return [entry for entry in self._get_ledger().list_overall(author) if entry.counts]
 
     def list_discredited(self) -> list[str]:
         """Return the full addresses of the discredited peers, in alphabetical order."""

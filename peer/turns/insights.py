@@ -44,8 +44,8 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row]
     peer.home.knowledge_index.update(peer.progress)
     finder = _InsightFinder(peer)
     subjects = [*filter(None, subjects)][:MAX_SUBJECTS]
-    matches = [node for subject in subjects for node in finder.match_team(subject)]
     linked_matches = finder.match_linked(subjects)
+    matches = _interleave([finder.match_team(subject) for subject in subjects])
     new_linked, further_count = finder.list_new_linked({node.id for node in linked_matches})
     candidates = [*matches, *linked_matches, *finder.list_new_team(), *new_linked]
     nodes = {node.id: node for node in candidates}.values()
@@ -62,6 +62,11 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row]
     with peer.home.transaction(durable=False):
         peer.home.state.put(state_keys.BRIEFED_ROW_ID, newest_row_id)
     return rows, len(nodes) - len(rows) + further_count
+
+
+def _interleave(rankings: Sequence[Sequence[KnowledgeNode]]) -> list[KnowledgeNode]:
+    """Return the best match of each ranking, then the second best, up to `MAX_MATCHES`."""
+    return [nodes[rank] for rank in range(MAX_MATCHES) for nodes in rankings if rank < len(nodes)]
 
 
 class _InsightFinder:
@@ -85,12 +90,12 @@ class _InsightFinder:
 
     def match_linked(self, subjects: Sequence[str]) -> list[KnowledgeNode]:
         # Each group has its own search, so that a flood from one displaces nothing of another.
-        matches = []
+        rankings = []
         for backers in self.linked.list_backer_groups():
             for subject in subjects:
                 nodes = relevance.match_backed_nodes(self._peer, subject, self._scope, backers)
-                matches += self.linked.filter(self._keep_current(nodes))[:MAX_MATCHES]
-        return self.linked.limit_probation(matches)
+                rankings.append(self.linked.filter(self._keep_current(nodes)))
+        return self.linked.limit_probation(_interleave(rankings))
 
     def list_new_linked(self, shown_ids: set[str]) -> tuple[list[KnowledgeNode], int]:
         """Return a few new linked insights, and the number of further established ones."""

@@ -19,11 +19,13 @@ from peer.knowledge.relevance import Scope
 from peer.knowledge.selection.selector import select_insights
 from peer.knowledge.selection.situation import Situation
 from peer.mail.send import send_items
-from peer.reputation.linked import ERROR_MEMORY_DAYS, PROBATION_PLACES
-from peer.stewards.admission import unlink_cluster
+from peer.reputation.linked import PROBATION_PLACES, RECENT_DAYS
+from peer.stewards.admission import sign_next_roster, unlink_cluster
+from peer.stewards.signing import get_roster_and_draft
 from soma_protocol import DAY_MS
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Body, Endorsement, Insight, InsightTriggers
+from soma_protocol.records import replace
 from tests.support.links import add_bridge, publish_forgery
 from tests.support.network import Network
 
@@ -155,11 +157,24 @@ def test_errors_of_new_identities_hold_back_no_older_author_and_expire() -> None
     team.publish("pia", FACT)
     team.publish("late", "The Belzan crane lifts nine tonnes.")
     assert [row["from"] for row in team.brief("ada")] == ["pia@plant"]
-    for _ in range(ERROR_MEMORY_DAYS):
+    for _ in range(RECENT_DAYS):
         team.lab.clock.advance(DAY_MS)
         team.sync()
     rows = team.brief("ada", "How many tonnes does the Belzan crane lift?")
     assert [row["from"] for row in rows] == ["late@plant"]
+
+
+def test_established_author_reopens_a_place_for_those_that_arrived_with_it() -> None:
+    """TRUST-6."""
+    fakes = [f"fake{number}" for number in range(PROBATION_PLACES)]
+    team = LinkedTeam("pia", "quin", *fakes)
+    team.publish("pia", "The Dorfen kiln needs an hour to cool.")
+    team.brief("ada", verdict="helped")
+    for number, name in enumerate(fakes):
+        team.publish(name, *list_lies(1, number))
+    assert len(team.brief("ada", verdict="wrong")) == PROBATION_PLACES
+    team.publish("quin", "The Belzan crane lifts nine tonnes.", "The Rumivo press leaks oil.")
+    assert [row["from"] for row in team.brief("ada")] == ["quin@plant"]
 
 
 @pytest.mark.parametrize(
@@ -182,15 +197,22 @@ def test_runner_without_a_sandbox_reads_linked_insights_only_on_request(
     assert bool(team.brief("ada", QUESTION)) == bool(team.search()) == is_shown
 
 
-def test_cut_link_leaves_only_the_endorsed_insights() -> None:
+def test_steward_requires_endorsement_and_then_cuts_the_link() -> None:
     """TRUST-5."""
     team = LinkedTeam("pia")
     endorsed_id = team.publish("pia", FACT, *list_lies(1))
     team.endorse(endorsed_id)
-    assert len(team.brief("ada", QUESTION)) == 2
-    unlink_cluster(team.lab.signing, "plant")
+    assert len(team.brief("ada", QUESTION, "helped")) == 2
+    signing = team.lab.signing
+    current, draft = get_roster_and_draft(signing, signing.load_catalog())
+    linked = tuple(replace(link, requires_endorsement=True) for link in draft.linked or ())
+    sign_next_roster(signing, current, replace(draft, linked=linked), members=draft.members)
     team.sync()
     assert [row["id"] for row in team.brief("ada", QUESTION)] == [endorsed_id]
+    assert [row["id"] for row in team.search()] == [endorsed_id]
+    unlink_cluster(signing, "plant")
+    team.sync()
+    assert team.brief("ada", QUESTION) == team.search() == []
 
 
 def test_invented_and_muted_authors_are_not_shown() -> None:

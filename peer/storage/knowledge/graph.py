@@ -132,12 +132,10 @@ class AuthorArrival(NamedTuple):
 
     Attributes:
         day: The home's age in days when the first one arrived.
-        row_id: The row id of the first one.
         sources: The linked clusters from which bridges have forwarded any of them.
     """
 
     day: int
-    row_id: int
     sources: list[str]
 
 
@@ -427,11 +425,11 @@ class KnowledgeStore(Store):
     def list_forwarded_authors(self) -> dict[str, AuthorArrival]:
         """Return the authors of the stored insights from other clusters, by full address."""
         rows = self._db.read(
-            "SELECT author, min(received_day), min(row_id), group_concat(DISTINCT source)"
+            "SELECT author, min(received_day), group_concat(DISTINCT source)"
             " FROM forwarded_item CROSS JOIN node ON node.id = forwarded_item.id"
             " WHERE kind = 'insight' GROUP BY author"
         )
-        return {row[0]: AuthorArrival(row[1], row[2], row[3].split(",")) for row in rows}
+        return {row[0]: AuthorArrival(row[1], row[2].split(",")) for row in rows}
 
     def has_forwarded_items(self) -> bool:
         """Return whether any item has arrived from another cluster."""
