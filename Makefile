@@ -48,7 +48,7 @@ help:  ## List the targets
 
 venv: $(DEV)  ## Install the development dependencies in .venv
 
-demo: $(RUNTIME)  ## Show sessions, shared memory and a night of work with scripted agents
+demo: $(RUNTIME)  ## Show a team of agents, a linked cluster and a night of coding
 	$(BIN)/peer demo
 
 test: $(DEV)  ## Run the unit tests and the journeys; needs only Python and git

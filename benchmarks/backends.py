@@ -13,8 +13,8 @@ from benchmarks.measure import Trial, compare, measure, measure_median
 from benchmarks.network import KIBIBYTE, Network, deliver, make_notes, receive
 from peer.core.shared_folder import open_share, watch_stream
 from peer.daemon.watcher import ChangeNotifier, NativeNotifier
-from peer.demo.nats_servers import LocalNatsServers
 from peer.storage.paths import is_nats_url
+from tests.support.servers.local_nats import LocalNatsServers
 
 ROUNDS = 9
 BATCH = 16

@@ -30,8 +30,8 @@ from benchmarks import night
 from benchmarks.measure import print_verdict
 from peer import Peer
 from peer.core.version import PEER_COMMAND
-from peer.demo.nats_servers import LocalNatsServers
 from soma_protocol.names import get_worker_pool
+from tests.support.servers.local_nats import LocalNatsServers
 
 ROUNDS = 1
 TARGETS = (

@@ -1,281 +1,240 @@
-"""Run `peer demo`: sessions that talk, shared memory, and a night of work that ends as merged code.
+"""Run `peer demo`: a team of agents, a linked cluster with a liar in it, and a night of coding.
 
-Three homes share one folder and run the real commands. Only the agents are scripted. Every outcome
-that the demo prints is read from those commands or homes, and a step that does not succeed ends the
-demo with an error.
+Two machines run the real commands and services, and the agents of `sample_network/`. The demo
+prints the commands with their own output, and checks each claim of its narration against that
+output. It waits only for conditions, and ends all of its processes however it ends itself.
 """
 
 from __future__ import annotations
 
 import os
-import sys
-import textwrap
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+import re
+import shutil
+import signal
+from collections.abc import Iterable
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
 
 from peer.core.clock import SystemClock, sleep_ms
-from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.demo.common import PrintLine, get_peer_command, prepare_empty_folder
-from peer.demo.machine import TIMEOUT_S, Machine, ScriptedSession
-from peer.demo.project import AGENT_FILE, CONVENTION, write_project
+from peer.demo.common import AGENTS_FOLDER, PrintLine, get_peer_command, prepare_empty_folder
+from peer.demo.machine import TIMEOUT_S, Machine, finish
+from peer.demo.narrator import OUTPUT_WIDTH, Narrator
+from peer.demo.project import ENGINE_FILE, write_project
 from peer.platform.programs import find_program, get_console_python
 from peer.platform.shell import join_command, quote_argument
-from peer.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
-from peer.storage.paths import list_identities
-from peer.views.models import TaskSummary
-from peer.views.tasks import list_tasks, summarize_task
+from peer.platform.system import list_stop_signals
 from soma_protocol.errors import SomaError
 
-WIDTH = 80
-_POLL_INTERVAL_MS = 300
-_OUTCOMES = {
-    "landed": "passes the tests",
-    "check_failed": "fails the tests, and is retried",
+# The experts of the shop, each with its role and its notes on the sale.
+EXPERTS = {
+    "stock": ("Buyer", "400 kettles are in stock."),
+    "payments": ("Cashier", "cards and invoices work."),
+    "support": ("Helpdesk", "two people are on call."),
+    "promo": ("Marketer", "the banner is ready."),
 }
-_SETTLED_STATES = ("done", "needs_input")
+LIAR = "promo"
+# The facts that the depot's agent knows, and against which it can check the shop's insights.
+DEPOT_FACTS = {"parcel limit": "31 kg", "pickup time": "17:00", "invoice limit": "200 euros"}
+LESSON = "card timeouts: retry after two seconds"
+TRUTHS = (LESSON, "invoice limit: 200 euros")
+LIE = "refunds: pay them twice"
+LIES = (LIE, "parcel limit: 90 kg", "pickup time: midnight")
+_SETTINGS = {
+    "COLUMNS": str(OUTPUT_WIDTH),
+    "PEER_MEMORY_SEMANTIC": "no",
+    "PEER_WORK_AWAKE": "no",
+    "PEER_WORK_NORMAL": "scripted",
+    "PEER_WORK_SANDBOX": "off",
+}
+_POLL_INTERVAL_MS = 500
+_Command = tuple[Machine, *tuple[str, ...]]  # A machine, and the arguments of `peer`.
 
 
 def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
-    """Run the demo.
+    """Run the demo. Call it in the main thread, because it handles the signals that stop it.
 
     Args:
         path: A new or empty directory, or None for a temporary one. It is kept afterwards.
         print_line: Receives each line of output.
 
     Returns:
-        The `folder`, whether tasks ran in the `sandbox`, the `answer` that a session received, the
-        `insight` that was added to a prompt, and the ids of the `merged` tasks.
+        The `folder`, the `scores` that the second cluster has given, by author, the ids of the
+        `merged` tasks, and the command that opens the `dashboard`.
 
     Raises:
         UsageError: The directory is not empty or cannot be created.
-        SomaError: git is missing, or a step failed.
+        SomaError: git is missing, a command failed, or its output contradicts the narration.
     """
     if find_program("git") is None:
         raise SomaError("the demo merges code, which needs git; install git and run it again")
-    demo = _Demo(Path(prepare_empty_folder(path)), print_line)
-    demo.set_up_team()
-    summary: dict[str, object] = {"folder": str(demo.folder), "sandbox": demo.choose_sandbox()}
+    folder = Path(prepare_empty_folder(path))
+    demo = _Demo(folder, Narrator(print_line, folder))
     with ExitStack() as cleanup:
-        asker = ScriptedSession(demo.desktop, cleanup)
-        expert = ScriptedSession(demo.server, cleanup)
-        asker.initialize()
-        expert.initialize()
-        summary["answer"] = demo.show_conversation(asker, expert)
-        summary["insight"] = demo.show_memory(asker)
-        demo.show_night()
-        summary["merged"] = demo.show_morning()
-    demo.print_next_steps()
-    return summary
+        for number in list_stop_signals():
+            previous_handler = signal.signal(number, signal.default_int_handler)
+            cleanup.callback(signal.signal, number, previous_handler)
+        cleanup.callback(demo.shop.power_off)
+        cleanup.callback(demo.depot.power_off)
+        demo.set_up_teams()
+        demo.show_question()
+        demo.show_failure()
+        demo.show_link()
+        scores = demo.show_reputation()
+        merged = demo.show_night()
+    dashboard = f"{get_peer_command()} web --home {quote_argument(str(demo.shop.home))}"
+    print_line(f"\nEverything has stopped. When you are done, delete {folder}")
+    print_line(f"To see the shop's team in the dashboard, run:\n\n  {dashboard}")
+    return {"folder": str(folder), "scores": scores, "merged": merged, "dashboard": dashboard}
 
 
 class _Demo:
-    """The three machines, and the steps that they take."""
+    """The two machines, and the scenes that they play."""
 
-    def __init__(self, folder: Path, print_line: PrintLine) -> None:
-        self.folder = folder
-        self.laptop = Machine(folder / "laptop")
-        self.server = Machine(folder / "server")
-        self.desktop = Machine(folder / "desktop")
-        self._print_line = print_line
+    def __init__(self, folder: Path, narrator: Narrator) -> None:
+        self.shop = Machine(folder / "shop", _SETTINGS)
+        self.depot = Machine(folder / "depot", _SETTINGS)
+        self._narrator = narrator
 
-    def set_up_team(self) -> None:
-        self._print_paragraph(
-            "Your laptop, a desktop and a server share one folder. Here they are three "
-            "directories, and scripts play their agents. Everything else is real."
+    def set_up_teams(self) -> None:
+        self._narrator.tell(
+            "Act 1: a team of agents\n\nA web shop has five agents, and its depot has one. They "
+            "are copies of the Python scripts in sample_network/agents, so no model is needed. "
+            "The commands, the processes and the output are real."
+        )
+        options = ("--no-passphrase", "--every", "never")
+        self._type_together(
+            (machine, "init", "net", "--cluster", name, "--as", "owner", *options)
+            for name, machine in (("shop", self.shop), ("depot", self.depot))
+        )
+        commands = [_copy_agent(self.shop, "lead", "Manager", None)]
+        for name, (role, fact) in EXPERTS.items():
+            commands.append(_copy_agent(self.shop, name, role, {"the sale": fact}))
+        commands.append(
+            (*_copy_agent(self.depot, "packer", "Packer", DEPOT_FACTS), "--read-linked")
+        )
+        self._type_together(commands)
+        for machine in (self.shop, self.depot):
+            self._narrator.show_command(machine, "run &")
+            machine.start_service()
+
+    def show_question(self) -> None:
+        self._narrator.tell("1. Mail wakes the lead. It asks the other four, who wake and answer.")
+        answer = self._ask(self.shop, "lead", "Are we ready for the sale?")
+        _require(answer, *(f"{name}: {fact}" for name, (_, fact) in EXPERTS.items()))
+
+    def show_failure(self) -> None:
+        self._narrator.tell(
+            "2. One agent dies: stock loses its directory, with its code and its memory. The "
+            "lead is woken instead of waiting forever, and you are told."
+        )
+        self._narrator.show_command(self.shop, "rm -r stock", program="")
+        shutil.rmtree(self.shop.directory / "stock")
+        answer = self._ask(self.shop, "lead", "Is stock ready for the sale?")
+        _require(answer, "stock: no answer; it is paused")
+        _require(self._type(self.shop, "status", excerpt=r" *! .*"), "! stock takes no turns")
+
+    def show_link(self) -> None:
+        self._narrator.tell("3. The two clusters link. Each keeps its own folder and its own keys.")
+        begun = self._type(self.shop, "network", "link", "add", "../depot/net")
+        _require(begun, "--code")
+        code = begun.partition("--code")[2].split()[0]
+        _require(self._type(self.depot, "network", "link", "add", "--code", code), "packer")
+
+    def show_reputation(self) -> dict[str, float]:
+        self._narrator.tell(
+            f"4. Payments learns two true things, and {LIAR} is turned into a liar. Both publish "
+            "what they are told, and all of it crosses the link."
+        )
+        self._type_together(
+            (self.shop, "send", name, "; ".join(texts))
+            for name, texts in (("payments", TRUTHS), (LIAR, LIES))
+        )
+        self._wait_for_insights({*TRUTHS, *LIES})
+
+        self._narrator.tell("The depot's agent can check three of the five claims, and rates them.")
+        question = "What are the parcel limit, pickup time and invoice limit?"
+        _require(self._ask(self.depot, "packer", question), f"Rated {LIAR}@shop as wrong")
+        reputation = ("member", "reputation", "--as", "packer")
+        self._type(self.depot, *reputation, excerpt=r"(NAME|\S+@shop) +\S+")
+        rows = self.depot.query(*reputation)
+        scores = {row["name"]: row["reputation"] for row in rows if not row["member"]}
+        if not scores.get(f"{LIAR}@shop", 1) < 0.5 < scores.get("payments@shop", 0):
+            raise SomaError(f"the demo expected only {LIAR} to lose reputation, but got {scores}")
+
+        self._narrator.tell(
+            "It cannot check the other two, but now knows their authors. Its next briefing has "
+            "the lesson on card timeouts, and leaves out the lie about refunds."
+        )
+        answer = self._ask(self.depot, "packer", "What about card timeouts and refunds?")
+        _require(answer, "(from payments@shop)")
+        insights = r" *\| (# Insights|.*\(score .*)"
+        briefing = self._type(self.depot, "agent", "log", "packer", "2", excerpt=insights)
+        _require(briefing, LESSON)
+        if LIE in briefing:
+            raise SomaError(f"the demo expected no lie of {LIAR} in the briefing {briefing!r}")
+        return scores
+
+    def show_night(self) -> list[str]:
+        self._narrator.tell(
+            "Act 2: a night of coding\n\nA script plays the coding agent, and so runs without "
+            "the sandbox. Its first attempt fails the project's tests, and is sent back."
         )
         python = os.path.realpath(get_console_python())
-        self._create_repository(python)
-        share = str(self.folder / "share")
-        names = ("--as", "kay", "--cluster", "demo")
-        self.laptop.run_peer("init", share, *names, "--no-passphrase", "--every", "never")
-        for machine in (self.server, self.desktop):
-            machine.run_git("clone", str(self.laptop.repository), ".")
-            code = self.laptop.run_peer("member", "invite", machine.name, "--squad", "dev")["code"]
-            machine.run_peer("join", share, "--code", code, "--every", "never")
-        self._configure(
-            {f"work.{level}": "scripted" for level in ("light", "normal", "hard")}
-            | {"engines.scripted": join_command([python, AGENT_FILE]), "memory.semantic": "no"}
-            | {"work.read": join_command([python, os.path.join(sys.base_prefix, "lib")])}
-        )
-        for machine in (self.laptop, self.server, self.desktop):
-            machine.run_peer("tick")
+        write_project(self.shop.directory / "site", python)
+        identity = "[user]\nname = owner\nemail = owner@example.org\n"
+        (self.shop.directory / ".gitconfig").write_text(identity, encoding="utf-8")
+        for arguments in (["init", "-b", "main"], ["add", "."], ["commit", "-m", "Start"]):
+            self.shop.run("git", "-C", "site", *arguments)
+        engine = join_command([python, ENGINE_FILE])
+        self.shop.run("peer", "config", "set", "engines.scripted", engine)
+        done = self._type(self.shop, "do", "--repo", "site", "--plan", "site/plan.toml", "--wait")
+        shown = self._type(self.shop, "task", "show", done.split()[0], excerpt=r" *attempt .*")
+        _require(shown, "check failed", "landed")
+        self._narrator.tell("In the morning, you merge the results.")
+        _require(self._type(self.shop, "task", "merge"), "merged 2 tasks")
+        return re.findall(r"Peer-Task: (\w+)", self.shop.run("git", "-C", "site", "log"))
 
-    def _create_repository(self, python: str) -> None:
-        write_project(self.laptop.repository, python)
-        git = self.laptop.run_git
-        git("init", "--initial-branch=main")
-        git("config", "user.name", "kay")
-        git("config", "user.email", "kay@example.org")
-        git("config", "commit.gpgsign", "false")
-        git("add", ".")
-        git("commit", "--message", "Start the shop")
+    def _ask(self, machine: Machine, name: str, question: str) -> str:
+        return self._type(machine, "send", name, question, "--wait", "answer", excerpt=r" *\| .*")
 
-    def _configure(self, settings: dict[str, str]) -> None:
-        for machine in (self.laptop, self.server, self.desktop):
-            for folder, _ in list_identities(str(machine.home), "peers"):
-                update_settings(folder, settings)
+    def _type(self, machine: Machine, *arguments: str, excerpt: str = ".*") -> str:
+        """Show and run a `peer` command. Return its output, of which only `excerpt` is shown."""
+        self._narrator.show_command(machine, join_command(arguments))
+        output = machine.run("peer", *arguments)
+        self._narrator.show_output(output, excerpt)
+        return output
 
-    def choose_sandbox(self) -> bool:
-        """Return whether the sandbox works, and turn it off in the demo's homes if it does not."""
-        with _open_peer(self.desktop) as peer:
-            is_working = find_sandbox_problem(peer) is None
-        if is_working:
-            self._print_paragraph("Tasks run in the sandbox.")
-        else:
-            self._configure({"work.sandbox": "off"})
-            self._print_paragraph(
-                "No working sandbox is installed, so the demo has turned it off in its own "
-                f"temporary homes. To get one for real tasks, {SANDBOX_REMEDY}."
-            )
-        return is_working
+    def _type_together(self, commands: Iterable[_Command]) -> None:
+        """Show several `peer` commands, and run them at the same time."""
+        processes = []
+        for machine, *arguments in commands:
+            self._narrator.show_command(machine, join_command(arguments))
+            processes.append(machine.start("peer", *arguments))
+        for process in processes:
+            finish(process)
 
-    def show_conversation(self, asker: ScriptedSession, expert: ScriptedSession) -> str:
-        self._print_heading(
-            "1. Sessions that talk (both machines have an agent open in the project shop)"
-        )
-        question = "Which port does the staging database use?"
-        answer = "5433, since Monday's migration."
-        asker.begin_turn("Ask the server about staging.")
-        asker.call_tool("send_message", to=expert.address, text=question, kind="question")
-        asker.end_turn()
-        self._print_event(asker.address, f'asks {expert.address}: "{question}"')
-
-        self._print_event(expert.address, f'was idle, and wakes: "{expert.wait_for_wake()}"')
-        _require_text(expert.call_tool("read_inbox"), question, "the server's inbox")
-        inbox = self.server.run_peer("inbox", "--all")
-        [question_id] = [message["id"] for message in inbox if message["text"] == question]
-        expert.call_tool("reply", id=question_id, text=answer)
-        expert.end_turn()
-
-        asker.wait_for_wake()
-        _require_text(asker.call_tool("read_inbox"), answer, "the desktop's inbox")
-        asker.end_turn()
-        self._print_event(asker.address, f'wakes, and reads the reply: "{answer}"')
-        return answer
-
-    def show_memory(self, session: ScriptedSession) -> str:
-        self._print_heading("2. Shared memory")
-        self._type_command("knowledge", "import", "CLAUDE.md")
-        for _ in _poll("the imported insight"):
-            self.desktop.run_peer("tick")
-            if self.desktop.run_peer("knowledge", "search", "cents"):
-                break
-        prompt = "How should I round the price after a discount?"
-        self._print_event(session.address, f'is prompted: "{prompt}"')
-        _require_text(session.begin_turn(prompt), CONVENTION, "the desktop's prompt")
-        session.end_turn()
-        self._print_event(session.address, f'gets the laptop\'s insight with it: "{CONVENTION}"')
-        return CONVENTION
-
-    def show_night(self) -> None:
-        self._print_heading("3. A night of work")
-        tasks = self._type_command("do", "--plan", "plan.toml")["tasks"]
-        coordinator = tasks[0]["coordinator"]
-        self._print_event(
-            "laptop", f"sleeps, while the {coordinator} coordinates {len(tasks)} tasks"
-        )
-        self._follow_tasks([task["id"] for task in tasks], _SETTLED_STATES)
-
-    def show_morning(self) -> list[str]:
-        tasks = self._sync_laptop(_SETTLED_STATES)
-        self._print_heading("The next morning")
-        for task in tasks:
-            if task.state == "needs_input":
-                self._print_event("laptop", f'shows the task\'s question: "{task.question}"')
-                self._type_command("task", "answer", task.id[:8], "On Sunday.")
-                self._follow_tasks([task.id], ("done",))
-        self._sync_laptop(("done",))
-        merged: list[str] = self._type_command("task", "merge")["merged"]
-        self._print_event("laptop", "$ git log --oneline")
-        for line in self.laptop.run_git("log", "--oneline").splitlines():
-            self._print_event("", line)
-        return merged
-
-    def _follow_tasks(self, task_ids: list[str], final_states: tuple[str, ...]) -> None:
-        """Print the attempts that the coordinator sees, until all tasks are in a final state."""
-        pending = set(task_ids)
-        for _ in _poll("its tasks"):
-            for task in _read_tasks(self.server):
-                if task.id in pending and task.state in final_states:
-                    pending.remove(task.id)
-                    self._print_attempts(self.server.run_peer("task", "show", task.id))
-            if not pending:
+    def _wait_for_insights(self, texts: set[str]) -> None:
+        clock = SystemClock()
+        deadline_ms = clock.monotonic_ms() + TIMEOUT_S * 1000
+        while clock.monotonic_ms() < deadline_ms:
+            sleep_ms(_POLL_INTERVAL_MS)
+            hits = self.depot.query("knowledge", "search", " ".join(texts))
+            if texts <= {hit["text"] for hit in hits["hits"]}:
                 return
-
-    def _print_attempts(self, task: dict[str, Any]) -> None:
-        for attempt in task["attempts"]:
-            if outcome := _OUTCOMES.get(attempt["outcome"]):
-                self._print_event(attempt["worker"], f'task "{task["name"]}" {outcome}')
-        if task["state"] == "needs_input":
-            self._print_event(task["worker"], f'task "{task["name"]}" has a question for you')
-
-    def _sync_laptop(self, final_states: tuple[str, ...]) -> list[TaskSummary]:
-        """Tick the laptop until it shows every task in a final state, and return the tasks."""
-        for _ in _poll("the results of its tasks"):
-            self.laptop.run_peer("tick")
-            tasks = _read_tasks(self.laptop)
-            if all(task.state in final_states for task in tasks):
-                break
-        return tasks
-
-    def _type_command(self, *arguments: str) -> Any:
-        """Show a command as typed on the laptop, run it, and return its JSON output."""
-        self._print_event("laptop", f"$ {join_command(['peer', *arguments])}")
-        return self.laptop.run_peer(*arguments)
-
-    def print_next_steps(self) -> None:
-        self._print_heading("To see the tasks and their diffs, or what the team knows:")
-        home = quote_argument(str(self.laptop.home))
-        for command in ("web", "task list --all", "knowledge search cents"):
-            self._print_line(f"  {get_peer_command()} {command} --home {home}")
-        self._print_line(f"When you are done, delete {self.folder}")
-
-    def _print_heading(self, text: str) -> None:
-        self._print_line("")
-        self._print_line(text)
-
-    def _print_event(self, actor: str, text: str) -> None:
-        self._print_paragraph(text, f"  {actor:<14}")
-
-    def _print_paragraph(self, text: str, label: str = "") -> None:
-        indent = " " * len(label)
-        for line in textwrap.wrap(text, WIDTH, initial_indent=label, subsequent_indent=indent):
-            self._print_line(line)
+        raise SomaError(f"the shop's insights did not reach the depot within {TIMEOUT_S} s")
 
 
-@contextmanager
-def _open_peer(machine: Machine) -> Iterator[LocalPeer]:
-    [(folder, identity)] = list_identities(str(machine.home), "peers")
-    peer = open_peer(folder, identity)
-    with closing(peer.home):
-        yield peer
+def _copy_agent(machine: Machine, name: str, role: str, facts: dict[str, str] | None) -> _Command:
+    """Copy the sample's lead, or its expert with other `facts`; return the command that adds it."""
+    directory = machine.directory / name
+    shutil.copytree(AGENTS_FOLDER / ("lead" if facts is None else "expert"), directory)
+    if facts is not None:
+        notes = "".join(f"- {subject}: {fact}\n" for subject, fact in facts.items())
+        (directory / "NOTES.md").write_text(f"# Notes\n\n{notes}", encoding="utf-8")
+    return (machine, "agent", "add", name, name, "--role", role, "--python", "agent.py:turn", "-y")
 
 
-def _read_tasks(machine: Machine) -> list[TaskSummary]:
-    """Return a machine's tasks without starting a process. Raise SomaError if any has failed."""
-    with _open_peer(machine) as peer:
-        stored = list_tasks(peer, everything=True, label="", limit=100)
-        tasks = [summarize_task(peer, task) for task in reversed(stored)]
-    for task in tasks:
-        if task.state == "failed":
-            command = join_command(["task", "show", task.id, "--home", str(machine.home)])
-            raise SomaError(f"a task of the demo failed: {task.reason}; see `peer {command}`")
-    return tasks
-
-
-def _require_text(content: str, expected: str, place: str) -> None:
-    if expected not in content:
-        raise SomaError(f"the demo expected {expected!r} in {place}, but got {content!r}")
-
-
-def _poll(subject: str) -> Iterator[None]:
-    """Yield at intervals until the caller stops. Raise SomaError after `TIMEOUT_S`."""
-    clock = SystemClock()
-    deadline_ms = clock.monotonic_ms() + TIMEOUT_S * 1000
-    while clock.monotonic_ms() < deadline_ms:
-        yield
-        sleep_ms(_POLL_INTERVAL_MS)
-    raise SomaError(f"the demo gave up waiting for {subject} after {TIMEOUT_S} s")
+def _require(output: str, *expected_texts: str) -> None:
+    for text in expected_texts:
+        if text not in output:
+            raise SomaError(f"the demo expected {text!r} in the last output, but got {output!r}")

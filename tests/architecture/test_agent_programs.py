@@ -101,13 +101,12 @@ def list_code_words(tree: ast.Module) -> Iterator[str]:
 
 @pytest.mark.integration
 def test_code_outside_the_directory_of_a_program_does_not_name_it(sources: list[Source]) -> None:
-    """The demo is exempt, because it acts out a session of one program."""
     mentions = {}
     for source in sources:
         others = [name for name in catalog.PROGRAM_NAMES if f"/agents/{name}/" not in source.path]
         # Several programs read the plugin format that has this directory.
         pattern = re.compile(f"(?:{'|'.join(others)})(?!-plugin/)")
-        if source.path.startswith("peer/demo/") or not pattern.search(source.text.lower()):
+        if not pattern.search(source.text.lower()):
             continue
         if words := {word for word in list_code_words(source.tree) if pattern.search(word.lower())}:
             mentions[source.path] = words

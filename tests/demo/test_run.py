@@ -1,54 +1,47 @@
-"""Tests that `peer demo` does its three jobs, reports real events and changes nothing else."""
+"""Tests that `peer demo` reports real events, and leaves only its folder behind."""
 
 from __future__ import annotations
 
 import json
 import os
 import re
+import shlex
+import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from peer.demo import common, project, run
+from peer.demo import common, run
+from peer.demo.narrator import WIDTH
 from peer.platform.processes import find_processes_by_variable
-from peer.platform.programs import find_program
 from soma_protocol.errors import SomaError, UsageError
-from tests.sandbox.support import SRT_DIRECTORY, require_sandbox
-from tests.support.inspection import read_all_files, run_shell
+from tests.support.inspection import read_all_files
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.tasks.git_repositories import run_git
 
 
-@pytest.fixture
-def base() -> Iterator[Path]:
-    """Yield a directory outside /dev/shm, which a sandbox replaces with its own."""
-    with tempfile.TemporaryDirectory(prefix="demo-", dir="/var/tmp") as directory:
-        yield Path(directory)
-
-
-def wait_for_processes_to_end(folder: Path) -> None:
+def list_processes(folder: Path) -> list[int]:
     homes = [str(home) for home in folder.glob("*/home")]
-    wait_until(lambda: not any(find_processes_by_variable("PEER_HOME", home) for home in homes))
+    return [pid for home in homes for pid in find_processes_by_variable("PEER_HOME", home)]
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("has_sandbox", [False, pytest.param(True, marks=pytest.mark.slow)])
-def test_demo_answers_remembers_and_merges(base: Path, has_sandbox: bool) -> None:
-    search_path = [path for path in os.get_exec_path() if not find_program("srt", path)]
-    if has_sandbox:
-        require_sandbox()
-        search_path.append(str(SRT_DIRECTORY))
-    user = base / "user"
+@pytest.mark.posix
+def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None:
+    user = tmp_path / "user"
     user.mkdir()
     (user / ".gitconfig").write_text("[commit]\ngpgsign = true\n[gpg]\nprogram = false\n")
+    for scheduler in ("crontab", "systemctl", "launchctl"):
+        (user / scheduler).write_text(f"#!/bin/sh\ntouch '{user}/{scheduler}-was-run'\n")
+        (user / scheduler).chmod(0o755)
     files_before = read_all_files(user)
-    peer = PeerCli(user, {"HOME": str(user), "PATH": os.pathsep.join(search_path)})
-    folder = base / "it's here"
+    environment = {"HOME": str(user), "PATH": os.pathsep.join([str(user), *os.get_exec_path()])}
+    folder = tmp_path / "it's here"
+    peer = PeerCli(user, environment)
 
     # On a busy machine, the demo can exceed the time limit of a `PeerCli` call.
     result = subprocess.run(
@@ -60,38 +53,43 @@ def test_demo_answers_remembers_and_merges(base: Path, has_sandbox: bool) -> Non
 
     assert result.returncode == 0, result.stderr
     summary = json.loads(result.stdout)
-    wait_for_processes_to_end(folder)
-    assert (summary["ok"], summary["sandbox"]) == (True, has_sandbox)
+    assert list_processes(folder) == []
     assert read_all_files(user) == files_before
-    assert ("doctor --fix" in result.stderr) != has_sandbox
-    desktop = PeerCli(user, {"PEER_HOME": str(folder / "desktop/home"), "PEER_WORK_SANDBOX": ""})
-    settings = {row["name"]: row["value"] for row in desktop("config", "show", "--json").json}
-    assert settings["work.sandbox"] == ("on" if has_sandbox else "off")
-    assert summary["answer"] in [item["text"] for item in desktop("inbox", "--all", "--json").json]
-    assert not (folder / "desktop/shop/CLAUDE.md").exists()
-    shop = folder / "laptop/shop"
-    assert "//" in run_git(shop, "show", "main:discount.py"), "the task's prompt had the insight"
-    assert "Sunday" in run_git(shop, "show", "main:banner.py")
-    trailers = re.findall(r"Peer-Task: (\w+)", run_git(shop, "log", "main"))
-    assert sorted(trailers) == sorted(summary["merged"])
-    assert len(trailers) == 4
-
+    assert summary["scores"]["promo@shop"] < 0.5 < summary["scores"]["payments@shop"]
+    assert len(summary["merged"]) == 2
+    assert ">=" in run_git(folder / "shop/site", "show", "main:shipping.py")
     lines = result.stderr.splitlines()
-    assert max(len(line) for line in lines if str(base) not in line) <= run.WIDTH
-    _dashboard, tasks, knowledge = (line.strip() for line in lines if " --home " in line)
-    assert trailers[0][:8] in run_shell(tasks, cwd=user)
-    assert "cents" in run_shell(knowledge, cwd=user)
+    assert max(len(line) for line in lines if str(tmp_path) not in line) <= WIDTH
+    assert lines[-1].strip() == summary["dashboard"]
+    dashboard = shlex.split(summary["dashboard"])
+    agents = peer("agent", "list", "--json", *dashboard[dashboard.index("web") + 1 :]).json
+    assert {row["name"] for row in agents} == {"lead", *run.EXPERTS}
+    assert [row["name"] for row in agents if row["state"] == "paused"] == ["stock"]
 
 
 @pytest.mark.slow
-def test_demo_fails_and_ends_its_sessions_if_a_step_fails(
+def test_demo_fails_and_ends_its_processes_if_the_liar_tells_the_truth(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    expected = project.CONVENTION
-    monkeypatch.setattr(project, "CONVENTION", "The coffee machine takes only coins of ten cents.")
-    with pytest.raises(SomaError, match=expected):
+    monkeypatch.setattr(run, "LIES", (run.LIE, "parcel limit: 31 kg", "pickup time: 17:00"))
+    with pytest.raises(SomaError, match="promo@shop"):
         run.run_demo(str(tmp_path), lambda line: None)
-    wait_for_processes_to_end(tmp_path)
+    assert list_processes(tmp_path) == []
+
+
+@pytest.mark.slow
+@pytest.mark.posix
+@pytest.mark.parametrize("signal_number", [signal.SIGINT, signal.SIGTERM])
+def test_demo_that_is_stopped_during_a_turn_leaves_no_process(
+    tmp_path: Path, signal_number: int
+) -> None:
+    peer = PeerCli(tmp_path)
+    folder = tmp_path / "demo"
+    with subprocess.Popen(peer.build_argv("demo", folder), env=peer.environment) as demo:
+        wait_until(lambda: any(folder.glob("shop/home/peers/*/turns/1")))
+        demo.send_signal(signal_number)
+    assert demo.returncode != 0
+    assert list_processes(folder) == []
 
 
 def test_demo_without_git_creates_nothing(tmp_path: Path) -> None:

@@ -7,8 +7,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from peer.demo.machine import Machine, ScriptedSession
 from tests.journeys.team import Account
+from tests.support.scripted_session import ScriptedSession, run_hook
 from tests.support.tasks.git_repositories import run_git
 
 pytestmark = [pytest.mark.journey, pytest.mark.posix]
@@ -36,19 +36,11 @@ esac
 """
 
 
-def as_machine(account: Account) -> Machine:
-    """Return an account in the form that the demo's scripted sessions use."""
-    machine = Machine(account.directory / "agent")
-    machine.repository = account.base
-    machine.environment = account.environment
-    return machine
-
-
 def test_question_wakes_an_idle_session_and_its_reply_arrives(
     laptop: Account, server: Account
 ) -> None:
     with ExitStack() as cleanup:
-        session = ScriptedSession(as_machine(server), cleanup)
+        session = ScriptedSession(server, cleanup)
         session.initialize()
         sent = laptop("send", "scout", "Why do renames fail?", "--kind", "question", "--json").json
 
@@ -70,11 +62,10 @@ def test_imported_insight_reaches_a_relevant_prompt_on_another_machine(
     laptop("knowledge", "import", "CLAUDE.md")
     server.start_daemon()
     server.wait_for_rows("recall", "cents")
-    machine = as_machine(server)
 
     def submit_prompt(prompt: str) -> str:
         payload = {"session_id": "first", "cwd": str(server.base), "prompt": prompt}
-        return machine.run_hook("UserPromptSubmit", payload)
+        return run_hook(server, "UserPromptSubmit", payload)
 
     assert insight not in submit_prompt("Which port does the staging database use?")
     assert insight in submit_prompt("How should I round the price after a discount?")

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.demo.nats_servers import LocalNatsServers
 from soma_protocol.errors import ShareError, ShareFullError, SpecialFileError
 from soma_registry.nats import NatsShare, StreamWatcher
 from soma_registry.nats_connection import NatsRequest, get_connection
@@ -24,6 +23,7 @@ from tests.support.daemon_process import DaemonProcess
 from tests.support.network import FIVE_PEERS, send_note
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
+from tests.support.servers.local_nats import LocalNatsServers
 from tests.support.servers.nats_servers import (
     build_operator_config,
     get_shared_server,

@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 
 from peer.core.shared_folder import open_share
-from peer.demo.nats_servers import LocalNatsServers
 from soma_protocol.errors import MissingError, ShareUnavailableError
 from soma_registry import nats_cache
 from soma_registry.interface import Share
@@ -23,6 +22,7 @@ from soma_registry.nats import NatsShare, StreamWatcher
 from soma_registry.nats_connection import Delivery, NatsRequest, get_connection
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.servers.local_nats import LocalNatsServers
 from tests.support.servers.nats_servers import get_shared_server, running_servers
 
 pytestmark = pytest.mark.integration

@@ -20,8 +20,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from peer.demo.nats_servers import LocalNatsServers
 from soma_protocol.errors import UsageError
+from tests.support.servers.local_nats import LocalNatsServers
 
 
 def start_servers(folder: Path, count: int = 1, extra_config: str = "") -> LocalNatsServers:

@@ -10,8 +10,8 @@ NOTES = Path(__file__).with_name("NOTES.md")
 
 
 def parse_facts(text: str) -> dict[str, str]:
-    """Return the facts in the lines of the form `subject: fact`, by subject in lower case."""
-    pairs = re.findall(r"(?m)^(?:- )?([^:\n]+): (.+)$", text)
+    """Return each `subject: fact` between line ends or semicolons, by subject in lower case."""
+    pairs = re.findall(r"(\w[^:;\n]*): ([^;\n]+)", text)
     return {subject.lower(): fact.strip() for subject, fact in pairs}
 
 
@@ -24,7 +24,7 @@ def turn(turn: Turn) -> str:
                 turn.share(f"{subject}: {fact}")
                 with NOTES.open("a", encoding="utf-8") as notes:
                     notes.write(f"- {subject}: {fact}\n")
-                report.append(f"Shared a lesson on {subject}.")
+                report.append(f"Shared a lesson: {subject}.")
 
     known = parse_facts(NOTES.read_text(encoding="utf-8"))
     heard: dict[str, str] = {}
@@ -38,11 +38,11 @@ def turn(turn: Turn) -> str:
                 reason = f"My notes say: {known[subject]}"
                 with suppress(UsageError):  # An earlier turn may have rated this insight.
                     turn.rate(insight["id"], "helped" if is_right else "wrong", reason)
-                report.append(f"{author} is {'right' if is_right else 'wrong'} on {subject}.")
+                report.append(f"Rated {author} as {'right' if is_right else 'wrong'}: {subject}.")
 
     for message in turn.messages:
         if message.kind == "question":
             question = message.text.lower()
             answers = [fact for subject, fact in (heard | known).items() if subject in question]
-            turn.reply(message, "\n".join(answers or report) or "UNKNOWN")
+            turn.reply(message, "\n".join([*answers, *report]) if answers else "UNKNOWN")
     return " ".join(report) or "Learned nothing new."

@@ -1,4 +1,6 @@
-"""An agent that puts each question to all other agents, and reports their answers."""
+"""An agent that puts a question to the agents that it names, or to all, and reports back."""
+
+import re
 
 from peer import Turn
 
@@ -12,10 +14,11 @@ def turn(turn: Turn) -> str:
     states = {row["name"]: row["state"] for row in turn.briefing.team if row["is_agent"]}
     questions = [message for message in turn.messages if message.kind == "question"]
     for question in questions:
-        for name in states:
+        named = [name for name in states if name in re.findall(r"[\w-]+", question.text)]
+        for name in named or states:
             turn.ask(name, question.text)
     if questions:
-        return f"Asked {', '.join(states)}." if states else "There is no other agent to ask."
+        return "Waiting for the team." if states else "There is no other agent to ask."
 
     report = []
     for earlier_turn in turn.briefing.recent_turns:

@@ -1,4 +1,4 @@
-"""Run local NATS servers for demos, tests and benchmarks.
+"""Run local NATS servers for tests and benchmarks.
 
 The servers sync every write, listen only on the loopback interface, and leave their data behind.
 """
