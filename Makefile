@@ -100,7 +100,7 @@ layers: $(DEV)  ## Check the import contracts
 	$(BIN)/lint-imports --no-logo
 
 sample: $(RUNTIME)  ## Regenerate sample_network/
-	$(BIN)/python -m peer.demo.sample
+	$(BIN)/python -m tests.support.sample.generate
 
 schemas: $(RUNTIME)  ## Regenerate the JSON schemas after changing a wire type
 	$(BIN)/python -m tests.support.write_schemas
@@ -114,7 +114,7 @@ docs: $(DEV)  ## Build the searchable site in build/site, and check its links
 
 sample-is-current: $(RUNTIME)  ## Check that sample_network/ is up to date
 	@fresh=$$(mktemp -d) && trap 'rm -rf "$$fresh"' EXIT && cp -R sample_network "$$fresh" && \
-	  $(BIN)/python -m peer.demo.sample "$$fresh/sample_network" >/dev/null && \
+	  $(BIN)/python -m tests.support.sample.generate "$$fresh/sample_network" >/dev/null && \
 	  { git --no-pager diff --no-index --stat -- sample_network "$$fresh/sample_network" || \
 	    { echo 'sample_network/ is out of date; run `make sample`' >&2; exit 1; }; }
 

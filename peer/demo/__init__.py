@@ -1,1 +1,1 @@
-"""The `peer demo` scenarios (`run`, `clusters`) and the sample network (`sample`)."""
+"""`peer demo`. The directory `agents` is the source of `sample_network/agents`."""

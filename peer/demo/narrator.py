@@ -5,11 +5,12 @@ from __future__ import annotations
 import os
 import re
 import textwrap
+from collections.abc import Callable
 from pathlib import Path
 
-from peer.demo.common import PrintLine
 from peer.demo.machine import Machine
 
+PrintLine = Callable[[str], None]
 WIDTH = 80
 _INDENT = "  "
 OUTPUT_WIDTH = WIDTH - len(_INDENT)

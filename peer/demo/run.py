@@ -11,20 +11,22 @@ import os
 import re
 import shutil
 import signal
+import sys
+import tempfile
 from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
 
 from peer.core.clock import SystemClock, sleep_ms
-from peer.demo.common import AGENTS_FOLDER, PrintLine, get_peer_command, prepare_empty_folder
 from peer.demo.machine import TIMEOUT_S, Machine, finish
-from peer.demo.narrator import OUTPUT_WIDTH, Narrator
+from peer.demo.narrator import OUTPUT_WIDTH, Narrator, PrintLine
 from peer.demo.project import ENGINE_FILE, write_project
 from peer.platform.programs import find_program, get_console_python
 from peer.platform.shell import join_command, quote_argument
 from peer.platform.system import list_stop_signals
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import SomaError, UsageError
 
+AGENTS_FOLDER = Path(__file__).with_name("agents")
 # The experts of the shop, each with its role and its notes on the sale.
 EXPERTS = {
     "stock": ("Buyer", "400 kettles are in stock."),
@@ -46,7 +48,7 @@ _SETTINGS = {
     "PEER_WORK_NORMAL": "scripted",
     "PEER_WORK_SANDBOX": "off",
 }
-_POLL_INTERVAL_MS = 500
+_POLL_INTERVAL_MS = 1_000
 _Command = tuple[Machine, *tuple[str, ...]]  # A machine, and the arguments of `peer`.
 
 
@@ -85,6 +87,45 @@ def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
     print_line(f"\nEverything has stopped. When you are done, delete {folder}")
     print_line(f"To see the shop's team in the dashboard, run:\n\n  {dashboard}")
     return {"folder": str(folder), "scores": scores, "merged": merged, "dashboard": dashboard}
+
+
+def prepare_empty_folder(path: str | None) -> str:
+    """Create `path`, or a temporary directory if it is None, and return the absolute path.
+
+    Raises:
+        UsageError: The directory is not empty or cannot be created.
+    """
+    try:
+        if path is None:
+            return tempfile.mkdtemp(prefix="soma-demo-")
+        os.makedirs(path, exist_ok=True)
+        has_content = bool(os.listdir(path))
+    except OSError as error:
+        raise UsageError(
+            f"{path or 'a temporary folder'} cannot be used ({error.strerror}); specify a new "
+            "folder"
+        ) from error
+    if has_content:
+        raise UsageError(
+            f"{path} is not empty; specify a new folder, or omit it to use a temporary one"
+        )
+    return os.path.abspath(path)
+
+
+def get_peer_command() -> str:
+    """Return the shell command with which the user can run this `peer` program again."""
+    invoked_path = sys.argv[0]
+    name = os.path.basename(invoked_path)
+    if name not in ("peer", "soma-peer"):
+        return join_command([sys.executable, "-m", "peer"])
+    resolved_path = find_program(name)
+    if (
+        resolved_path is not None
+        and os.path.exists(invoked_path)
+        and os.path.samefile(resolved_path, invoked_path)
+    ):
+        return name
+    return join_command([invoked_path])
 
 
 class _Demo:
@@ -135,10 +176,11 @@ class _Demo:
 
     def show_link(self) -> None:
         self._narrator.tell("3. The two clusters link. Each keeps its own folder and its own keys.")
-        begun = self._type(self.shop, "network", "link", "add", "../depot/net")
+        link = ("network", "link", "add")
+        begun = self._type(self.shop, *link, "../depot/net")
         _require(begun, "--code")
         code = begun.partition("--code")[2].split()[0]
-        _require(self._type(self.depot, "network", "link", "add", "--code", code), "packer")
+        _require(self._type(self.depot, *link, "--code", code), "packer")
 
     def show_reputation(self) -> dict[str, float]:
         self._narrator.tell(
@@ -168,7 +210,8 @@ class _Demo:
         answer = self._ask(self.depot, "packer", "What about card timeouts and refunds?")
         _require(answer, "(from payments@shop)")
         insights = r" *\| (# Insights|.*\(score .*)"
-        briefing = self._type(self.depot, "agent", "log", "packer", "2", excerpt=insights)
+        last_turn = str(len(self.depot.query("agent", "log", "packer")))
+        briefing = self._type(self.depot, "agent", "log", "packer", last_turn, excerpt=insights)
         _require(briefing, LESSON)
         if LIE in briefing:
             raise SomaError(f"the demo expected no lie of {LIAR} in the briefing {briefing!r}")
@@ -214,10 +257,13 @@ class _Demo:
             finish(process)
 
     def _wait_for_insights(self, texts: set[str]) -> None:
+        """Tick the depot until it has received insights with these texts."""
+        self._narrator.show_command(self.depot, "tick")
         clock = SystemClock()
         deadline_ms = clock.monotonic_ms() + TIMEOUT_S * 1000
         while clock.monotonic_ms() < deadline_ms:
             sleep_ms(_POLL_INTERVAL_MS)
+            self.depot.run("peer", "tick")
             hits = self.depot.query("knowledge", "search", " ".join(texts))
             if texts <= {hit["text"] for hit in hits["hits"]}:
                 return

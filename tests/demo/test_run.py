@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.demo import common, run
+from peer.demo import run
 from peer.demo.narrator import WIDTH
 from peer.platform.processes import find_processes_by_variable
 from soma_protocol.errors import SomaError, UsageError
@@ -109,7 +109,7 @@ def test_demo_without_folder_uses_a_temporary_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    assert [Path(common.prepare_empty_folder(None))] == list(tmp_path.iterdir())
+    assert [Path(run.prepare_empty_folder(None))] == list(tmp_path.iterdir())
 
 
 @pytest.mark.parametrize("installed", [True, False])
@@ -122,6 +122,6 @@ def test_suggested_commands_use_the_invoked_executable(
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(program.parent) if installed else "")
     monkeypatch.setattr(sys, "argv", [str(program), "demo"])
-    assert common.get_peer_command() == ("peer" if installed else f"'{program}'")
+    assert run.get_peer_command() == ("peer" if installed else f"'{program}'")
     monkeypatch.setattr(sys, "argv", [str(tmp_path / "peer" / "__main__.py"), "demo"])
-    assert common.get_peer_command() == f"{sys.executable} -m peer"
+    assert run.get_peer_command() == f"{sys.executable} -m peer"

@@ -10,8 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.demo import sample
-from peer.demo.fixture import INTRUDER, PEERS, STEWARD
 from peer.storage.paths import select_identity
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
@@ -25,6 +23,8 @@ from tests.support.inspection import (
     run_shell,
     tick_once,
 )
+from tests.support.sample import generate as sample
+from tests.support.sample.network import INTRUDER, PEERS, STEWARD
 
 FORGED = re.compile(r"peers/core/inbox/librarian\.[a-z2-7]{8}\.1\.page")
 
@@ -55,8 +55,8 @@ def home(copy: Path, tmp_path: Path) -> Path:
 def test_committed_sample_network_matches_a_freshly_generated_one(root: Path, fresh: Path) -> None:
     committed = read_all_files(root / sample.FOLDER)
     written = read_all_files(fresh)
-    generated = {path.split("/")[0] for path in written}
-    committed = {path: data for path, data in committed.items() if path.split("/")[0] in generated}
+    generated = ("NETWORK.json", *sample.GENERATED_FOLDERS)
+    committed = {path: data for path, data in committed.items() if path.startswith(generated)}
     assert committed.keys() == written.keys(), "run `make sample`"
     assert [path for path in committed if committed[path] != written[path]] == [], (
         "run `make sample`"
@@ -70,7 +70,7 @@ def test_sample_network_is_identical_across_time_zones_and_hash_seeds(
     for seed, zone in (("1", "Asia/Kolkata"), ("4242", "America/Lima")):
         run_python(
             "-m",
-            "peer.demo.sample",
+            "tests.support.sample.generate",
             seed,
             cwd=tmp_path,
             PYTHONHASHSEED=seed,

@@ -17,12 +17,12 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peer.demo.nats_servers import LocalNatsServers
 from peer.scheduling.service import read_service_status
 from peer.storage.paths import select_identity
 from tests.support import scheduler_tools
 from tests.support.links import find_admit_commands
 from tests.support.peer_cli import PeerCli
+from tests.support.servers.local_nats import LocalNatsServers
 from tests.support.servers.nats_servers import running_servers
 
 pytestmark = pytest.mark.posix

@@ -10,13 +10,13 @@ import pytest
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.keys import load_key
 from peer.core.shared_folder import open_share
-from peer.demo.fixture import OffsetClock
 from peer.stewards.admission import build_next_roster
 from peer.stewards.signing import SigningSession, get_roster_and_draft
 from peer.stewards.store import FolderArchive
 from peer.storage.paths import select_identity
 from soma_protocol import DAY_MS
 from tests.support.peer_cli import PeerCli
+from tests.support.sample.network import OffsetClock
 from tests.support.servers.nats_servers import get_shared_server
 
 pytestmark = pytest.mark.integration

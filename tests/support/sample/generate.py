@@ -1,9 +1,9 @@
 """Generate the sample network, a real shared folder that is reproducible byte for byte.
 
-    python -m peer.demo.sample [DIR]                        regenerate sample_network
-    python -m peer.demo.sample --home HOME --network COPY   create a home for a copy
+    python -m tests.support.sample.generate [DIR]                       regenerate sample_network
+    python -m tests.support.sample.generate --home HOME --network COPY  create a home for a copy
 
-The sample is the result of `peer.demo.sample_script`, run with a fixed clock and deterministic
+The sample is the result of `tests.support.sample.script`, run with a fixed clock and deterministic
 entropy. Inboxes hold unread mail, including one forged message to core.
 Only the shared folder is under version control.
 
@@ -11,7 +11,7 @@ To use the sample's peers, copy the folder and create a new home for each copy. 
 behind its shared folder looks like a restored backup, and pauses.
 
     cp -r sample_network /tmp/copy
-    python -m peer.demo.sample --home /tmp/home --network /tmp/copy
+    python -m tests.support.sample.generate --home /tmp/home --network /tmp/copy
     peer inbox --home /tmp/home --as core
     peer tick --home /tmp/home --as core
     peer inbox --home /tmp/home --as core
@@ -33,15 +33,19 @@ import tempfile
 from collections.abc import Sequence
 from dataclasses import replace
 
-from peer.demo.common import AGENTS_FOLDER
-from peer.demo.fixture import STEWARD, DemoNetwork, OffsetClock
-from peer.demo.sample_script import ROUND_LEAD_MS, SCRIPT_DURATION_MS, SampleScript
+from peer.demo.run import AGENTS_FOLDER
 from peer.storage.paths import IdentityRole, list_identities, save_identity
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.signing import Signer
 from soma_registry import layout
+from tests.support.sample.network import STEWARD, DemoNetwork, OffsetClock
+from tests.support.sample.script import ROUND_LEAD_MS, SCRIPT_DURATION_MS, SampleScript
 
 FOLDER = "sample_network"
+GENERATED_FOLDERS = (
+    *("charter/", "orders/", "peers/"),
+    *(f"agents/{directory.name}/" for directory in AGENTS_FOLDER.iterdir()),
+)
 END_TIME_MS = 1_775_822_400_000  # 2026-04-10T12:00:00Z
 ROLES: tuple[IdentityRole, ...] = ("peers", "stewards")
 
@@ -88,7 +92,7 @@ def derive_demo_seed(name: str) -> bytes:
 def write_share(folder: str) -> None:
     """Write the sample's shared folder and agents to `folder`, replacing those of an earlier one.
 
-    Other entries, such as the README, are kept.
+    Other entries, such as the README and the scenario, are kept.
 
     Raises:
         UsageError: The path holds something other than a sample network.
@@ -98,7 +102,7 @@ def write_share(folder: str) -> None:
         _home, share = _run_script(scratch)
         ignore = shutil.ignore_patterns("__pycache__")
         shutil.copytree(AGENTS_FOLDER, os.path.join(share, "agents"), ignore=ignore)
-        for name in os.listdir(share):
+        for name in GENERATED_FOLDERS:
             if os.path.isdir(path := os.path.join(folder, name)):
                 shutil.rmtree(path)
         shutil.copytree(share, folder, dirs_exist_ok=True)
@@ -162,7 +166,9 @@ def _read_marker(folder: str) -> bytes:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Write the sample network or a home for it, and return the exit code."""
-    parser = argparse.ArgumentParser(prog="python -m peer.demo.sample", allow_abbrev=False)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.support.sample.generate", allow_abbrev=False
+    )
     parser.description = "Write the sample network, or a home for a copy of it."
     parser.add_argument("folder", nargs="?", metavar="DIR", help=f"default {FOLDER}")
     parser.add_argument(

@@ -5,7 +5,6 @@ The sample is a test fixture for other implementations, so its texts, order and 
 
 from __future__ import annotations
 
-from peer.demo.fixture import NEWCOMER, PEERS, DemoNetwork
 from soma_protocol import HOUR_MS
 from soma_protocol.messages import (
     Alert,
@@ -17,6 +16,7 @@ from soma_protocol.messages import (
     Note,
     Question,
 )
+from tests.support.sample.network import NEWCOMER, PEERS, DemoNetwork
 
 SCRIPT_DURATION_MS = 24 * HOUR_MS
 # A round starts this long before its nominal time, so that the last one ends before now.

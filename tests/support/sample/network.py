@@ -1,4 +1,4 @@
-"""A network in one process with an adjustable clock, for the sample and the simulated demos.
+"""A network in one process with an adjustable clock, for the sample.
 
 Every action uses the same functions as real commands do (create, join, admit, send, tick, halt).
 The clock, entropy and key seeds are injected, so the same script can run live or deterministically.
