@@ -114,7 +114,10 @@ def test_sample_contains_no_private_key_or_local_path(
         assert not [encoded for encoded in encodings if encoded in content], name
     local_paths = (root, tmp_path, fresh, Path.home(), sys.prefix, os.getcwd())
     assert not [local_path for local_path in local_paths if str(local_path).encode() in content]
-    assert not re.search(rb'"seed"|"(?:[A-Za-z]:)?[/\\]|/tmp/|/home/|/Users/', content)
+    assert not re.search(rb'"seed"|/tmp/|/home/|/Users/', content)
+    # In JSON, only a path starts with a backslash. The agents' Python strings have escapes.
+    documents = [data for path, data in read_all_files(fresh).items() if not path.endswith(".py")]
+    assert not re.search(rb'"(?:[A-Za-z]:)?[/\\]', b"\n".join(documents))
 
 
 @pytest.mark.integration
