@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from peer.daemon.bridges import HostedBridges
 from peer.governance.authorization import get_authorization
 from peer.governance.remote_members import list_open_links
+from peer.storage import state_keys
+from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.links import find_admit_commands
 
@@ -110,3 +114,30 @@ def test_each_steward_can_require_endorsement_and_change_that(lab: Machine, plan
     lab("network", "link", "remove", "plant")
     lab("tick")
     assert not get_open_links(lab, "kay")
+
+
+@pytest.mark.integration
+def test_service_forwards_a_new_agents_insight_at_once_and_then_stops_ticking(
+    lab: Machine, plant: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """LINK-22."""
+    monkeypatch.setattr("peer.daemon.alerts._BRIDGE_SPEEDUP", 1_000_000)
+    plant(*begin_link(lab, plant))
+    with lab.open("kay") as host, closing(HostedBridges(host)) as bridges:
+
+        def poll(times: int) -> int:
+            """Poll the bridge, and return the number of ticks that it has had so far."""
+            for _ in range(times):
+                bridges._next_poll_ms = 0
+                bridges.tick_due()
+            with lab.open("plant") as bridge:
+                return bridge.home.state.get(state_keys.TICK)
+
+        plant.add_agent("ben")
+        poll(2)
+        for text in ("the first fact", "the second fact"):
+            insight_id = plant("knowledge", "add", text, "--as", "ben").stdout.strip()
+            poll(1)
+            with lab.open("plant") as bridge:
+                assert homes.get_node(bridge, insight_id)
+        assert poll(1) == poll(3)

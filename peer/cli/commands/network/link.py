@@ -111,8 +111,9 @@ def add_link(
         set_endorsement(stewards.open(cluster), target, is_required=endorsement)
         _print_link(invocation, {cluster, target})
         return
-    clusters = {cluster, _begin_link(invocation, stewards, target, name, endorsement)}
-    _print_link(invocation, clusters, _schedule_bridge(invocation))
+    remote = _begin_link(invocation, stewards, target, name, endorsement)
+    send_hint = f"to message a peer in that cluster: `peer send NAME@{remote} TEXT`"
+    _print_link(invocation, {cluster, remote}, _schedule_bridge(invocation), send_hint)
 
 
 class _Stewards:
