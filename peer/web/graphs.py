@@ -95,7 +95,7 @@ def draw_graph(nodes: Sequence[Node], edges: Sequence[Edge], *, in_columns: bool
     ]
     widths = [0.0] * (max(layer for layer, _ in cells) + 1)
     for (layer, _), (label, detail) in zip(cells, texts, strict=True):
-        char_count = max(len(label), len(detail) * 0.8)  # The second line is smaller.
+        char_count = max(len(label), len(detail) * 0.9)  # The second line is smaller.
         widths[layer] = max(widths[layer], round(char_count * _CHAR_WIDTH + _PADDING))
     grid = _Grid(widths, in_columns=in_columns)
     boxes = [
@@ -164,7 +164,9 @@ class _Grid:
             x, y = self._find_port(source, is_exit=True)
             end_x, end_y = self._find_port(target, is_exit=target[0] <= source[0])
             if self._in_columns:
-                middle = x + _COLUMN_GAP * 0.7 if target[0] <= source[0] else (x + end_x) / 2
+                # Within a column, a longer arc bulges further, which keeps the arcs apart.
+                bulge = min(16 + abs(end_y - y) / 6, _COLUMN_GAP * 1.2)
+                middle = x + bulge if target[0] <= source[0] else (x + end_x) / 2
                 controls = f"{middle:g} {y:g} {middle:g} {end_y:g}"
             else:
                 controls = f"{x:g} {(y + end_y) / 2:g} {end_x:g} {(y + end_y) / 2:g}"
