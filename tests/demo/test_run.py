@@ -29,7 +29,7 @@ def list_processes(folder: Path) -> list[int]:
     return [pid for home in homes for pid in find_processes_by_variable("PEER_HOME", home)]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.posix
 def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None:
     user = tmp_path / "user"
@@ -85,9 +85,12 @@ def test_demo_that_is_stopped_during_a_turn_leaves_no_process(
 ) -> None:
     peer = PeerCli(tmp_path)
     folder = tmp_path / "demo"
-    with subprocess.Popen(peer.build_argv("demo", folder), env=peer.environment) as demo:
+    command = peer.build_argv("demo", str(folder))
+    with subprocess.Popen(command, env=peer.environment, stdout=subprocess.PIPE, text=True) as demo:
+        assert any("peer send lead" in line for line in demo.stdout or ())
         wait_until(lambda: any(folder.glob("shop/home/peers/*/turns/1")))
         demo.send_signal(signal_number)
+        assert "peer status" not in demo.communicate()[0]
     assert demo.returncode != 0
     assert list_processes(folder) == []
 

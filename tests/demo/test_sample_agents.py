@@ -23,7 +23,7 @@ case "$1" in *"Never invent a figure"*"prices in euros"*) echo drafted;; *) exit
 def test_copied_agents_answer_after_the_commands_of_the_readme(root: Path, tmp_path: Path) -> None:
     search_path = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])
     peer = PeerCli(tmp_path, {"HOME": str(tmp_path), "PATH": search_path})
-    peer("init", peer.share, "--no-passphrase", "--every", "never")
+    peer("init", str(peer.share), "--no-passphrase", "--every", "never")
     readme = (root / "sample_network/README.md").read_text(encoding="utf-8")
     commands, _ = re.findall(r"(?s)```sh\n(.*?)```", readme)
 
@@ -35,7 +35,7 @@ def test_copied_agents_answer_after_the_commands_of_the_readme(root: Path, tmp_p
     engine = tmp_path / "engine"
     engine.write_text(ENGINE)
     engine.chmod(0o755)
-    peer("config", "set", "engines.model", engine)
-    writer = tmp_path / "agents/writer"
+    peer("config", "set", "engines.model", str(engine))
+    writer = str(tmp_path / "agents/writer")
     peer("agent", "add", "writer", writer, "--engine", "model", "--no-sandbox", "--yes")
     assert "drafted" in peer("send", "writer", "Announce the sale.", "--wait", "answer").stdout
