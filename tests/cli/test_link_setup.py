@@ -55,10 +55,10 @@ def list_facts(machine: Machine) -> set[tuple[str, bool]]:
     return {(hit["from"], hit["unverified"]) for hit in hits if "@" in hit["from"]}
 
 
-def get_open_links(machine: Machine, name: str) -> frozenset[str]:
+def get_open_links(machine: Machine, name: str) -> set[str]:
     """Return the links whose insights a peer's agents get on reputation."""
     with machine.open(name) as peer:
-        return list_open_links(get_authorization(peer).roster)
+        return set(list_open_links(get_authorization(peer).roster))
 
 
 @pytest.mark.integration
