@@ -83,7 +83,7 @@ BUGS = (
     Bug(
         "automatic-reply-loop",
         "Lets handlers reply to automatic messages.",
-        (Edit("peer.tick.effects:_check_loop_rules", "if not item.head.auto or", "if True or"),),
+        (Edit("peer.tick.effects:_check_loop_rules", "if not item.head.auto:", "if True:"),),
         scenario="reply-loops",
     ),
     Bug(
