@@ -32,6 +32,7 @@ from soma_protocol.records import replace
 from soma_protocol.signing import Signer
 from soma_registry import inbox
 from soma_registry.layout import PageName
+from tests.support import homes
 
 CLUSTER = "lab"
 STEWARD = "kay"
@@ -154,9 +155,8 @@ class DemoNetwork:
     def reply(self, author: str, id: str, body: Body) -> str:
         """Mark message `id` as read by `author`, reply with `body`, and return the reply's id."""
         peer = self.peers[author]
-        message = peer.home.messages.get(id)
-        with peer.home.transaction():
-            peer.home.messages.mark_read([message.row_id], self.clock.wall_ms())
+        message = homes.get_message(peer, id)
+        homes.mark_read(peer, [message.row_id], self.clock.wall_ms())
         to = peer.short_name(message.author)
         return send_items(peer, [to], [body], re=message.id, thread=message.thread).ids[0]
 
