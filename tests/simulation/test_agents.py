@@ -148,13 +148,16 @@ def test_result_depends_on_the_seed_but_not_on_which_homes_stay_in_memory(
 ) -> None:
     scenario = Scenario(
         duration="3h",
-        agents=[AgentGroup("scout", answer, count=3)],
+        clusters=[Cluster("main"), Cluster("far")],
+        links=[("main", "far")],
+        agents=[AgentGroup("scout", lambda turn: turn.share(answer(turn)), count=3)],
         messages=[OwnerMessage("scout", "Ready?", every="1h")],
     )
     result = simulate(scenario, seed=1)
-    assert len({turn.summary for turn in result.turns}) == 9
-    assert simulate(scenario, seed=2).turns[0].summary != result.turns[0].summary
-    monkeypatch.setattr(network, "MAX_OPEN_HOMES", 1)
+    assert len({insight.text for insight in result.insights if "far" in insight.reached_s}) == 9
+    assert simulate(scenario, seed=2).insights[0].text != result.insights[0].text
+    monkeypatch.setattr(network, "MAX_OPEN_HOMES", 2)
+    monkeypatch.setattr(network, "ROTATING_HOMES", 2)
     assert simulate(scenario, seed=1) == result
 
 

@@ -32,7 +32,9 @@ from soma_protocol.governance.documents import Goal
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, root_fingerprint
 
-MAX_OPEN_HOMES = 128  # Each takes a few megabytes.
+MAX_OPEN_HOMES = 128  # Each takes 3 MB, and several times that in a large network.
+# Peers tick in rotation, so if their homes do not all fit, keeping many open gains nothing.
+ROTATING_HOMES = 24
 # A run must depend neither on this machine's time zone nor on its embedding model.
 _SETTINGS = build_settings({"schedule.zone": "UTC", "memory.semantic": "no", "memory.learn": "no"})
 
@@ -51,17 +53,19 @@ class Node:
     Attributes:
         roles: Its roles in the roster.
         function: An agent's function.
+        partner: The other identity of a bridge.
         due_ms: The simulated time of its next tick, or None if none is scheduled.
     """
 
     peer: LocalPeer
     roles: tuple[str, ...]
     function: TurnFunction | None = None
+    partner: Node | None = None
     due_ms: int | None = None
 
 
 class HomePool:
-    """Keeps the homes of the latest active agents in memory, and the others in files."""
+    """Keeps the homes of the latest active peers in memory, and the others in files."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
@@ -70,16 +74,19 @@ class HomePool:
         self._saved_nodes: set[Node] = set()
 
     def load(self, node: Node) -> None:
-        """Make a peer's home usable until the next call. Only those of agents are ever closed."""
-        if node.function is None:
-            return
+        """Make a peer's home usable until the next call, and that of its partner."""
+        for member in filter(None, (node, node.partner)):
+            self._open(member)
+        is_large = len(self._open_nodes) + len(self._saved_nodes) > MAX_OPEN_HOMES
+        while is_large and len(self._open_nodes) > ROTATING_HOMES:
+            self._save(next(iter(self._open_nodes)))
+
+    def _open(self, node: Node) -> None:
         if node in self._saved_nodes:
             self._saved_nodes.remove(node)
             node.peer.home = restore_home((self._folder / node.peer.address).read_bytes())
         self._open_nodes.pop(node, None)
         self._open_nodes[node] = None
-        if len(self._open_nodes) > MAX_OPEN_HOMES:
-            self._save(next(iter(self._open_nodes)))
 
     def _save(self, node: Node) -> None:
         home = node.peer.home

@@ -150,11 +150,12 @@ class _Simulation:
             cluster.share.on_write = partial(self._notice_write, cluster)
             cluster.add_node(OWNER)
         for first, second in scenario.links:
-            ends = [
-                self._clusters[here].add_node(BRIDGE_PREFIX + there, LINK_ROLE_PREFIX + there).peer
+            near, far = (
+                self._clusters[here].add_node(BRIDGE_PREFIX + there, LINK_ROLE_PREFIX + there)
                 for here, there in ((first, second), (second, first))
-            ]
-            ends[0].linked[second], ends[1].linked[first] = ends[1], ends[0]
+            )
+            near.partner, far.partner = far, near
+            near.peer.linked[second], far.peer.linked[first] = far.peer, near.peer
         for cluster in self._clusters.values():
             nodes = [*cluster.nodes.values()]
             linked = [name for node in nodes for name in node.peer.linked]
@@ -253,6 +254,7 @@ class _Simulation:
         body = build_message_body(message.kind, message.text)
         for group, address in self._scenario.find_agents(message.to):
             owner = self._clusters[group.cluster].nodes[OWNER]
+            self._homes.load(owner)
             send_items(owner.peer, [owner.peer.short_name(address)], [body])
             self._notice_items(owner)
         if message.every:
@@ -279,6 +281,7 @@ class _Simulation:
     def _sample_reputations(self) -> None:
         for cluster in self._clusters.values():
             owner = cluster.nodes[OWNER]
+            self._homes.load(owner)
             self._tick(owner)
             self._recorder.sample_reputations(owner.peer, self._now_ms // 1000)
 
@@ -341,8 +344,8 @@ class _Simulation:
             run_tick(node.peer)
             has_ticked = True
         self._notice_items(node)
-        for cluster, remote in node.peer.linked.items():
-            self._notice_items(self._clusters[cluster].nodes[remote.name])
+        if node.partner is not None:
+            self._notice_items(node.partner)
         return has_ticked
 
     def _take_turn(self, node: Node, function: TurnFunction) -> None:
