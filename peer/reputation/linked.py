@@ -3,31 +3,35 @@
 Only the ratings of the local cluster's trusted peers count, so linked authors cannot promote each
 other. An author is in one of three states:
 
-- *Discredited* (`soma_protocol.reputation.is_discredited`): it is never read.
+- *Ignored*, if it is discredited (`soma_protocol.reputation.is_discredited`), or if its latest
+  insights were all wrong. A long good record therefore buys no more lies than a short one.
 - *Established*, with a score above `ESTABLISHED_SCORE`: it is read freely.
 - *On probation*, as every new author is. All such authors behind one link share `PROBATION_PLACES`
-  insights in a briefing, and each of them that was just rated as wrong closes one place. Fifty new
+  insights in a briefing, and each of them that was rated as wrong closes one place. Fifty new
   identities therefore get the same room as one, and lose it sooner.
 
 Two refinements keep liars from shutting honest newcomers out. An error closes no place for the
-authors that arrived on an earlier day. And an author that has just become established reopens a
-place for those that arrived on the same day.
+authors that arrived on an earlier day. And an established author reopens a place for those that
+arrived on the same day. Both effects fade, so a link that only lies gets about one try a day.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 
 from peer.governance.remote_members import list_open_links
+from peer.reputation.evidence import Evidence
 from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.governance.documents import Roster
 from soma_protocol.relay import cluster_of
 
 ESTABLISHED_SCORE = 0.6  # One good rating gives 0.67, and as many good as bad ones give 0.5.
+MAX_ERROR_STREAK = 3  # An author is ignored after this many wrong insights in a row...
+STREAK_DAYS = 7  # ...until they are this old.
 PROBATION_PLACES = 3
-RECENT_DAYS = 2  # A rating affects the places on its own day and on the next.
+PLACE_HALF_LIFE_DAYS = 2.0  # Of the effect that an error or a success has on the places.
 
 
 class LinkedAuthors:
@@ -43,12 +47,11 @@ class LinkedAuthors:
         self._arrivals = scorer.home.knowledge.list_forwarded_authors()
         roster = scorer.circle.roster
         self._links = self._find_open_links(roster) if roster and self._arrivals else {}
-        readable = {author for author in self._links if not scorer.is_discredited(author)}
+        readable = {author for author in self._links if not self._is_ignored(author)}
         self.established = {
             author for author in readable if self.get_score(author) > ESTABLISHED_SCORE
         }
-        self._failed = list(filter(self._has_recent_error, self._links.keys() - self.established))
-        self._promoted = list(filter(self._has_only_recent_ratings, self.established))
+        self._closed_places = self._count_closed_places()
         self._used_places = Counter[str]()
         self.on_probation = set(filter(self._has_place, readable - self.established))
 
@@ -73,23 +76,39 @@ class LinkedAuthors:
                 placed.append(insight)
         return placed
 
+    def _is_ignored(self, author: str) -> bool:
+        balances: dict[str, int] = Counter()
+        ages: dict[str, int] = {}
+        for entry in self._scorer.list_counted_evidence(author):
+            balances[entry.subject] += 1 if entry.good else -1
+            ages[entry.subject] = max(ages.get(entry.subject, 0), entry.age_days)
+        streak_days = min([STREAK_DAYS, *(ages[key] for key in ages if balances[key] > 0)])
+        streak = sum(balances[key] < 0 and ages[key] < streak_days for key in ages)
+        return streak >= MAX_ERROR_STREAK or self._scorer.is_discredited(author)
+
     def _has_place(self, author: str) -> bool:
-        link, day = self._links[author], self._arrivals[author].day
+        link = self._links[author]
+        closed = self._closed_places[link, self._arrivals[author].day]
+        return self._used_places[link] + closed < PROBATION_PLACES
 
-        def list_arrival_days(others: Iterable[str]) -> list[int]:
-            return [self._arrivals[other].day for other in others if self._links[other] == link]
-
-        closed = sum(other_day <= day for other_day in list_arrival_days(self._failed))
-        reopened = list_arrival_days(self._promoted).count(day)
-        return self._used_places[link] + max(closed - reopened, 0) < PROBATION_PLACES
-
-    def _has_recent_error(self, author: str) -> bool:
-        evidence = self._scorer.list_counted_evidence(author)
-        return any(not entry.good and entry.age_days < RECENT_DAYS for entry in evidence)
-
-    def _has_only_recent_ratings(self, author: str) -> bool:
-        evidence = self._scorer.list_counted_evidence(author)
-        return all(entry.age_days < RECENT_DAYS for entry in evidence)
+    def _count_closed_places(self) -> dict[tuple[str, int], float]:
+        """Return the number of places that are closed to authors, by link and day of arrival."""
+        errors: dict[tuple[str, int], float] = defaultdict(float)
+        successes: dict[tuple[str, int], float] = defaultdict(float)
+        for author, link in self._links.items():
+            group = link, self._arrivals[author].day
+            evidence = self._scorer.list_counted_evidence(author)
+            if author in self.established:  # Its success dates from its first rating.
+                successes[group] += min(map(_fade, evidence))
+            else:
+                errors[group] += max(
+                    (_fade(entry) for entry in evidence if not entry.good), default=0
+                )
+        closed = {}
+        for link, day in errors:
+            total = sum(count for key, count in errors.items() if key[0] == link and key[1] <= day)
+            closed[link, day] = max(total - successes[link, day], 0)
+        return closed
 
     def _find_open_links(self, roster: Roster) -> dict[str, str]:
         """Return the link that answers for each author, if it requires no endorsement.
@@ -105,3 +124,8 @@ class LinkedAuthors:
             if open_routes := sorted(open_links.intersection(routes)):
                 links[author] = open_routes[0]
         return links
+
+
+def _fade(entry: Evidence) -> float:
+    """Return the share of a rating's effect on the places that remains, from 0 to 1."""
+    return float(0.5 ** (entry.age_days / PLACE_HALF_LIFE_DAYS))

@@ -19,7 +19,7 @@ from peer.knowledge.relevance import Scope
 from peer.knowledge.selection.selector import select_insights
 from peer.knowledge.selection.situation import Situation
 from peer.mail.send import send_items
-from peer.reputation.linked import PROBATION_PLACES, RECENT_DAYS
+from peer.reputation.linked import PROBATION_PLACES
 from peer.stewards.admission import sign_next_roster, unlink_cluster
 from peer.stewards.signing import get_roster_and_draft
 from soma_protocol import DAY_MS
@@ -157,9 +157,8 @@ def test_errors_of_new_identities_hold_back_no_older_author_and_expire() -> None
     team.publish("pia", FACT)
     team.publish("late", "The Belzan crane lifts nine tonnes.")
     assert [row["from"] for row in team.brief("ada")] == ["pia@plant"]
-    for _ in range(RECENT_DAYS):
-        team.lab.clock.advance(DAY_MS)
-        team.sync()
+    team.lab.clock.advance(DAY_MS)
+    team.sync()
     rows = team.brief("ada", "How many tonnes does the Belzan crane lift?")
     assert [row["from"] for row in rows] == ["late@plant"]
 
