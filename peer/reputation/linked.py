@@ -28,8 +28,8 @@ from soma_protocol.governance.documents import Roster
 from soma_protocol.relay import cluster_of
 
 ESTABLISHED_SCORE = 0.6  # One good rating gives 0.67, and as many good as bad ones give 0.5.
-MAX_ERROR_STREAK = 3  # An author is ignored after this many wrong insights in a row...
-STREAK_DAYS = 7  # ...until they are this old.
+MAX_ERROR_STREAK = 3  # An author is ignored after this many wrong insights in a row.
+STREAK_DAYS = 7  # Older insights do not count towards that.
 PROBATION_PLACES = 3
 PLACE_HALF_LIFE_DAYS = 2.0  # Of the effect that an error or a success has on the places.
 
@@ -77,6 +77,7 @@ class LinkedAuthors:
         return placed
 
     def _is_ignored(self, author: str) -> bool:
+        """Return whether an author is discredited, or often wrong since its last good day."""
         balances: dict[str, int] = Counter()
         ages: dict[str, int] = {}
         for entry in self._scorer.list_counted_evidence(author):
@@ -98,12 +99,11 @@ class LinkedAuthors:
         for author, link in self._links.items():
             group = link, self._arrivals[author].day
             evidence = self._scorer.list_counted_evidence(author)
-            if author in self.established:  # Its success dates from its first rating.
-                successes[group] += min(map(_fade, evidence))
-            else:
-                errors[group] += max(
-                    (_fade(entry) for entry in evidence if not entry.good), default=0
-                )
+            if author not in self.established:
+                bad_ratings = [entry for entry in evidence if not entry.good]
+                errors[group] += max(map(_fade, bad_ratings), default=0)
+            elif len(evidence) > 1:  # A single good rating may be a mistake.
+                successes[group] += min(map(_fade, evidence))  # It dates from the first one.
         closed = {}
         for link, day in errors:
             total = sum(count for key, count in errors.items() if key[0] == link and key[1] <= day)

@@ -19,7 +19,12 @@ from peer.knowledge.relevance import Scope
 from peer.knowledge.selection.selector import select_insights
 from peer.knowledge.selection.situation import Situation
 from peer.mail.send import send_items
-from peer.reputation.linked import PROBATION_PLACES
+from peer.reputation.linked import (
+    ESTABLISHED_SCORE,
+    MAX_ERROR_STREAK,
+    PROBATION_PLACES,
+    STREAK_DAYS,
+)
 from peer.stewards.admission import sign_next_roster, unlink_cluster
 from peer.stewards.signing import get_roster_and_draft
 from soma_protocol import DAY_MS
@@ -79,7 +84,7 @@ class LinkedTeam:
 
     def brief(self, name: str = "ada", text: str = "Hello", verdict: Any = None) -> Sequence[Row]:
         """Return the linked insights of an agent's turn, which gives each of them a verdict."""
-        rows = []
+        rows: list[Row] = []
 
         def record(turn: Turn) -> None:
             self.prompt = turn.prompt
@@ -130,6 +135,25 @@ def test_author_that_earns_trust_and_then_lies_is_no_longer_shown() -> None:
     assert team.brief("ada", QUESTION) == team.search("ben") == []
 
 
+def test_three_errors_in_a_row_outweigh_a_long_record_for_a_week() -> None:
+    """TRUST-5."""
+    team = LinkedTeam("pia")
+    for number in range(5):
+        team.publish("pia", *(f"Kiln {number}{letter} is free." for letter in "abc"))
+        for name in READERS:
+            team.brief(name, verdict="helped")
+    team.lab.clock.advance(DAY_MS)
+    team.sync()
+    team.publish("pia", *list_lies(MAX_ERROR_STREAK))
+    team.brief("ada", verdict="wrong")
+    team.publish("pia", FACT)
+    assert team.brief("ben", QUESTION) == []
+    for _ in range(STREAK_DAYS):
+        team.lab.clock.advance(DAY_MS)
+        team.sync()
+    assert team.brief("ben", QUESTION)[0]["score"] > ESTABLISHED_SCORE
+
+
 @pytest.mark.parametrize("count", [1, 8])
 def test_many_new_identities_get_the_places_of_one(count: int) -> None:
     """TRUST-6."""
@@ -140,7 +164,7 @@ def test_many_new_identities_get_the_places_of_one(count: int) -> None:
         team.publish(name, Endorsement(), re=insight_id)
     rows = team.brief("ada", QUESTION, "wrong")
     assert [row["score"] for row in rows] == [0.5] * PROBATION_PLACES
-    assert len(team.brief("ben", QUESTION)) == (PROBATION_PLACES - 1 if count == 1 else 0)
+    assert team.brief("ben", QUESTION) == []
 
 
 def test_errors_of_new_identities_hold_back_no_older_author_and_expire() -> None:
@@ -168,7 +192,8 @@ def test_established_author_reopens_a_place_for_those_that_arrived_with_it() -> 
     fakes = [f"fake{number}" for number in range(PROBATION_PLACES)]
     team = LinkedTeam("pia", "quin", *fakes)
     team.publish("pia", "The Dorfen kiln needs an hour to cool.")
-    team.brief("ada", verdict="helped")
+    for name in READERS:
+        team.brief(name, verdict="helped")
     for number, name in enumerate(fakes):
         team.publish(name, *list_lies(1, number))
     assert len(team.brief("ada", verdict="wrong")) == PROBATION_PLACES

@@ -1,0 +1,32 @@
+"""Reputation alone gets the facts of three clusters to the agents that need them, despite liars."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.reputation.scores import ReputationScorer
+from soma_protocol.reputation import Reputation
+from tests.support.gossip_week import GossipWeek
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("seed", range(1, 11))
+def test_needed_facts_arrive_and_lies_do_not_on_the_last_day(seed: int) -> None:
+    """TRUST-5, TRUST-6."""
+    last_day = GossipWeek(seed).run()[-1]
+    assert last_day.is_success, last_day
+
+
+def test_week_fails_without_gossip() -> None:
+    last_day = GossipWeek(1).run(is_linked=False)[-1]
+    assert not last_day.is_success, last_day
+
+
+def test_week_fails_without_reputation(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ReputationScorer, "get_reputation", lambda *_: Reputation())
+    monkeypatch.setattr(ReputationScorer, "list_counted_evidence", lambda *_: [])
+    monkeypatch.setattr(ReputationScorer, "is_discredited", lambda *_: False)
+    last_day = GossipWeek(1).run()[-1]
+    print(last_day)
+    assert not last_day.is_success, last_day
