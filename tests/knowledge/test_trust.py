@@ -10,7 +10,7 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.muting import set_muted
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.feedback import record_feedback
-from peer.knowledge.trust import filter_trustworthy
+from peer.knowledge.trust import filter_for_agent, filter_trustworthy
 from peer.views.reputation import describe_reputation, list_experts, list_reputations
 from soma_protocol.messages import Dispute, Endorsement
 from tests.support import homes
@@ -80,19 +80,21 @@ def test_insight_signed_with_a_compromised_key_is_not_trustworthy() -> None:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("has_pinned_roots", [True, False])
-def test_forwarded_insight_needs_an_endorsement_and_a_verified_author(
+def test_search_of_a_session_needs_an_endorsement_and_a_verified_author(
     has_pinned_roots: bool,
 ) -> None:
-    """TRUST-1, LINK-20."""
+    """TRUST-7, LINK-20."""
     lab, eu = networks = make_linked_clusters("lab", "eu", roots=has_pinned_roots)
     lab.form_squad()
     [insight] = publish(eu, "ada")
     run_all_rounds(networks, 6)
-    assert not is_trustworthy(lab.peers["core"], insight)
+    core = lab.peers["core"]
+    nodes = homes.get_nodes(core, [insight])
+    assert not filter_for_agent(core, nodes)
     lab.send("ada", "all", Endorsement(), re=insight)
     run_all_rounds(networks, 1)
-    core = lab.peers["core"]
-    assert is_trustworthy(core, insight) == has_pinned_roots
+    assert bool(filter_for_agent(core, nodes)) == has_pinned_roots
+    assert not is_trustworthy(core, insight)
     reader = Peer("", core.identity, local=core)
     [hit] = reader.recall("fact", kinds="insight", hybrid=False).hits
     assert hit.unverified != has_pinned_roots

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from peer.reputation import linked
 from peer.reputation.scores import ReputationScorer
-from soma_protocol.reputation import Reputation
 from tests.support.gossip_week import GossipWeek
 
 pytestmark = pytest.mark.slow
@@ -24,9 +24,9 @@ def test_week_fails_without_gossip() -> None:
 
 
 def test_week_fails_without_reputation(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ReputationScorer, "get_reputation", lambda *_: Reputation())
-    monkeypatch.setattr(ReputationScorer, "list_counted_evidence", lambda *_: [])
+    """Every linked author counts as established, whatever its ratings."""
+    monkeypatch.setattr(linked, "ESTABLISHED_SCORE", 0)
+    monkeypatch.setattr(linked, "STREAK_DAYS", 0)
     monkeypatch.setattr(ReputationScorer, "is_discredited", lambda *_: False)
     last_day = GossipWeek(1).run()[-1]
-    print(last_day)
     assert not last_day.is_success, last_day
