@@ -89,7 +89,7 @@ def test_search_of_a_session_needs_an_endorsement_and_a_verified_author(
     [insight] = publish(eu, "ada")
     run_all_rounds(networks, 6)
     core = lab.peers["core"]
-    nodes = homes.get_nodes(core, [insight])
+    nodes = homes.get_nodes(core, [insight]).values()
     assert not filter_for_agent(core, nodes)
     lab.send("ada", "all", Endorsement(), re=insight)
     run_all_rounds(networks, 1)
