@@ -129,7 +129,7 @@ class Turn:
         return self._peer.alert(text, severity=severity).ids[0]
 
     def announce(self, text: str, *, goals: Iterable[str] = ()) -> list[Row]:
-        """Tell the team what the agent is working on, and for which goals.
+        """Announce the agent's current work to the team, with the goals that it serves.
 
         Returns:
             Up to three pieces of teammates' work that overlap it, with `id`, `from` and `text`.

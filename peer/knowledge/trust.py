@@ -4,7 +4,7 @@
 those of linked clusters. The rules, in order:
 
 1. A trusted peer wrote the insight, or the person behind a trusted peer endorsed it. An agent's
-   feedback never qualifies an insight, so an agent cannot be talked into granting trust. A lesson
+   feedback never qualifies a local insight, so it cannot be talked into granting trust. A lesson
    counts as written by its author and by each of its contributors, of which none may be
    discredited (LESSON-4). For an agent that reads linked insights, the reputation of a linked
    author can take the place of trust (TRUST-5).
@@ -35,9 +35,7 @@ from peer.core.local_peer import LocalPeer
 from peer.governance.authorization import get_authorization
 from peer.governance.muting import is_muted
 from peer.governance.remote_members import ForwardedAuthors
-from peer.governance.trusted_peers import (
-    is_asked_for_untrusted_peer,
-)
+from peer.governance.trusted_peers import is_asked_for_untrusted_peer
 from peer.reputation.linked import LinkedAuthors
 from peer.reputation.scores import ReputationScorer
 from peer.storage import state_keys

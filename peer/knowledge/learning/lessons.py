@@ -125,7 +125,7 @@ def _list_open_requests(peer: LocalPeer) -> list[LessonCue]:
 
 
 def complete_lesson(peer: LocalPeer, body: Insight) -> tuple[Insight, list[LessonCue]]:
-    """Give an insight that answers a request its error trigger. A repository's stays local.
+    """Add the error trigger to a requested lesson, and keep a repository's lesson local.
 
     Returns:
         The insight to publish, and the cues to close afterwards. Of several open requests, it

@@ -75,7 +75,7 @@ def simulate(
     seed: int = 1,
     on_progress: ProgressCallback | None = None,
 ) -> SimulationResult:
-    """Run Python agents as real peers on a simulated clock, and return what has happened.
+    """Run Python agents as real peers on a simulated clock, and return the run's record.
 
     The functions run in this process, without a sandbox. An exception in one, including
     `SystemExit`, is a failed turn. The peers exist only in memory and in temporary files. During
@@ -151,8 +151,8 @@ class _Simulation:
             cluster.add_node(OWNER)
         for first, second in scenario.links:
             near, far = (
-                self._clusters[here].add_node(BRIDGE_PREFIX + there, LINK_ROLE_PREFIX + there)
-                for here, there in ((first, second), (second, first))
+                self._clusters[local].add_node(BRIDGE_PREFIX + remote, LINK_ROLE_PREFIX + remote)
+                for local, remote in ((first, second), (second, first))
             )
             near.partner, far.partner = far, near
             near.peer.linked[second], far.peer.linked[first] = far.peer, near.peer

@@ -176,23 +176,6 @@ class DocumentStore(Store):
         )
         return [StoredDocument(*row) for row in rows]
 
-    def list_by_version(self, type_: str, scope: str, number: int) -> list[StoredDocument]:
-        """Return the documents that share one version, in order of digest.
-
-        Args:
-            type_: The document type.
-            scope: The exact scope.
-            number: The version.
-        """
-        rows = self._db.read(
-            f"SELECT {_COLUMNS} FROM document"
-            " WHERE type = ? AND scope = ? AND number = ? ORDER BY hash",
-            type_,
-            scope,
-            number,
-        )
-        return [StoredDocument(*row) for row in rows]
-
     def list_metadata(self) -> list[StoredDocument]:
         """Return all stored documents with an empty `data` field, in order of digest."""
         rows = self._db.read("SELECT hash, type, scope, number, x'', keys FROM document")

@@ -50,15 +50,6 @@ class MisbehaviourStore(Store):
             DAY_MS,
         )
 
-    def list_for_peer(self, offender: str) -> list[MisbehaviourProof]:
-        """Return the proofs against one peer, oldest first."""
-        rows = self._db.read_cached(
-            "SELECT offender, kind, key, day FROM misbehaviour WHERE offender = ?"
-            " ORDER BY day, key, kind",
-            offender,
-        )
-        return [MisbehaviourProof(*row) for row in rows]
-
     def list_all(self) -> list[MisbehaviourProof]:
         """Return all proofs, sorted by offender and then by age."""
         rows = self._db.read_cached(

@@ -9,7 +9,6 @@ from peer.storage.governance.approvals import ApprovalRecord
 from peer.storage.governance.documents import StoredDocument
 from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from peer.storage.knowledge.index import NodeFilter
-from peer.storage.knowledge.relays import PendingForward
 from peer.storage.knowledge.uses import UseRecord
 from peer.storage.neighbours import Neighbour
 from soma_protocol.governance.documents import DocumentHead
@@ -167,11 +166,6 @@ def list_bridges(owner: HomeOwner, item_id: str) -> list[str]:
 def find_relays(owner: HomeOwner, ids: Sequence[str], bridge: str) -> list[str]:
     """Return the ids of the relays in which a bridge forwarded these items."""
     return _get_home(owner).relays.find_relays(ids, bridge)
-
-
-def list_pending_forwards(owner: HomeOwner, item_id: str) -> list[tuple[str, PendingForward]]:
-    """Return (source cluster, pending forward) pairs for an item."""
-    return _get_home(owner).relays.list_pending(item_id)
 
 
 def list_documents(owner: HomeOwner, type_: str) -> list[StoredDocument]:
