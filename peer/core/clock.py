@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Protocol
 
 from peer.platform.system import read_boot_id
@@ -86,3 +88,16 @@ class SystemEntropy:
 def sleep_ms(duration_ms: int) -> None:
     """Block the calling thread for the given number of milliseconds."""
     time.sleep(duration_ms / 1000)
+
+
+@contextmanager
+def seed_random_module(seed: int | str) -> Iterator[None]:
+    """Seed the module `random` for a user's code in a simulation, and restore it afterwards."""
+    import random  # noqa: PLC0415 - every command loads this module
+
+    state = random.getstate()
+    random.seed(seed)
+    try:
+        yield
+    finally:
+        random.setstate(state)

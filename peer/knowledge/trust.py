@@ -114,14 +114,19 @@ class LinkedFilter:
         return node.author in self.authors.established or node.author in self.authors.on_probation
 
 
-def record_linked_input(peer: LocalPeer) -> None:
-    """Mark an agent's later insights, if its turn may read linked ones. Requires a transaction.
+def record_linked_input(peer: LocalPeer, briefed: Iterable[KnowledgeNode]) -> None:
+    """Mark an agent's later insights if linked text can reach its turn. Requires a transaction.
 
     The mark is permanent, because the agent's notes can keep the text (TRUST-7).
+
+    Args:
+        peer: The agent.
+        briefed: The insights of its briefing, whose authors may have repeated such text.
     """
     roster = get_authorization(peer).roster
     is_linked = bool(roster and roster.linked) or peer.home.knowledge.has_forwarded_items()
-    if is_linked and load_agent_config(peer.home).reads_linked_insights:
+    may_read = is_linked and load_agent_config(peer.home).reads_linked_insights
+    if may_read or any(map(has_linked_input, briefed)):
         peer.home.state.put(state_keys.HAS_LINKED_INPUT, 1)
 
 

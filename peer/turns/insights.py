@@ -35,20 +35,12 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row]
         peer: The agent.
         subjects: The texts that the turn is about, such as its messages.
     """
-    with peer.home.transaction(durable=False):
-        record_linked_input(peer)
     knowledge = peer.home.knowledge
     newest_row_id = knowledge.get_newest_row_id()
-    if peer.settings.memory.inject != "yes" or not knowledge.count(0, newest_row_id, "insight"):
-        return [], 0
-    peer.home.knowledge_index.update(peer.progress)
     finder = _InsightFinder(peer)
-    subjects = [*filter(None, subjects)][:MAX_SUBJECTS]
-    linked_matches = finder.match_linked(subjects)
-    matches = _interleave([finder.match_team(subject) for subject in subjects])
-    new_linked, further_count = finder.list_new_linked({node.id for node in linked_matches})
-    candidates = [*matches, *linked_matches, *finder.list_new_team(), *new_linked]
-    nodes = {node.id: node for node in candidates}.values()
+    has_insights = knowledge.count(0, newest_row_id, "insight")
+    is_enabled = peer.settings.memory.inject == "yes" and has_insights
+    nodes, further_count = finder.list_candidates(subjects) if is_enabled else ([], 0)
     rows = []
     free_bytes = MAX_INSIGHT_BYTES
     for node in nodes:
@@ -60,7 +52,9 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row]
                 row["score"] = round(finder.linked.authors.get_score(node.author), 2)
             rows.append(row)
     with peer.home.transaction(durable=False):
-        peer.home.state.put(state_keys.BRIEFED_ROW_ID, newest_row_id)
+        record_linked_input(peer, nodes)
+        if is_enabled:
+            peer.home.state.put(state_keys.BRIEFED_ROW_ID, newest_row_id)
     return rows, len(nodes) - len(rows) + further_count
 
 
@@ -78,17 +72,27 @@ class _InsightFinder:
         self._beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
         self.linked = LinkedFilter(peer)
 
-    def match_team(self, subject: str) -> list[KnowledgeNode]:
+    def list_candidates(self, subjects: Sequence[str]) -> tuple[list[KnowledgeNode], int]:
+        """Return the insights for a briefing, and the number of further new linked ones."""
+        self._peer.home.knowledge_index.update(self._peer.progress)
+        subjects = [*filter(None, subjects)][:MAX_SUBJECTS]
+        matches = _interleave([self._match_team(subject) for subject in subjects])
+        linked_matches = self._match_linked(subjects)
+        new_linked, further_count = self._list_new_linked({node.id for node in linked_matches})
+        candidates = [*matches, *linked_matches, *self._list_new_team(), *new_linked]
+        return [*{node.id: node for node in candidates}.values()], further_count
+
+    def _match_team(self, subject: str) -> list[KnowledgeNode]:
         insights = relevance.find_relevant_insights(
             self._peer, subject, self._scope, limit=MAX_MATCHES, semantic=False
         )
         return [(insight.correction or insight).node for insight in insights]
 
-    def list_new_team(self) -> list[KnowledgeNode]:
+    def _list_new_team(self) -> list[KnowledgeNode]:
         nodes = self._list_new(relevance.build_filter(self._peer, self._scope))
         return filter_trustworthy(self._peer, nodes)
 
-    def match_linked(self, subjects: Sequence[str]) -> list[KnowledgeNode]:
+    def _match_linked(self, subjects: Sequence[str]) -> list[KnowledgeNode]:
         # Each group has its own search, so that a flood from one displaces nothing of another.
         rankings = []
         for backers in self.linked.list_backer_groups():
@@ -97,8 +101,8 @@ class _InsightFinder:
                 rankings.append(self.linked.filter(self._keep_current(nodes)))
         return self.linked.limit_probation(_interleave(rankings))
 
-    def list_new_linked(self, shown_ids: set[str]) -> tuple[list[KnowledgeNode], int]:
-        """Return a few new linked insights, and the number of further established ones."""
+    def _list_new_linked(self, shown_ids: set[str]) -> tuple[list[KnowledgeNode], int]:
+        """Return a few new linked insights, and the number of further ones."""
         groups = [
             self._list_new(relevance.build_backed_filter(self._peer, self._scope, backers))
             for backers in self.linked.list_backer_groups()

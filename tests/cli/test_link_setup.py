@@ -131,7 +131,7 @@ def test_service_forwards_a_new_agents_insight_at_once_and_then_stops_ticking(
                 bridges._next_poll_ms = 0
                 bridges.tick_due()
             with lab.open("plant") as bridge:
-                return bridge.home.state.get(state_keys.TICK)
+                return int(homes.get_value(bridge, state_keys.TICK))
 
         plant.add_agent("ben")
         poll(2)

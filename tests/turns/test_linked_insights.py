@@ -259,11 +259,12 @@ def test_linked_text_enters_a_session_or_task_only_through_a_search(is_task: boo
     team.endorse(linked_id)
     team.configure("ben", command="cat")
     ids = {}
-    for name, cause in (("ada", "dust"), ("ben", "rust")):
+    for name, cause in (("ben", "rust"), ("ada", "dust")):
         text = f"The Kalomi valve sticks because of {cause}."
         team.take_turn(name, "Hello", lambda turn: ids.update({turn.agent: turn.share(text)}))  # noqa: B023
         team.configure(name, command="cat")  # The notes of ada may still have linked text.
     team.take_turn("ada", "Hello", lambda turn: ids.update(later=turn.share(f"Indeed: {FACT}")))
+    team.take_turn("ben", "Hello", lambda turn: ids.update(repeated=turn.share(f"Yes: {FACT}")))
     user = team.lab.peers["core"]
     situation = Situation(Scope(), is_start=True, prompt=QUESTION, is_task=is_task)
     assert select_insights(user, situation).ids == [ids["ben"]]

@@ -15,8 +15,6 @@ from math import ceil
 from pathlib import Path
 from typing import NamedTuple
 
-from jinja2 import Environment, StrictUndefined
-
 from peer.core.text import format_count
 from peer.simulation.agents.results import SimulatedTurn, SimulationResult
 from soma_protocol.errors import UsageError
@@ -103,6 +101,8 @@ def write_report(result: SimulationResult, title: str, path: Path) -> None:
     Raises:
         UsageError: A file cannot be written.
     """
+    from jinja2 import Environment, StrictUndefined  # It is slow to import.
+
     environment = Environment(autoescape=True, undefined=StrictUndefined, trim_blocks=True)
     environment.filters["time"] = format_time
     source = files("peer.simulation.agents").joinpath("report.html").read_text(encoding="utf-8")

@@ -13,7 +13,6 @@ from __future__ import annotations
 import heapq
 import json
 import os
-import random  # noqa: TID251 - It is seeded for the agents, and never read here.
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -25,6 +24,7 @@ from pathlib import Path
 from peer.api.turn import Turn, TurnFunction, run_turn_in_process
 from peer.core.agent_config import AgentConfig
 from peer.core.caller import AGENT_MARKERS
+from peer.core.clock import seed_random_module
 from peer.mail.send import build_message_body, send_items
 from peer.simulation.agents.functions import (
     check_function,
@@ -105,19 +105,18 @@ def simulate(
 @contextmanager
 def _isolate_process(seed: int) -> Iterator[str]:
     """Yield a temporary directory, and hide the user's home and the caller's session from peers."""
-    environment, random_state = dict(os.environ), random.getstate()
+    environment = dict(os.environ)
     with tempfile.TemporaryDirectory(prefix="peer-simulate-", ignore_cleanup_errors=True) as folder:
         try:
             for name in environment:
                 if name.startswith("PEER_") or name in AGENT_MARKERS:
                     del os.environ[name]
             os.environ["PEER_HOME"] = os.path.join(folder, "home")
-            random.seed(seed)
-            yield os.path.realpath(folder)
+            with seed_random_module(seed):
+                yield os.path.realpath(folder)
         finally:
             os.environ.clear()
             os.environ.update(environment)
-            random.setstate(random_state)
 
 
 class _Simulation:
@@ -354,9 +353,9 @@ class _Simulation:
         tracebacks = []
 
         def call(turn: Turn) -> str | None:
-            random.seed(f"{self._seed} {agent.address} {self._now_ms}")
             try:
-                return function(turn)
+                with seed_random_module(f"{self._seed} {agent.address} {self._now_ms}"):
+                    return function(turn)
             except (Exception, SystemExit) as error:
                 tracebacks.append(format_traceback(error, self._folder))
                 raise

@@ -13,8 +13,6 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
-from pydantic import TypeAdapter, ValidationError  # noqa: TID253 - Only a simulation needs it.
-
 from peer.simulation.agents.scenario import (
     AgentGroup,
     Cluster,
@@ -58,6 +56,8 @@ def _read_text(path: str) -> str:
 
 
 def _parse_scenario(text: str, path: str) -> Scenario:
+    from pydantic import TypeAdapter, ValidationError  # It is slow to import.
+
     try:
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:

@@ -222,7 +222,7 @@ def _print_link(invocation: Invocation, clusters: set[str], *notes: str) -> None
 
 @command.command("list", examples=["peer network link list", "peer network link list --json"])
 def list_links(invocation: Invocation) -> None:
-    """List your links, the agents that use them, and the items that are waiting."""
+    """List your links, their agents, and the items that are waiting."""
     _print_links(invocation)
 
 
