@@ -6,8 +6,6 @@ other cluster's root, in one roster.
 
 from __future__ import annotations
 
-from functools import partial
-
 from peer.governance.link_codes import LinkCode
 from peer.stewards.admission import (
     LinkRequest,
@@ -31,7 +29,8 @@ def admit_bridge(signing: SigningSession, code: LinkCode, *, endorsement: bool |
         endorsement: Whether the link requires endorsements, or None to leave that unchanged.
 
     Raises:
-        HumanNeededError: The code is mistyped, or the bridge's key or the local root is another.
+        HumanNeededError: The code is mistyped, the bridge's key or the local root is another, or
+            the roster pins another root for its source.
         NotFoundError: The bridge's request to join has not arrived in the shared folder.
         WaitingError: Other stewards must also sign.
     """
@@ -48,16 +47,26 @@ def admit_bridge(signing: SigningSession, code: LinkCode, *, endorsement: bool |
             "copy it again from `peer network link` on the bridge's machine. If it still fails, "
             "the shared folder was tampered with, and the other side must remove the link",
         )
-    admit = partial(
-        admit_peer,
-        signing,
-        code.bridge,
-        format_key_fingerprint(key),
-        reuse=False,
-        confirm=lambda _: False,
-        link=LinkRequest(code.source, code.source_root, endorsement),
-    )
-    signing.retry_on_conflict(admit)
+
+    def attempt() -> tuple[Roster, bool]:
+        _, draft = get_roster_and_draft(signing, signing.load_catalog())
+        if draft.get_linked_root(code.source) not in (None, code.source_root):
+            raise HumanNeededError(
+                f"the code names another root than that of the existing link with {code.source}, "
+                "so its sender could pose as that cluster",
+                f"if a steward of {code.source} confirms the code, first run `peer network link "
+                f"remove {code.source}`",
+            )
+        return admit_peer(
+            signing,
+            code.bridge,
+            format_key_fingerprint(key),
+            reuse=False,
+            confirm=lambda _: False,
+            link=LinkRequest(code.source, code.source_root, endorsement),
+        )
+
+    signing.retry_on_conflict(attempt)
 
 
 def set_endorsement(signing: SigningSession, cluster: str, *, is_required: bool) -> None:

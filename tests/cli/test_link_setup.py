@@ -10,6 +10,7 @@ import pytest
 
 from peer.daemon.bridges import HostedBridges
 from peer.governance.authorization import get_authorization
+from peer.governance.link_codes import parse_link_code
 from peer.governance.remote_members import list_open_links
 from peer.storage import state_keys
 from tests.support import homes
@@ -141,3 +142,21 @@ def test_service_forwards_a_new_agents_insight_at_once_and_then_stops_ticking(
             with lab.open("plant") as bridge:
                 assert homes.get_node(bridge, insight_id)
         assert poll(1) == poll(3)
+
+
+@pytest.mark.integration
+def test_third_cluster_cannot_take_over_a_link_by_using_its_name(
+    lab: Machine, plant: Machine, tmp_path: Path
+) -> None:
+    command = begin_link(lab, plant)
+    plant(*command)
+    impostor = Machine(tmp_path / "impostor")
+    impostor.base.mkdir()
+    options = ("--cluster", "lab", "--as", "kay", "--no-passphrase", "--every", "never")
+    impostor("init", str(impostor.share), *options)
+    takeover = begin_link(impostor, plant, "--name", "spare")
+    assert "link remove lab" in plant(*takeover, code=6).stderr
+    with plant.open("pia") as peer:
+        roster = get_authorization(peer).roster
+    assert roster is not None
+    assert roster.get_linked_root("lab") == parse_link_code(command[-1]).source_root
