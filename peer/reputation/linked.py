@@ -113,14 +113,16 @@ class LinkedAuthors:
     def _find_open_links(self, roster: Roster) -> dict[str, str]:
         """Return the link that answers for each author, if it requires no endorsement.
 
-        That is the link to the author's own cluster if there is one, whichever way its items took.
-        A cluster that invents further clusters behind it thus gains no places.
+        That is the link to the author's own cluster if there is or was one, whichever way its
+        items took, so a third cluster cannot undo a steward's decision. Otherwise it is the link
+        that they crossed last, so a cluster that invents others behind it gains no places.
         """
         open_links = list_open_links(roster)
         links = {}
         for author, arrival in self._arrivals.items():
             cluster = cluster_of(author)
-            routes = [cluster] if roster.get_linked_root(cluster) else arrival.sources
+            is_direct = roster.get_linked_root(cluster) or cluster in (roster.unlinked or ())
+            routes = [cluster] if is_direct else arrival.sources
             if open_routes := sorted(open_links.intersection(routes)):
                 links[author] = open_routes[0]
         return links

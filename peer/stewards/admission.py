@@ -313,7 +313,8 @@ def change_roles(
     updated, changed = _apply_role_change(draft, change)
     if changed:
         links = tuple(link for link in draft.linked or () if link.cluster != unlinked)
-        sign_next_roster(signing, current, updated, linked=links or None)
+        removed = tuple(sorted({*(draft.unlinked or ()), unlinked} - {""}))
+        sign_next_roster(signing, current, updated, linked=links or None, unlinked=removed or None)
     else:
         signing.restore_missing()
         if _apply_role_change(catalog.apply_admissions(current.body), change)[1]:

@@ -31,7 +31,7 @@ from soma_protocol import DAY_MS
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Body, Endorsement, Insight, InsightTriggers
 from soma_protocol.records import replace
-from tests.support.links import add_bridge, publish_forgery
+from tests.support.links import add_bridge, publish_forgery, run_all_rounds
 from tests.support.network import Network
 
 READERS = ("ada", "ben")
@@ -237,6 +237,26 @@ def test_steward_requires_endorsement_and_then_cuts_the_link() -> None:
     unlink_cluster(signing, "plant")
     team.sync()
     assert team.brief("ada", QUESTION) == team.search() == []
+
+
+def test_third_cluster_does_not_undo_a_cut_link() -> None:
+    """LINK-32."""
+    team = LinkedTeam("pia")
+    mill = Network(("max",), cluster="mill", seed=3)
+    add_bridge(team.lab, mill)
+    add_bridge(team.plant, mill)
+    networks = [team.lab, team.plant, mill]
+    run_all_rounds(networks, 2)
+    team.publish("pia", FACT)
+    run_all_rounds(networks, 3)
+    assert team.brief("ada", QUESTION)
+    unlink_cluster(team.lab.signing, "plant")
+    team.publish("pia", *list_lies(1))
+    run_all_rounds(networks, 6)
+    user = Peer("", team.lab.peers["core"].identity, local=team.lab.peers["core"])
+    hits = user.recall("Kalomi valve", kinds="insight", hybrid=False).hits
+    assert [hit.unverified for hit in hits] == [False, False]
+    assert team.brief("ada", QUESTION) == []
 
 
 def test_invented_and_muted_authors_are_not_shown() -> None:

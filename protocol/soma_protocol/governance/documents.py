@@ -508,6 +508,7 @@ class Roster:
         pools: The worker pools, sorted by name.
         share: The location of the cluster's shared folder, if it was moved. The root overrides it.
         linked: The roots of linked clusters, if any.
+        unlinked: The clusters whose links have been removed. Some may since have been linked again.
         cluster_key: The cluster key and its holders, if the network is encrypted.
     """
 
@@ -523,6 +524,7 @@ class Roster:
     pools: Annotated[tuple[Pool, ...], AtMost(limits.pools_max)] | None = None
     share: Line | None = None
     linked: Annotated[tuple[LinkedCluster, ...], AtMost(limits.members_max)] | None = None
+    unlinked: Annotated[tuple[ClusterName, ...], AtMost(limits.members_max)] | None = None
     cluster_key: ClusterKey | None = None
 
     def find_inconsistency(self) -> str | None:

@@ -240,7 +240,7 @@ def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | Non
     """Remove the link with CLUSTER, as a steward.
 
     No bridge may forward between the two clusters afterwards. Insights that have arrived are kept,
-    but reach no agent. New ones can still arrive through a third cluster that is linked to both.
+    but reach no agent. If a third cluster passes them on, they need a person's endorsement.
     """
     signing = open_signing(invocation, passphrase_file)
     names, _ = signing.retry_on_conflict(lambda: unlink_cluster(signing, cluster))
