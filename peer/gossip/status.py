@@ -108,7 +108,9 @@ def create_link(home: str, local: tuple[str, Identity], path: str, name: str | N
     local_identity = local[1]
     if find_host_folder(local[0]):
         raise UsageError("an agent cannot be a bridge", "leave out --as, and one is created")
-    cluster, _ = verify_network_marker(fetch_marker(path, home), None)
+    cluster, root = verify_network_marker(fetch_marker(path, home), None)
+    if (cluster, root.hash) == (local_identity.cluster, local_identity.network):
+        raise UsageError(f"{path} is your own cluster", "give the other cluster's shared folder")
     if cluster == local_identity.cluster:
         raise UsageError(
             f"the cluster in {path} and the cluster of {local_identity.name} are both called "
@@ -162,14 +164,28 @@ def _is_mailbox(folder: str, identity: Identity) -> bool:
 def _choose_bridge_name(home: str, linked_cluster: str, member_cluster: str) -> str:
     """Return the existing or a new name for a bridge to `linked_cluster` in `member_cluster`."""
     name = linked_cluster.partition(".")[0]
-    is_taken = False
+    taken = set()
     for folder, identity in list_identities(home, "peers", errors=[]):
         if identity.cluster == member_cluster:
             with _open_identity(folder, identity) as peer:
-                if linked_cluster in _list_source_clusters(peer):
+                if identity.for_link:
+                    with suppress(ShareError):
+                        refresh_documents(peer, fail_fast=True)
+                if _is_former_member(peer):
+                    taken.add(identity.name)
+                elif linked_cluster in _list_source_clusters(peer):
                     return identity.name
-            is_taken |= identity.name == name and not identity.for_link
-    return f"{name}-link" if is_taken else name
+                elif not identity.for_link:
+                    taken.add(identity.name)
+    names = [name, f"{name}-link", *(f"{name}-link{n}" for n in range(2, len(taken) + 2))]
+    return next(candidate for candidate in names if candidate not in taken)
+
+
+def _is_former_member(peer: LocalPeer) -> bool:
+    """Return whether a peer has left its cluster, or has been revoked."""
+    roster = get_authorization(peer).roster
+    member = roster.get_member(peer.name) if roster else None
+    return peer.home.state.has(state_keys.HAS_LEFT) or (member is not None and not member.active)
 
 
 def list_link_statuses(home: str) -> list[LinkStatus]:
@@ -191,6 +207,8 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
                 refresh_documents(peer, fail_fast=True)
             except ShareError as error:
                 folder_error = str(error)
+            if _is_former_member(peer):
+                continue
             _clear_approved_requests(peer)
             roster = get_authorization(peer).roster
             for member in roster.members if roster else ():

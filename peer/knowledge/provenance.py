@@ -112,7 +112,9 @@ class Provenance:
             nodes += [node for node in replies if node.kind == Answer.kind]
             nodes = _interleave_by_author(nodes)[:max_rows]
         else:
-            nodes = self._knowledge.list_by_author(None, RATED_KINDS, max_rows)
+            # Agents write many answers, which therefore get only the room that insights leave.
+            nodes = self._knowledge.list_by_author(None, (Insight.kind,), max_rows)
+            nodes += self._knowledge.list_by_author(None, (Answer.kind,), max_rows - len(nodes))
         nodes = self._beliefs.select_visible(nodes)
         beliefs = self._beliefs.compute_beliefs(nodes)
         topics_by_row_id = self._knowledge.get_topics([node.row_id for node in nodes])

@@ -213,7 +213,8 @@ def match_backed_nodes(
 ) -> list[KnowledgeNode]:
     """Return the insights on a text's subject that some peers wrote or endorsed, best first.
 
-    Of equal matches, the newer comes first. The caller must check trust and visibility.
+    Without a close match, those that share a rare word with it are returned. Of equal matches, the
+    newer comes first. The caller must check trust and visibility.
     """
     search = _WordSearch(peer, text, scope, backers)
     nodes = peer.home.knowledge.get_by_row_ids(search.row_ids).values()
@@ -223,6 +224,7 @@ def match_backed_nodes(
     matcher = search.build_matcher()
     candidates = list(map(gate.Candidate, matcher.match([node.text for node in newest_first])))
     positions = gate.select_background(candidates, matcher.word_count, search.corpus.size)
+    positions = positions or gate.rank_loosely(candidates, [1.0] * len(candidates))
     return [newest_first[position] for position in positions]
 
 

@@ -18,6 +18,7 @@ from peer.knowledge.visibility import build_owner_beliefs
 from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.tasks.dispatch.team_work import list_active_work
+from soma_protocol.governance.documents import LINK_ROLE_PREFIX
 from soma_protocol.knowledge import extract_topics
 from soma_protocol.relay import LOCAL_TOPIC
 
@@ -32,9 +33,15 @@ _COUNTS = ("insights", "answers", "helped", "wrong")
 def list_team(peer: LocalPeer) -> tuple[list[Row], int]:
     """Return the rows of `TurnBriefing.team`, the agents first, and the number left out."""
     neighbours = peer.home.neighbours.all()
+    authorization = get_authorization(peer)
+    bridges = {
+        member.name
+        for member in (authorization.roster.members if authorization.roster else ())
+        if member.roles and all(role.startswith(LINK_ROLE_PREFIX) for role in member.roles)
+    }
     names = [
         name
-        for name in sorted(get_authorization(peer).active_members - {peer.name})
+        for name in sorted(authorization.active_members - bridges - {peer.name})
         if is_trusted_name(peer, name)
     ]
     names.sort(key=lambda name: not (name in neighbours and neighbours[name].agent))

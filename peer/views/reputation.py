@@ -134,7 +134,7 @@ def describe_reputation(peer: LocalPeer, name: str) -> ReputationSummary:
     """Return one peer's reputation with all of the evidence behind it.
 
     Raises:
-        NotFoundError: The peer is not a member and there is no evidence about it.
+        NotFoundError: The peer is neither a member nor a linked author, and has no record.
         UsageError: The name is the local peer's.
     """
     check_utf8(name, "the name")
@@ -145,7 +145,8 @@ def describe_reputation(peer: LocalPeer, name: str) -> ReputationSummary:
         )
     scorer = load_beliefs(peer).evidence
     evidence = scorer.list_evidence(address)
-    if not evidence and _find_active_member(peer, address) is None:
+    is_linked_author = address in peer.home.knowledge.list_forwarded_authors()
+    if not (evidence or is_linked_author) and _find_active_member(peer, address) is None:
         raise NotFoundError(
             f"no peer named {name} is known; list the known peers with `peer member reputation`"
         )

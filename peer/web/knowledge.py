@@ -45,7 +45,8 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     else:
         view = ""
         # Use full-text search only, because the embedding model takes seconds to load.
-        result = peer.recall(query, author=author, kinds=RATED_KINDS, limit=MAX_HITS, hybrid=False)
+        kinds = RATED_KINDS if query else ("insight",)  # Agents' answers would bury the insights.
+        result = peer.recall(query, author=author, kinds=kinds, limit=MAX_HITS, hybrid=False)
         hits = result.hits
     values: Row = {"query": query, "author": author, "hits": hits, "topics": {}, "open": []}
     values |= {"view": view, "activities": describe_activity(peer.local, [hit.id for hit in hits])}

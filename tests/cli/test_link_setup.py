@@ -160,3 +160,19 @@ def test_third_cluster_cannot_take_over_a_link_by_using_its_name(
         roster = get_authorization(peer).roster
     assert roster is not None
     assert roster.get_linked_root("lab") == parse_link_code(command[-1]).source_root
+
+
+@pytest.mark.integration
+def test_same_two_commands_restore_a_link_whose_bridge_was_revoked(
+    lab: Machine, plant: Machine
+) -> None:
+    plant(*begin_link(lab, plant))
+    lab("tick")
+    plant("network", "link", "remove", "lab")
+    plant("member", "revoke", "lab@plant")
+    assert not any(end["active"] for end in lab("network", "link", "--json").json)
+    plant(*begin_link(lab, plant))
+    plant("knowledge", "add", "a new fact")
+    lab("tick")
+    assert list_facts(lab) == {("pia@plant", False)}
+    lab("network", "link", "add", str(lab.share), code=2)

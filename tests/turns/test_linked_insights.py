@@ -118,6 +118,8 @@ def test_new_author_reaches_a_turn_as_quoted_data_and_earns_a_score() -> None:
     assert (row["id"], row["from"], row["score"]) == (insight_id, "pia@plant", 0.5)
     assert [line[0] for line in team.prompt.splitlines() if "degrees" in line] == ["|"]
     assert [row["score"] for row in team.brief("ben", QUESTION)] == [0.67]
+    assert [row["id"] for row in team.brief("ben", "How is the valve?")] == [insight_id]
+    assert team.brief("ben", "How is the weather?") == []
     assert [(hit["id"], hit["score"]) for hit in team.search()] == [(insight_id, 0.67)]
 
 

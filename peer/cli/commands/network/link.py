@@ -290,8 +290,9 @@ def _format_links(ends: list[LinkStatus], notes: Sequence[str] = ()) -> Iterator
     """Yield each link direction, the agents of each cluster, the notes and the missing step."""
     if not ends:
         yield "No links; `peer network link add DIR` links your cluster with the one in DIR"
+    directions = {(end.source, end.cluster) for end in ends}
     for end in ends:
-        yield from _format_direction(end)
+        yield from _format_direction(end, has_reverse=(end.cluster, end.source) in directions)
     for cluster, agents in {end.cluster: end.agents for end in ends if end.agents}.items():
         yield f"agents of {cluster}"
         yield from _format_choice(agents, "exports_insights", "export insights", "--export")
@@ -318,7 +319,7 @@ def _format_choice(agents: Sequence[Row], field: str, action: str, option: str) 
         yield output.dim(f"    to let one: peer agent add NAME {option}")
 
 
-def _format_direction(end: LinkStatus) -> Iterator[str]:
+def _format_direction(end: LinkStatus, *, has_reverse: bool) -> Iterator[str]:
     """Yield the state of one direction of a link, and its pending items."""
     heading = f"{output.bold(f'{end.source} → {end.cluster}')}  {end.bridge}"
     if end.error is not None:
@@ -329,6 +330,8 @@ def _format_direction(end: LinkStatus) -> Iterator[str]:
         yield f"{heading} waits for a steward of {end.cluster}"
     elif not end.local:
         yield f"{heading} forwards from another machine{others}"
+    elif not has_reverse:
+        yield f"{heading} forwards nothing; {end.source} does not allow the link"
     elif not end.active:
         yield f"{heading} forwards once its peer in {end.source} is admitted"
     else:
