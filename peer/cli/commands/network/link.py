@@ -313,7 +313,8 @@ def _format_choice(agents: Sequence[Row], field: str, action: str, option: str) 
         names[bool(agent[field])].append(output.sanitize_line(f"{agent['name']}{place}"))
     yield f"  {action}: {', '.join(names[True]) or 'none'}"
     if names[True]:
-        yield output.dim(f"    to stop one: peer agent add NAME --no-{option.removeprefix('--')}")
+        negated = option.replace("--", "--no-")
+        yield output.dim(f"    to stop one: peer agent add NAME {negated}")
     if names[False]:
         yield f"  do not {action}: {', '.join(names[False])}"
         yield output.dim(f"    to let one: peer agent add NAME {option}")
