@@ -29,7 +29,8 @@ from soma_protocol.relay import cluster_of
 
 ESTABLISHED_SCORE = 0.6  # One good rating gives 0.67, and as many good as bad ones give 0.5.
 MAX_ERROR_STREAK = 3  # An author is ignored after this many wrong insights in a row.
-STREAK_DAYS = 7  # Older insights do not count towards that.
+IGNORED_SCORE = 0.3  # Below it, one wrong insight suffices. Two bad ratings give 0.25.
+STREAK_DAYS = 7  # Older insights count for neither of these.
 PROBATION_PLACES = 3
 PLACE_HALF_LIFE_DAYS = 2.0  # Of the effect that an error or a success has on the places.
 
@@ -85,7 +86,8 @@ class LinkedAuthors:
             ages[entry.subject] = max(ages.get(entry.subject, 0), entry.age_days)
         streak_days = min([STREAK_DAYS, *(ages[key] for key in ages if balances[key] > 0)])
         streak = sum(balances[key] < 0 and ages[key] < streak_days for key in ages)
-        return streak >= MAX_ERROR_STREAK or self._scorer.is_discredited(author)
+        has_low_score = streak > 0 and self.get_score(author) < IGNORED_SCORE
+        return has_low_score or streak >= MAX_ERROR_STREAK or self._scorer.is_discredited(author)
 
     def _has_place(self, author: str) -> bool:
         link = self._links[author]

@@ -137,6 +137,15 @@ def test_author_that_earns_trust_and_then_lies_is_no_longer_shown() -> None:
     assert team.brief("ada", QUESTION) == team.search("ben") == []
 
 
+def test_new_author_with_two_errors_is_ignored() -> None:
+    """TRUST-5."""
+    team = LinkedTeam("pia")
+    team.publish("pia", *list_lies(2))
+    team.brief("ada", verdict="wrong")
+    team.publish("pia", FACT)
+    assert team.brief("ada", QUESTION) == []
+
+
 def test_three_errors_in_a_row_outweigh_a_long_record_for_a_week() -> None:
     """TRUST-5."""
     team = LinkedTeam("pia")
