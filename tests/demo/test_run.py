@@ -29,7 +29,7 @@ def list_processes(folder: Path) -> list[int]:
     return [pid for home in homes for pid in find_processes_by_variable("PEER_HOME", home)]
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.posix
 def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None:
     user = tmp_path / "user"
