@@ -387,6 +387,8 @@ def _iter_statements(body: StewardBody) -> Iterator[Statement]:
                 if link.requires_endorsement:
                     label = f"insights from {link.cluster} reach agents only after an endorsement"
                     yield Statement(("endorsement", link.cluster), label)
+            for cluster in body.unlinked or ():
+                yield Statement(("unlinked", cluster), f"a link to {cluster} has been removed")
         case Root() | Delegation():
             yield from _iter_steward_statements(body)
 

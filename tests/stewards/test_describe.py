@@ -103,6 +103,7 @@ ALTERNATIVE_VALUES: dict[str, Any] = {
     "lifts": ("1" * 64,),
     "stewards": ROOT.stewards[:1],
     "linked": (LinkedCluster(cluster="eu", root="a" * 26),),
+    "unlinked": ("eu",),
     "keep": (KeptDocument(hash="1" * 64, keys=BOTH),),
     "cluster_key": ClusterKey(id=HASH, boxes=()),
     "tickets": (
