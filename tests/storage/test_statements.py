@@ -20,6 +20,8 @@ PACKAGE = Path(peer.__file__).parent
 STATEMENT = re.compile(r"\s*(SELECT|INSERT|UPDATE|DELETE|WITH|CREATE) ")
 # These identify the subqueries that refer to a table of their outer query.
 SUBQUERIES = ("FROM outgoing_page AS other",)
+# These modules use another database, or an earlier version of this one.
+OTHER_SCHEMAS = ("postgres", "tokenizer", "migrations")
 
 
 def iter_strings(node: ast.AST, module: str) -> Iterator[str]:
@@ -39,7 +41,7 @@ def iter_strings(node: ast.AST, module: str) -> Iterator[str]:
 def iter_statements() -> Iterator[str]:
     for file in PACKAGE.rglob("*.py"):
         source = file.read_text(encoding="utf-8")
-        if "SELECT " in source and file.stem not in ("postgres", "tokenizer"):  # Other databases.
+        if "SELECT " in source and file.stem not in OTHER_SCHEMAS:
             module = ".".join(file.relative_to(PACKAGE.parent).with_suffix("").parts)
             yield from filter(STATEMENT.match, iter_strings(ast.parse(source), module))
 
