@@ -81,8 +81,9 @@ def test_live_update_shows_question_and_preserves_typed_reply(
     with Peer.open(home=str(cli.home), name="core") as core:
         core.send("kay", "Which drive may I empty?", kind="question")
         cli("tick", "--as", "kay")
-        browser.wait_until(lambda: "Which drive may I empty?" in browser.text)
-        assert "1 item needs your attention" in browser.driver.title
+        # The conversations may show the question earlier, because its sender is in this home.
+        browser.wait_until(lambda: "1 item needs your attention" in browser.driver.title)
+        assert "Which drive may I empty?" in browser.find("#attention").text
         field = browser.find("#attention input[name=text]")
         field.send_keys("the sec")
         core.send("kay", "And which one may I fill?", kind="question")
