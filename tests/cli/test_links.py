@@ -97,7 +97,7 @@ def test_link_disappears_after_stewards_of_both_clusters_remove_it(
         "lab",
         False,
     )
-    assert "lab.eu → plant  lab forwards from another machine" in plant("network", "link").stdout
+    assert "lab.eu → plant  lab may forward from another machine" in plant("network", "link").stdout
     lab("network", "link", "remove", "plnt", code=3)
     assert lab("network", "link", "remove", "plant", "--json").json["bridges"] == ["gate"]
     lab("network", "link", "remove", "plant", code=3)

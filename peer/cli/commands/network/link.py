@@ -330,7 +330,7 @@ def _format_direction(end: LinkStatus, *, has_reverse: bool) -> Iterator[str]:
     if end.admit_command is not None:
         yield f"{heading} waits for a steward of {end.cluster}"
     elif not end.local:
-        yield f"{heading} forwards from another machine{others}"
+        yield f"{heading} may forward from another machine{others}"
     elif not has_reverse:
         yield f"{heading} forwards nothing; {end.source} does not allow the link"
     elif not end.active:
