@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ctypes
-import errno
 import os
 import shutil
 import sys
@@ -70,17 +69,6 @@ def write_chunks(descriptor: int, chunks: Iterable[bytes]) -> None:
         remaining = memoryview(chunk)
         while remaining:
             remaining = remaining[os.write(descriptor, remaining) :]
-
-
-def has_custom_attributes(descriptor: int) -> bool:
-    """Return whether a file has an ACL or an extended attribute that its owner could have set."""
-    names: list[str] = []
-    if sys.platform == "linux":
-        try:
-            names = os.listxattr(descriptor)
-        except OSError as error:
-            return error.errno != errno.ENOTSUP
-    return bool(names) and names != ["security.selinux"]
 
 
 def _clone_by_name(source: int, name: str, directory: int) -> bool:

@@ -18,7 +18,6 @@ from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle import faults, merge_state
 from peer.tasks.lifecycle.incidents import record_incident
 from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.workspace.repository_data import delete_spares
 from peer.tasks.workspace.worktree import delete_workspace
 from peer.worker.attempt import Attempt
 from soma_protocol.errors import HomeError, SomaError
@@ -112,7 +111,6 @@ def discard_oversized_work(attempt: Attempt) -> bool:
             delete_tree(directory)
     with suppress(OSError, SomaError):
         delete_workspace(attempt.folder)
-        delete_spares(attempt.peer)
     return True
 
 

@@ -72,10 +72,10 @@ def test_task_without_a_change_keeps_only_small_files_of_its_agent(shop: Reposit
 
 
 def test_queued_result_gives_up_its_packages_and_still_lands(shop: RepositoryPeer) -> None:
+    shop.commit_files({".peer.toml": "setup = 'true'"})
     tasks = [shop.add_task() for _ in range(3)]
     shop.run_merge_queues()
-    with patch("peer.tasks.workspace.cleanup.is_recyclable", return_value=True):
-        shop.run_agents("echo $$ >file-$$; echo ok")
+    shop.run_agents("echo $$ >file-$$; echo ok")
     assert [(shop.get_task_dir(task) / "repo").exists() for task in tasks] == [True, False, True]
     shop.run_merge_queues()
     assert all(shop.reload(task).code.landed for task in tasks)

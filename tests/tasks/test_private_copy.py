@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import os
-import shutil
 import stat
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -18,13 +16,11 @@ from peer.tasks.workspace import private_copy
 from peer.tasks.workspace.private_copy import (
     CopyError,
     NotRelocatableError,
-    recycle_copy,
     restore_files,
     save_files,
 )
 
 pytestmark = pytest.mark.posix
-needs_spares = pytest.mark.skipif(not private_copy.CAN_RECYCLE, reason="only Linux keeps spares")
 
 
 class Runs:
@@ -35,7 +31,6 @@ class Runs:
         self.check = root / "checks/slot-1"
         self.agent = root / "tasks/task-id"
         self.saved = root / "saved"
-        self.spares = root / "spares"
         self.outside = write(root / "outside/secret", b"secret").parent
         for parent in (self.setup, self.check, self.agent):
             (parent / "repo").mkdir(parents=True)
@@ -48,7 +43,7 @@ class Runs:
         save_files(str(self.setup), ["repo", "repo.home"], str(self.saved))
 
     def restore(self, parent: Path) -> None:
-        restore_files(str(self.saved), str(parent), spares=str(self.spares))
+        restore_files(str(self.saved), str(parent))
 
 
 @pytest.fixture(params=["packed", "cloned"])
@@ -79,6 +74,7 @@ def describe(path: Path) -> object:
 
 
 def test_copy_equals_the_original_after_another_copy_was_changed(runs: Runs) -> None:
+    """DISK-2."""
     write(runs.setup / "repo/deps/empty", b"")
     runs.save()
     runs.restore(runs.agent)
@@ -190,85 +186,6 @@ def test_truncated_store_is_refused(runs: Runs, pattern: str) -> None:
     next(runs.saved.glob(pattern)).write_bytes(b"")
     with pytest.raises(CopyError):
         runs.restore(runs.check)
-
-
-def forge_content(library: Path, _: Path) -> None:
-    status = (library / "code").stat()
-    os.utime(write(library / "code", b"forged"), ns=(status.st_atime_ns, status.st_mtime_ns))
-
-
-def replace_with_link(library: Path, outside: Path) -> None:
-    shutil.rmtree(library)
-    library.symlink_to(outside)
-
-
-def replace_with_fifo(library: Path, _: Path) -> None:
-    (library / "code").unlink()
-    os.mkfifo(library / "code")
-
-
-def set_attribute(library: Path, _: Path) -> None:
-    if sys.platform == "linux":
-        try:
-            os.setxattr(library, "user.planted", b"1")
-        except OSError:
-            pytest.skip("the file system has no extended attributes")
-
-
-@needs_spares
-@pytest.mark.parametrize(
-    "tamper",
-    [
-        forge_content,
-        replace_with_link,
-        replace_with_fifo,
-        set_attribute,
-        lambda library, _: write(library / "planted/module", b""),
-        lambda library, _: write(library / "../../planted", b""),
-        lambda library, _: library.rename(library.with_name("moved")),
-        lambda library, _: library.chmod(0),
-        lambda library, _: (library / "code").chmod(0o777),
-        lambda library, _: os.utime(library / "code", (1, 1)),
-        lambda library, outside: os.link(library / "code", outside.parent / "handle"),
-    ],
-)
-def test_recycled_copy_keeps_intact_files_and_nothing_that_a_run_changed(
-    runs: Runs, tamper: Callable[[Path, Path], object]
-) -> None:
-    """DISK-2."""
-    runs.save()
-    runs.restore(runs.check)
-    packages = runs.check / "repo/deps"
-    tamper(packages / "lib", runs.outside)
-    with (packages / "tool").open("rb") as intact:
-        recycle_copy(str(runs.check))
-        (runs.check / "repo").mkdir()
-        runs.restore(runs.check)
-        assert os.path.samestat(os.fstat(intact.fileno()), (packages / "tool").stat())
-    assert describe(packages) == describe(runs.setup / "repo/deps")
-    assert os.listdir(runs.check / "repo") == ["deps"]
-    assert os.listdir(runs.outside) == ["secret"]
-
-
-@needs_spares
-def test_recycled_originals_get_the_new_location(runs: Runs) -> None:
-    write(runs.setup / "repo/deps/path", bytes(runs.setup))
-    save_files(str(runs.setup), ["repo"], str(runs.saved), spares=str(runs.spares))
-    recycle_copy(str(runs.setup))
-    assert not (runs.setup / "repo").exists()
-    runs.restore(runs.check)
-    assert (runs.check / "repo/deps/path").read_bytes() == bytes(runs.check)
-
-
-@needs_spares
-def test_check_never_gets_the_copy_of_an_agent(runs: Runs) -> None:
-    runs.save()
-    runs.restore(runs.agent)
-    with (runs.agent / "repo/deps/lib/code").open("r+b") as held:
-        recycle_copy(str(runs.agent))
-        runs.restore(runs.check)
-        held.write(b"forged")
-    assert (runs.check / "repo/deps/lib/code").read_bytes() == b"honest"
 
 
 @pytest.mark.integration

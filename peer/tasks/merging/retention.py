@@ -22,9 +22,9 @@ from peer.tasks.lifecycle.merge_records import load_merge_record
 from peer.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.workspace import worktree
-from peer.tasks.workspace.in_use import expects_more_runs, unregister_workspace
+from peer.tasks.workspace.in_use import unregister_workspace
 from peer.tasks.workspace.repositories import open_mirror, release_unused_commits
-from peer.tasks.workspace.repository_data import delete_spares, prune_repository_data
+from peer.tasks.workspace.repository_data import prune_repository_data
 from soma_protocol.errors import SomaError
 
 _STANDBY_DAYS = 14  # Since the last message about a task.
@@ -78,8 +78,6 @@ def delete_old_tasks(peer: LocalPeer) -> None:
     if peer.folder is not None:
         _delete_unused_mirrors(peer, peer.folder, unused_queues)
         prune_repository_data(peer)
-        if not expects_more_runs(peer):
-            delete_spares(peer)
 
 
 def _prune_standby_entries(peer: LocalPeer) -> set[str]:

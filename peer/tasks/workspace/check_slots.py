@@ -20,8 +20,6 @@ from peer.platform.deletion import delete_tree
 from peer.sandbox.process import kill_leftover_processes
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.rows import Task
-from peer.tasks.workspace.in_use import expects_more_runs
-from peer.tasks.workspace.private_copy import recycle_copy
 from soma_protocol.records import record
 
 _CHECKS_DIR = "checks"  # In the identity's directory.
@@ -66,9 +64,6 @@ def open_check_slot(peer: LocalPeer, task: Task | None) -> Iterator[CheckSlot]:
             try:
                 with lock.try_acquire_inheritable(parent, f"{number:04}.process.lock") as lock_fd:
                     yield CheckSlot(directory, name, lock_fd)
-                has_leftovers = lock.is_held(parent, f"{number:04}.process.lock")
-                if not has_leftovers and expects_more_runs(peer):
-                    recycle_copy(directory)
             finally:
                 with suppress(OSError):  # A leftover must not change the check's verdict.
                     delete_tree(directory)

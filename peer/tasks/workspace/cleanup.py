@@ -21,47 +21,43 @@ from peer.platform.deletion import delete_tree, is_real_directory
 from peer.sandbox.files import open_untrusted_file, write_untrusted_file
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle import faults
 from peer.tasks.workspace.checkout import delete_checkout
 from peer.tasks.workspace.in_use import (
-    expects_more_runs,
     list_tasks_with_workspace,
     unregister_workspace,
 )
-from peer.tasks.workspace.private_copy import is_recyclable, recycle_copy
-from peer.tasks.workspace.repository_data import delete_spares
 from peer.tasks.workspace.setup import list_excluded_paths, locate_workspace
 from peer.tasks.workspace.worktree import WorkspaceState, delete_workspace, load_state, store_state
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 
 MAX_KEPT_BYTES = 1 << 20  # For a task's omitted files, and for the sessions of each engine.
-MAX_QUEUED_WORKSPACES = 1  # Further results in a merge queue pass their packages on.
+MAX_QUEUED_WORKSPACES = 1  # Further results in a merge queue lose their packages.
 _BLOCK_BYTES = 4096  # The least disk space that a file or directory takes.
 
 
 def release_workspaces(peer: LocalPeer) -> None:
-    """Delete the workspaces of finished tasks, and the spare copies once no run is expected."""
+    """Delete the workspaces of finished tasks."""
     for task in list_tasks_with_workspace(peer):
         if task.is_finished:
             _release_workspace(peer, task)
-    if peer.folder is not None and (faults.get_fault(peer) or not expects_more_runs(peer)):
-        delete_spares(peer)
 
 
 def make_room_for_workspace(peer: LocalPeer, task: Task) -> None:
-    """Free a copy of the packages for a task that is about to start.
+    """Free the disk space of one installation of the packages before a task starts.
 
     If agents are faster than the check, every result in the merge queue would otherwise hold one.
     """
     release_workspaces(peer)
     if os.path.lexists(locate_workspace(get_task_dir(peer, task.id)).directory):
         return
+    if not peer.home.merge_queues.get(task.code.queue).state.config.setup:
+        return
     queued = [
         other
         for other in list_tasks_with_workspace(peer)
         if (other.state, other.code.queue) == ("merging", task.code.queue)
-        and is_recyclable(get_task_dir(peer, other.id))
+        and os.path.isdir(locate_workspace(get_task_dir(peer, other.id)).directory)
     ]
     if len(queued) > MAX_QUEUED_WORKSPACES:
         _release_workspace(peer, queued[-1])
@@ -104,7 +100,6 @@ def _delete_files(folder: str, task: Task) -> None:
         store_state(
             folder, replace(state, commit=commit, has_directory=False, has_unsaved_work=False)
         )
-    recycle_copy(folder)
     delete_checkout(checkout)
     for name in glob.glob(f"{AGENT_STATE}-*", root_dir=folder) if task.state == "done" else ():
         if _list_small_tree(folder, name, MAX_KEPT_BYTES) is None:

@@ -29,13 +29,3 @@ def list_tasks_with_workspace(peer: LocalPeer) -> list[Task]:
     store = peer.home.tasks
     tasks = map(store.get, filter(store.exists, list_open_workspaces(peer)))
     return sorted(tasks, key=lambda task: task.row_id)
-
-
-def expects_more_runs(peer: LocalPeer) -> bool:
-    """Return whether an agent or a check is likely to start here without the user's help."""
-    store = peer.home.tasks
-    return (
-        store.has_active_task()
-        or any(not task.reason for task in store.list_awaiting_merge_queue())
-        or any(task.state == "merging" for task in list_tasks_with_workspace(peer))
-    )

@@ -7,10 +7,6 @@ run are hostile: every step in them is relative to an open directory and follows
 Tools record absolute paths, as in the scripts of a virtual environment. The paths of two runs
 differ only in their *location*, `checks/SLOT` or `tasks/ID`, and all locations have the same
 length. A copy can therefore overwrite the location wherever it occurs, even in binary files.
-
-Creating and deleting files costs several times as much as reading them. A used copy is therefore
-kept as a *spare*, and the next run takes its directories. Nothing in a spare is trusted: a file
-stays only if it has the saved content and metadata, and everything else is deleted.
 """
 
 from __future__ import annotations
@@ -22,7 +18,7 @@ import re
 import stat
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -30,13 +26,11 @@ from peer.core.task_paths import WORKSPACE
 from peer.platform.cloning import (
     CREATE_FLAGS,
     clone_file,
-    has_custom_attributes,
     read_chunks,
     write_chunks,
 )
-from peer.platform.deletion import delete_entry, delete_tree, open_accessible_directory
+from peer.platform.deletion import delete_entry, open_accessible_directory
 from peer.platform.files import HAS_PERMISSION_BITS, SAFE_OPEN_FLAGS, set_file_mode
-from peer.sandbox.launch import HAS_BUBBLEWRAP
 from soma_protocol.errors import SomaError
 
 MAX_ENTRIES = 1_000_000
@@ -44,17 +38,11 @@ MAX_DEPTH = 64  # Directories. Each needs two descriptors, and macOS allows 256 
 MAX_TOTAL_BYTES = 64 << 30  # Including holes.
 MAX_MANIFEST_BYTES = 256 << 20
 MAX_PACKED_BYTES = 32 << 10  # Per file. Cloning a smaller one saves little.
-MAX_SPARES = 4  # Per repository, for checks and for agents each.
-# Only the sandbox of Linux is certain to end every process that could still write to a used copy.
-CAN_RECYCLE = HAS_BUBBLEWRAP
 
 _MANIFEST = "manifest.json"
 _PACK = "pack"
 _BLOBS = "blobs"
-# These are next to a checkout.
 _HOME = f"{WORKSPACE}.home"
-_SPARE = f"{WORKSPACE}.spare"
-_POOL_FILE = f"{WORKSPACE}.pool"  # Names the directory to which the copy returns as a spare.
 # A change would break the checksum or signature of zip, gzip and Mach-O files.
 _SEALED_FORMATS = (b"PK\3\4", b"\x1f\x8b", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
 # Poetry, Pipenv, PDM and Hatch find these by a hash of the checkout's path.
@@ -99,7 +87,6 @@ def save_files(
     target: str,
     *,
     is_confined: bool = True,
-    spares: str = "",
 ) -> None:
     """Save files, links and directories of a run. FIFOs, sockets and devices are left out.
 
@@ -108,7 +95,6 @@ def save_files(
         paths: The paths to save with everything below them, relative to `parent`.
         target: The directory for the saved files. The caller deletes it after a failure.
         is_confined: Whether the run had a sandbox, out of which a hard link must not lead.
-        spares: As for `restore_files`. The originals are the first copy to be recycled.
 
     Raises:
         CopyError: The files exceed a limit, or cannot be read or written.
@@ -122,15 +108,12 @@ def save_files(
             raise CopyError("setup left a hard link to a file that it did not create")
         manifest = [saver.location, saver.immovable_paths, saver.entries]
         Path(target, _MANIFEST).write_text(json.dumps(manifest), encoding="ascii")
-        if spares and CAN_RECYCLE:
-            _join_pool(spares, parent)
 
 
 def restore_files(
     saved: str,
     parent: str,
     *,
-    spares: str = "",
     select: Callable[[str], bool] = lambda path: True,
 ) -> None:
     """Add a private copy of saved files to the directories of a run, replacing those in the way.
@@ -138,7 +121,6 @@ def restore_files(
     Args:
         saved: The directory that `save_files` has filled.
         parent: The trusted directory that holds the run's checkout and HOME.
-        spares: The repository's directory for used copies, or "" not to recycle any.
         select: Selects the relative paths to restore. Their parents are restored too.
 
     Raises:
@@ -154,7 +136,6 @@ def restore_files(
             raise NotRelocatableError(f"{path!a} depends on the directory in which setup ran")
         with (
             Path(saved, _PACK).open("rb", buffering=0) as pack,
-            _take_spare(spares, parent) as spare,
             _open_directory(parent) as directory,
         ):
             restorer = _Restorer(saved, pack, origin, location)
@@ -162,37 +143,13 @@ def restore_files(
             for path in filter(selected.__contains__, entries):  # In the order of the pack.
                 head, separator, name = path.rpartition("/")
                 restorer.children[head + separator][name] = _Entry._make(entries[path])
-            restorer.merge_directory(directory, spare, "")
-
-
-def is_recyclable(parent: str) -> bool:
-    """Return whether a run's directories hold a private copy that another run could use."""
-    return os.path.exists(os.path.join(parent, _POOL_FILE))
+            restorer.merge_directory(directory, "")
 
 
 def list_saved_digests(saved: str) -> set[str]:
     """Return the SHA-256 of each file that `save_files` has put into a directory."""
     entries = json.loads(Path(saved, _MANIFEST).read_bytes())[2]
     return {_Entry(*fields).content for fields in entries.values()}
-
-
-def recycle_copy(parent: str) -> None:
-    """Move a run's checkout and HOME away as a spare, if they hold a private copy.
-
-    All processes of the run must have ended. The caller deletes whatever remains.
-    """
-    spare = os.path.join(parent, _SPARE)
-    with suppress(OSError):
-        pool = os.fsdecode(Path(parent, _POOL_FILE).read_bytes())
-        os.unlink(os.path.join(parent, _POOL_FILE))
-        os.makedirs(pool, 0o700, exist_ok=True)
-        os.mkdir(spare, 0o700)
-        for name in (WORKSPACE, _HOME):
-            with suppress(OSError):
-                os.rename(os.path.join(parent, name), os.path.join(spare, name))
-        _rename_first((spare, path) for path in _list_spare_paths(pool))
-    with suppress(OSError):
-        delete_tree(spare)
 
 
 class _Saver:
@@ -335,35 +292,19 @@ class _Restorer:
         self._origin = origin
         self._location = location
 
-    def merge_directory(self, directory: int, spare: int | None, prefix: str) -> None:
-        """Add entries to a directory of the run, taking missing subdirectories from a spare."""
+    def merge_directory(self, directory: int, prefix: str) -> None:
+        """Add entries to a directory of the run."""
         for name, entry in self.children[prefix].items():
-            path = prefix + name
             mode = _read_mode(name, directory)
-            has_spare = spare is not None and stat.S_ISDIR(_read_mode(name, spare))
             if stat.S_ISDIR(mode) and stat.S_ISDIR(entry.mode):
-                with (
-                    _open_directory(name, directory) as child,
-                    _open_directory(name, spare) if has_spare else nullcontext() as spare_child,
-                ):
-                    self.merge_directory(child, spare_child, f"{path}/")
+                with _open_directory(name, directory) as child:
+                    self.merge_directory(child, f"{prefix}{name}/")
                 continue
             if mode:
                 delete_entry(name, directory)
-            if has_spare:
-                with suppress(OSError):
-                    os.rename(name, name, src_dir_fd=spare, dst_dir_fd=directory)
-            exists = bool(_read_mode(name, directory))
-            self._restore_entry(directory, name, prefix, entry, exists=exists)
+            self._create_entry(directory, name, prefix, entry)
 
-    def _restore_entry(
-        self, directory: int, name: str, prefix: str, entry: _Entry, *, exists: bool
-    ) -> None:
-        """Make an entry equal to the saved one."""
-        if exists:
-            if self._reuse_entry(directory, name, prefix, entry):
-                return
-            delete_entry(name, directory)
+    def _create_entry(self, directory: int, name: str, prefix: str, entry: _Entry) -> None:
         if stat.S_ISREG(entry.mode):
             self._create_file(directory, name, entry)
         elif stat.S_ISLNK(entry.mode):
@@ -373,41 +314,8 @@ class _Restorer:
         else:
             os.mkdir(name, dir_fd=directory)
             with _open_directory(name, directory) as child:
-                self._restore_directory(child, f"{prefix}{name}/", entry)
-
-    def _reuse_entry(self, directory: int, name: str, prefix: str, entry: _Entry) -> bool:
-        """Compare a spare's file or repair its directory, and return whether it can stay."""
-        try:
-            descriptor = os.open(name, os.O_RDONLY | SAFE_OPEN_FLAGS, dir_fd=directory)
-        except OSError:
-            return False
-        try:
-            status = os.fstat(descriptor)
-            if status.st_mode != entry.mode or has_custom_attributes(descriptor):
-                return False
-            if stat.S_ISDIR(entry.mode):
-                self._restore_directory(descriptor, f"{prefix}{name}/", entry)
-                return True
-            metadata = (status.st_nlink, status.st_size, status.st_mtime_ns)
-            if metadata != (1, entry.size, entry.mtime_ns):
-                return False
-            if entry.position is None:
-                is_moved = entry.offsets and self._location != self._origin
-                return not is_moved and _hash_file(descriptor, entry.size) == entry.content
-            return os.read(descriptor, entry.size) == self._read_packed(entry)
-        finally:
-            os.close(descriptor)
-
-    def _restore_directory(self, directory: int, prefix: str, entry: _Entry) -> None:
-        children = self.children[prefix]
-        names = set(os.listdir(directory))
-        for name in names - children.keys():
-            delete_entry(name, directory)
-        for name, child in children.items():
-            self._restore_entry(directory, name, prefix, child, exists=name in names)
-        status = os.fstat(directory)
-        if (status.st_mode, status.st_mtime_ns) != (entry.mode, entry.mtime_ns):
-            _set_metadata(directory, entry)
+                self.merge_directory(child, f"{prefix}{name}/")
+                _set_metadata(child, entry)
 
     def _create_file(self, directory: int, name: str, entry: _Entry) -> None:
         if entry.position is None:
@@ -446,44 +354,6 @@ def _require_size(entry: _Entry, size: int) -> None:
 def _set_metadata(descriptor: int, entry: _Entry) -> None:
     set_file_mode(descriptor, stat.S_IMODE(entry.mode))
     os.utime(descriptor, ns=(entry.mtime_ns, entry.mtime_ns))
-
-
-@contextmanager
-def _take_spare(spares: str, parent: str) -> Iterator[int | None]:
-    """Yield the descriptor of a spare, if there is one, and delete its remains afterwards."""
-    if not (spares and CAN_RECYCLE):
-        yield None
-        return
-    pool = _join_pool(spares, parent)
-    spare = os.path.join(parent, _SPARE)
-    delete_tree(spare)
-    has_spare = _rename_first((path, spare) for path in _list_spare_paths(pool))
-    try:
-        with _open_directory(spare) if has_spare else nullcontext() as descriptor:
-            yield descriptor
-    finally:
-        delete_tree(spare)
-
-
-def _join_pool(spares: str, parent: str) -> str:
-    """Record and return the directory that gets a run's copy when the run is over."""
-    # A check never gets a directory that an agent's program has had open.
-    pool = os.path.join(spares, os.path.dirname(_name_location(parent)))
-    Path(parent, _POOL_FILE).write_bytes(os.fsencode(pool))
-    return pool
-
-
-def _list_spare_paths(pool: str) -> list[str]:
-    return [os.path.join(pool, str(number)) for number in range(MAX_SPARES)]
-
-
-def _rename_first(moves: Iterable[tuple[str, str]]) -> bool:
-    """Try renames until one succeeds, and return whether one did."""
-    for source, target in moves:
-        with suppress(OSError):
-            os.rename(source, target)
-            return True
-    return False
 
 
 @contextmanager

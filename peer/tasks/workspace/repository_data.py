@@ -20,7 +20,6 @@ ENVIRONMENTS = "environments"
 SECRET_ENVIRONMENTS = "environments-with-copies"  # Setup may have stored their content.
 PASSES = "passes"
 COPIES = "copies"
-SPARES = "spares"
 KEEP_UNUSED_MS = 30 * DAY_MS
 _REPOSITORIES_DIR = "repositories"  # In the identity's directory.
 
@@ -35,19 +34,6 @@ def locate_repository_data(peer: LocalPeer, queue: MergeQueue, kind: str) -> str
     """Return the directory for a kind of data, such as `PASSES`, which may not exist yet."""
     assert peer.folder is not None
     return os.path.join(peer.folder, _REPOSITORIES_DIR, name_repository(queue), kind)
-
-
-def delete_spares(peer: LocalPeer) -> None:
-    """Delete the used copies of all repositories' packages."""
-    assert peer.folder is not None
-    parent = os.path.join(peer.folder, _REPOSITORIES_DIR)
-    for name in glob.glob(os.path.join("*", f"{SPARES}*"), root_dir=parent):
-        # After the rename, no run can take a copy while it is being deleted.
-        suffix = peer.entropy.random_bytes(8).hex()
-        discarded = os.path.join(parent, os.path.dirname(name), f"{SPARES}-{suffix}")
-        with suppress(OSError):  # The next call tries again.
-            os.rename(os.path.join(parent, name), discarded)
-            delete_tree(discarded)
 
 
 def prune_repository_data(peer: LocalPeer) -> None:

@@ -49,7 +49,6 @@ from peer.tasks.workspace.checkout import (
 )
 from peer.tasks.workspace.detection import read_workspace_rules
 from peer.tasks.workspace.in_use import register_workspace
-from peer.tasks.workspace.private_copy import recycle_copy
 from peer.tasks.workspace.repositories import find_user_repository, load_clone, require_mirror
 from peer.tasks.workspace.setup import (
     has_saved_changes,
@@ -220,7 +219,6 @@ def delete_workspace(task_folder: str) -> None:
     """
     delete_tree(os.path.join(task_folder, _STATE_FILE))
     delete_tree(os.path.join(task_folder, OMITTED_DIR))
-    recycle_copy(task_folder)
     delete_checkout(locate_workspace(task_folder))
 
 

@@ -48,7 +48,6 @@ from peer.tasks.workspace.private_copy import (
     save_files,
 )
 from peer.tasks.workspace.repositories import open_mirror
-from peer.tasks.workspace.repository_data import SPARES, locate_repository_data
 from peer.tasks.workspace.runner import CheckStoppedError, CommandRunner, Step, StepResult
 from soma_protocol.records import record, replace
 
@@ -142,8 +141,6 @@ class _Preparation:
         self._parent, self._name = os.path.split(target.checkout.directory)
         self._home = os.path.basename(target.checkout.home)
         self._caches = tuple(f"{self._home}/{name}/" for name in CACHE_DIRECTORIES)
-        spares = locate_repository_data(runner.peer, target.queue, SPARES)
-        self._spares = spares if self._is_confined else ""
         self._git = open_mirror(runner.peer, target.queue).git
         self._stages = split_setup(target.queue.state.config.setup)
         self._reusable_stages = _count_reusable_stages(runner, target.queue, self._stages)
@@ -233,7 +230,7 @@ class _Preparation:
             return reason or "no environment is prepared for this commit"
         directory = self._store.locate(environment)
         try:
-            restore_files(directory, self._parent, spares=self._spares)
+            restore_files(directory, self._parent)
         except CopyError as error:
             self._observer = None
             if not isinstance(error, NotRelocatableError):
@@ -328,9 +325,7 @@ class _Preparation:
         staging = os.path.join(self._target.checkout.setup_directory, "staging")
         make_private_folder(staging)
         try:
-            save_files(
-                self._parent, paths, staging, spares=self._spares, is_confined=self._is_confined
-            )
+            save_files(self._parent, paths, staging, is_confined=self._is_confined)
             if observer:
                 observer.add_cloned_files(list_saved_digests(staging))
             environment = Environment(
