@@ -263,7 +263,7 @@ class Locator:
             raise WrongShareError(
                 f"no peer in {self.home} uses the shared folder {path}; check --network, or run "
                 f"`peer join {quote_argument(path)} --name NAME`. Non-members can use "
-                "`peer network show` and `peer steward audit`"
+                "`peer network show`"
             )
         # The shared folder has moved. Use the new path for this invocation only.
         return [

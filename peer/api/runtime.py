@@ -15,7 +15,6 @@ from soma_protocol.errors import HomeError, ShareUnavailableError, UsageError
 if TYPE_CHECKING:
     from peer.core.text import Row
     from peer.core.tick_report import TickReport
-    from peer.stewards.verify import SignatureProof
     from peer.views.activity import ActivityEntry
     from peer.views.briefing import Briefing
     from peer.views.clusters import ClusterReport
@@ -144,22 +143,6 @@ class RuntimeApi(PeerBase):
         from peer.views.models import Goal
 
         return [Goal.from_row(row) for row in list_signed_goals(self.local)]
-
-    def verify(self, id: str) -> SignatureProof:
-        """Check offline whether stewards signed a goal, halt or approval, and return the proof.
-
-        The proof is the chain of signatures that leads back to the root.
-
-        Args:
-            id: A goal's id, or the id prefix of a halt or resume order, a decision, a request or a
-                message. The content of a message is never reported as proven.
-
-        Raises:
-            NotFoundError: The id is unknown.
-        """
-        from peer.stewards.verify import verify_by_id
-
-        return verify_by_id(self.local, id)
 
     def peers(self) -> list[Neighbour]:
         """Return the other members and their liveness as of the last tick."""

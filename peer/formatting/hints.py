@@ -39,7 +39,7 @@ _STEWARD_COMMANDS = (
     "squad",
 )
 # These belong to a group of steward commands, but act as a peer.
-_PEER_SUBCOMMANDS = ("steward approvals", "steward verify", "charter goal list", "charter vote")
+_PEER_SUBCOMMANDS = ("steward approvals", "charter goal list", "charter vote")
 _SETUP_COMMANDS = ("join", "network create", "init")
 _PEERLESS_COMMANDS = (
     *_SETUP_COMMANDS,

@@ -366,7 +366,7 @@ def _ingest_bytes(peer: LocalPeer, trust: Trust, path: str, data: bytes) -> Inge
     except RuleError as error:
         if path in authorization.get_known_paths(peer.home):
             return len(data), [], None  # Another process has stored it since the caller looked.
-        # Void documents stay in the folder for audits, so finding one is not a problem.
+        # Void documents stay in the folder, so finding one is not a problem.
         is_void = error.rule == "AUTH-28"
         digest = find_obsolete_digest(data, path, trust) if is_void else None
         if digest is not None and authorization.skip_void_file(peer.home, path, digest):

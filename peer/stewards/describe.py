@@ -197,17 +197,12 @@ def _drop_unchanged_members(new: StewardBody, old: StewardBody) -> tuple[Steward
     )
 
 
-def describe_new_version(
-    body: StewardBody,
-    documents: Collection[StewardDocument],
-    labels: Labels | None = None,
-) -> list[str]:
+def describe_new_version(body: StewardBody, documents: Collection[StewardDocument]) -> list[str]:
     """Describe a document about to be signed, compared with its latest earlier version.
 
     Args:
         body: The document to describe.
         documents: All valid documents, which are searched for the earlier version and for names.
-        labels: Descriptions of the request hashes that decisions refer to.
     """
     version = getattr(body, "version", 0)
     earlier = (
@@ -218,6 +213,7 @@ def describe_new_version(
         and 0 < document.number < version
     )
     previous = min(earlier, key=lambda document: (-document.number, document.hash), default=None)
+    labels = None
     match body:
         case Revocation(key=key):
             labels = collect_labels({key}, documents)
@@ -300,7 +296,7 @@ def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -
             verb = "approves" if body.decision == "approve" else "denies"
             lines = [
                 f"{verb} a request for {target}",
-                f"subject: {labels.get(request_hash, f'the request with hash {request_hash}')}",
+                f"subject: the request with hash {request_hash}",
             ]
             return lines if until is None else [*lines, f"expires: {_format_expiry(until)}"]
         case Order(order="resume", lifts=lifts):

@@ -223,7 +223,7 @@ def _check_space(stored: MutableMapping[str, bytes], open_packs: int) -> None:
     if size >= MAX_ARCHIVED_PACK_BYTES:
         raise HomeError(
             "the steward's archive has no room for more roster history",
-            "check with `peer steward audit` who signed so many rosters",
+            "find out who signed so many rosters",
         )
 
 

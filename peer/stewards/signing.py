@@ -412,7 +412,7 @@ class SigningSession:
             return 1, None  # Versions used up by a revoked key do not count (AUTH-17).
         raise UsageError(
             f"no version can follow {format_title(base.body)}, which has the highest possible "
-            "number; find its signer with `peer steward audit`, then run `peer steward reset`"
+            "number; if a key was stolen, run `peer steward reset`"
         )
 
     def sign(self, body: StewardBody) -> StewardDocument:

@@ -7,10 +7,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from peer.core.effective_documents import apply_revocations
-from peer.stewards.audit import open_network_homes
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.confirmations import ConfirmationStatus, collect_confirmations
-from peer.stewards.known_admissions import iter_local_peers
+from peer.stewards.known_admissions import iter_local_peers, open_network_homes
 from peer.stewards.signing import SigningSession
 from peer.stewards.squads import describe_squads
 from peer.storage import state_keys, statistics

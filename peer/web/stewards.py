@@ -95,7 +95,7 @@ def run_steward_command(
         )
     except subprocess.TimeoutExpired as error:
         raise TimedOutError(
-            "the command timed out; run `peer steward audit` to see whether anything was signed"
+            "the command timed out; reload the page to see whether anything was signed"
         ) from error
     if result.returncode:
         last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]

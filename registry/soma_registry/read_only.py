@@ -1,4 +1,4 @@
-"""A view of the shared folder that cannot change it, for audits and for non-members."""
+"""A view of the shared folder that cannot change it, for repairs and for non-members."""
 
 from __future__ import annotations
 

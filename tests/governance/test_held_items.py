@@ -55,7 +55,6 @@ def run_overview_commands(cli: PeerCli, item_id: str) -> list[dict[str, str]]:
     cli("message", "trace", item_id, "--as", "core")
     cli("steward", "approvals", "--all", "--as", "core")
     cli("status", "report", "--as", "kay")
-    cli("steward", "audit")
     hook = cli("hook", "SessionStart", "--as", "core", stdin="{}")
     assert json.loads(hook.stdout)["hookSpecificOutput"]["additionalContext"]
     rows: list[dict[str, str]] = cli("steward", "approvals", "--all", "--as", "core", "--json").json

@@ -17,9 +17,7 @@ from peer.governance.remote_members import publish_remote_rosters
 from peer.membership.admitter import admit_joiners
 from peer.membership.tickets import build_request, get_ticket_status, publish_request
 from peer.stewards.admission import absorb_admissions
-from peer.stewards.audit import read_history
 from peer.stewards.delegation import revoke_key
-from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.invitations import InvitationCode, cancel_invitation, create_invitation
 from peer.stewards.key_rotation import rotate_cluster_key
@@ -419,13 +417,6 @@ def test_ticket_cannot_displace_a_member_or_exceed_a_member_limit(invitation: In
         grants = tuple(replace(grant, members_max=limit) for grant in trust.grants)
         error = find_authorization_error(roster, "*", signers, replace(trust, grants=grants))
         assert (error is None) == (limit == 3)
-
-
-def test_audit_shows_the_key_of_an_unabsorbed_member(invitation: Invitation) -> None:
-    fingerprint = format_key_fingerprint(invitation.join().signer.key)
-    history = read_history(invitation.network.memory, invitation.network.network, 0)
-    assert fingerprint in str(history.rows)
-    assert history.problems == []
 
 
 @pytest.mark.parametrize("is_kept", [False, True])

@@ -17,7 +17,6 @@ from peer.core.effective_documents import load_effective_documents
 from peer.governance.authorization import get_authorization
 from peer.governance.withheld import find_unknown_heads, record_withheld
 from peer.stewards import catalog as catalog_module
-from peer.stewards.audit import read_history
 from peer.stewards.cosigning import cosign_pending, list_pending_documents, list_pending_rows
 from peer.stewards.decisions import DecisionSubject, _quote_item, sign_decision
 from peer.stewards.delegation import delegate_roles, revoke_key
@@ -314,7 +313,7 @@ def test_revocations_signed_by_a_revoked_steward_are_ignored_when_loading_docume
     assert not later & catalog.documents.keys()
 
 
-# Kept documents, audit and display
+# Removed keys and display
 
 
 def test_veto_is_kept_for_newcomers_when_its_signer_is_revoked(stewards: Stewards) -> None:
@@ -351,13 +350,12 @@ def test_document_awaiting_cosignature_is_found_among_junk_signature_files(
     assert set(stewards.tick().values()) == {"paused"}
 
 
-def test_audit_does_not_show_documents_of_removed_key_as_effective(stewards: Stewards) -> None:
+def test_later_documents_of_a_removed_key_are_rejected(stewards: Stewards) -> None:
 
     stewards.rotate(("kay", "lee"), 1, "kay")
     stewards.rotate(("kay",), 1, "kay")
     stewards.tick()
     core = stewards.network.peers["core"]
-    network = stewards.network
     signed = {
         stewards.sign(stewards.revocation(core.signer.key), "lee"),
         stewards.sign(build_decision(stewards, "deny", "*"), "lee"),
@@ -365,10 +363,6 @@ def test_audit_does_not_show_documents_of_removed_key_as_effective(stewards: Ste
     }
     stewards.tick()
     assert not signed & homes.get_documents(core).keys()
-    rows = read_history(network.memory, network.network, network.clock.wall_ms()).rows
-    states = {row["hash"]: row["state"] for row in rows}
-    assert [states[digest] for digest in signed] == ["unconfirmed"] * 3
-    assert {states[digest] for digest in homes.get_documents(core)} == {"in effect", "superseded"}
 
 
 def test_request_preview_shows_unknown_fields_of_the_item() -> None:

@@ -381,7 +381,7 @@ def sign_document(body: StewardBody) -> verify.StewardDocument:
     return verify.verify_document(verify.sign_document(body, NETWORK, STEWARD), TRUST)
 
 
-def test_signing_preview_names_the_keys_orders_and_requests_a_document_refers_to() -> None:
+def test_signing_preview_names_the_keys_and_orders_a_document_refers_to() -> None:
     documents = [sign_document(ROSTER), sign_document(HALT)]
     revoked = replace(REVOCATION, key=CORE.key, reason="stolen")
     assert describe_new_version(revoked, documents)[0] == (
@@ -394,10 +394,6 @@ def test_signing_preview_names_the_keys_orders_and_requests_a_document_refers_to
         "lifts the halt of lab.eu: rest",
         "lifts the order 0000000000000000",
     ]
-    denied = replace(DECISION, decision="deny", reason="too dear")
-    assert describe_new_version(
-        denied, documents, labels={DECISION.subject: "the message 6mzn53hr"}
-    ) == ["denies a request for core@lab.eu: too dear", "subject: the message 6mzn53hr"]
 
 
 def test_document_is_compared_with_previous_version_of_same_type_and_scope() -> None:

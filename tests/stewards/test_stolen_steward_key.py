@@ -230,7 +230,7 @@ def test_version_numbers_exhausted_by_thief_restart_after_revocation(stewards: S
     stewards.tick()
     kay = stewards.signing("kay")
     lee = {"lee": stewards.keys["lee"].key}
-    with pytest.raises(UsageError, match=r"highest.*`peer steward audit`"):
+    with pytest.raises(UsageError, match="highest"):
         delegate_roles(kay, CLUSTER, lee, ["order"])
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
     assert not cosign_pending(kay)

@@ -12,10 +12,10 @@ from functools import cached_property, partial
 
 from peer.core.effective_documents import summarize_documents
 from peer.core.shared_folder import call_with_timeout, open_share
-from peer.stewards.audit import open_network_homes
 from peer.stewards.catalog import DocumentCatalog, build_catalog
 from peer.stewards.history import iter_packed_rosters
 from peer.stewards.keep_list import find_document, find_valid_copy
+from peer.stewards.known_admissions import open_network_homes
 from peer.stewards.signing import SigningSession
 from peer.stewards.texts import TextKeys
 from peer.storage import Home

@@ -246,10 +246,6 @@ def test_replacing_a_stolen_steward_key_voids_the_charter_signed_by_the_thief(
     assert list_pending(peer) == []
     peer.tick_all()
     assert peer("charter", "goal", "list", "--as", "core", "--json").json == goals
-    states = {
-        row["file"]: row["state"] for row in peer("steward", "audit", "--json").json["history"]
-    }
-    assert states[f"charter/{bad.name}"] == "void"
     peer("charter", "goal", "add", "better", "We want what is better.")
     peer("join", str(peer.share), "--name", "late")
     peer("member", "admit", "late")
@@ -273,8 +269,6 @@ def test_old_steward_key_keeps_signing_until_enough_stewards_sign_its_replacemen
     peer("charter", "sign")
     assert list_pending(peer) == []
     peer("halt", "core")
-    last = peer("steward", "audit", "--json").json["history"][-1]
-    assert (last["signed_by"], last["state"]) == (["kay"], "in effect")
     peer.tick_all()
     assert peer("tick", "--as", "core", "--json").json["state"] == "paused"
 
@@ -412,36 +406,6 @@ def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) 
     create = ("steward", "create", str(peer.share), "--name", BOB, "--no-passphrase")
     run_as(peer, BOB, *create, "--root", fake, code=5)
     assert sorted(path.name for path in peer.share.glob("charter/*")) == before
-
-
-def test_audit_lists_history_and_exits_1_for_corrupt_or_missing_documents(peer: PeerCli) -> None:
-
-    peer("charter", "goal", "add", "x", "We want x.")
-    peer("halt", "core", "--reason", "too warm")
-    peer("resume")
-    audit = peer("steward", "audit", "--json").json
-    assert audit["problems"] == []
-    rows = [(row["document"], row["state"], row["reason"]) for row in audit["history"]]
-    assert rows[:3] == [
-        ("root", "in effect", None),
-        ("charter", "superseded", None),
-        ("roster", "superseded", None),
-    ]
-    assert rows[-2:] == [("order", "lifted", "too warm"), ("order", "in effect", None)]
-    assert peer("steward", "audit", "--as", "core", "--json").json == audit, (
-        "a peer must see the same history"
-    )
-    (charter,) = peer.share.glob("charter/2.charter.*")
-    data = charter.read_bytes()
-    charter.write_bytes(data.replace(b'"texts":"U', b'"texts":"V'))
-    bad = peer("steward", "audit", "--json", code=1).json
-    assert [line.split(":")[0] for line in bad["problems"]] == [f"charter/{charter.name}"]
-    charter.write_bytes(data)
-    (first,) = peer.share.glob("charter/1.charter.*")
-    first.unlink()
-    (problem,) = peer("steward", "audit", "--json", code=1).json["problems"]
-    assert f"charter/{charter.name}" in problem
-    assert first.name.split(".")[2][:8] in problem, "the hash of the missing version"
 
 
 @pytest.mark.integration

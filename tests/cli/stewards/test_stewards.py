@@ -270,35 +270,6 @@ def test_peers_that_have_not_confirmed_a_halt_are_listed(peer: PeerCli) -> None:
     assert "not confirmed yet by core, librarian, scout" in peer("status", "--as", "kay").stdout
 
 
-def test_audit_with_details_option_prints_the_same_detail_lines_as_its_json_output(
-    peer: PeerCli,
-) -> None:
-    details = [
-        line
-        for row in peer("steward", "audit", "--json").json["history"]
-        for line in row["details"]
-    ]
-    assert details
-    indented = [
-        line
-        for line in peer("steward", "audit", "--details").stdout.splitlines()
-        if line.startswith(" ")
-    ]
-    assert [line.split() for line in indented] == [line.split() for line in details]
-
-
-def test_audit_reports_deleted_order_until_a_peer_restores_it(peer: PeerCli) -> None:
-    peer("steward", "audit")
-    peer("halt")
-    [order] = (peer.share / "orders").iterdir()
-    order.unlink()
-    (problem,) = peer("steward", "audit", "--json", code=1).json["problems"]
-    assert f"orders/{order.name}" in problem
-    assert problem in peer("steward", "audit", code=1).stdout
-    peer("tick", "--as", "core")
-    peer("steward", "audit")
-
-
 def test_network_show_gives_same_result_for_stewards_and_peers(peer: PeerCli) -> None:
     overview = peer("network", "show", "--json").json
     assert overview.items() >= {"cluster": "lab", "roster": 4, "halts": []}.items()

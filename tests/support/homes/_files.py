@@ -87,16 +87,6 @@ def backdate_last_tick(file: Path, offset_ms: int) -> None:
         )
 
 
-def forge_charter(file: Path, old: str, new: str) -> None:
-    """Replace text in the stored charters and in their decrypted texts."""
-    with open_database(file) as database:
-        database.execute(
-            "UPDATE document SET data = CAST(replace(data, ?1, ?2) AS BLOB),"
-            " texts = CAST(replace(texts, ?1, ?2) AS BLOB) WHERE type = ?3",
-            [old, new, "soma/charter/1"],
-        )
-
-
 def submit_all_results(file: Path, result: str) -> None:
     """Set the result of every running task, as an agent's own process would."""
     with open_database(file) as database:

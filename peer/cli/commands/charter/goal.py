@@ -237,5 +237,3 @@ def _format_entries(noun: str, rows: list[Json]) -> Iterator[str]:
         state_note = "" if state == "active" else output.dim(f"  [{state}{reason}]")
         yield f"{output.bold(row['id'] or '(no id)')}{scope_note}{state_note}"
         yield f"  {output.sanitize_line(row['text'])}"
-    if rows and noun == "goal":
-        yield output.dim("to check a goal's signature: peer steward verify ID")
