@@ -36,7 +36,6 @@ BENCHMARKS = (
     "merge_queue",
     "sandbox",
     "authority",
-    "roster",
     "history",
     "neighbours",
     "links",

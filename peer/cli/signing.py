@@ -231,12 +231,9 @@ def hold_signing_lock(folder: str, steward: str) -> None:
 
 
 def _warn_about_rosters(signing: SigningSession) -> None:
-    """Warn if a cluster key was not replaced, or superseded rosters could not be packed."""
+    """Warn if a cluster key was not replaced."""
     for text in signing.key_warnings:
         output.print_warning(output.sanitize_line(text))
-    if signing.history_error is not None:
-        reason = output.sanitize_line(str(signing.history_error))
-        output.print_note(f"peer: could not compact the roster history: {reason}")
 
 
 def _warn_about_unreached_folders(signing: SigningSession) -> None:

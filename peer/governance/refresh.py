@@ -125,8 +125,7 @@ def read_local_documents(peer: LocalPeer) -> list[str]:
             try:
                 _, file_problems, document = _ingest_bytes(peer, trust, path, loaders[path]())
             except HomeError as error:  # A steward's unreadable directory must not stop the peer.
-                was_packed = isinstance(error.__cause__, FileNotFoundError)
-                file_problems = [] if was_packed else [str(error)]
+                file_problems = [str(error)]
                 document = None
             round_problems += file_problems
             if document is not None:
@@ -341,8 +340,6 @@ def _ingest_file(peer: LocalPeer, trust: Trust, path: str) -> IngestResult:
     try:
         data = steward_documents.fetch_document(peer.share, path)
     except ShareError as error:
-        if isinstance(error, MissingError) and layout.parse_roster_version(path):
-            return 0, [], None  # A steward has packed it since the folder was listed.
         violation = to_rule_violation(error)
         if violation is not None:
             with peer.home.transaction(durable=False):

@@ -46,7 +46,6 @@ class MemoryDocuments:
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
         self._documents: dict[str, bytes] = {}
-        self._packs: dict[str, dict[str, bytes]] = {}
         self.step: StepHook | None = None
 
     def store(self, document: StewardDocument) -> None:
@@ -62,14 +61,6 @@ class MemoryDocuments:
     def read_all(self) -> list[bytes]:
         """Return the bytes of every archived document."""
         return list(self._documents.values())
-
-    def discard(self, path: str) -> None:
-        """Remove the document with this shared-folder path, if it is archived."""
-        self._documents.pop(path, None)
-
-    def open_packs(self, cluster: str) -> dict[str, bytes]:
-        """Return the packs of superseded rosters, by shared-folder path."""
-        return self._packs.setdefault(cluster, {})
 
 
 class SimulatedSteward:
@@ -126,7 +117,7 @@ class SimulatedSteward:
 
         def record_signed(path: str, data: bytes) -> None:
             # A written document counts as signed even if the process died before archiving it.
-            if path != layout.MARKER and layout.parse_pack_start(path) is None:
+            if path != layout.MARKER:
                 ledger.signed[canonical.decode(data)["head"]["signed"]["hash"]] = data
 
         view.on_write = record_signed

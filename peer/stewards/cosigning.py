@@ -238,7 +238,6 @@ def assemble_ready_documents(signing: SigningSession) -> list[str]:
         catalog = signing.load_catalog()
         ready = [part for part in catalog.ready if part.hash not in digests]
         if not ready:
-            signing.compact_history(catalog)
             return digests
         for part in ready:
             signing.publish([part], catalog)

@@ -15,7 +15,6 @@ from peer.core.clock import Clock, Entropy
 from peer.core.shared_folder import create_share, fetch_marker, open_share
 from peer.governance.verify_documents import refuse_old_marker, verify_network_marker
 from peer.platform.shell import quote_argument
-from peer.stewards.history import copy_packs, iter_former_versions
 from peer.stewards.roster_keys import attach_cluster_key, attach_first_key
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import DocumentArchive, FolderArchive
@@ -203,10 +202,6 @@ def prepare_new_location(signing: SigningSession, path: str) -> None:
         steward_documents.publish_missing_documents(
             share, catalog.iter_cluster_documents(steward.cluster)
         )
-        steward_documents.publish_missing_documents(
-            share, iter_former_versions(catalog, signing.share)
-        )
-        copy_packs(signing.archive, signing.share, steward.cluster, share)
 
 
 def _check_names(cluster: str, steward: str) -> None:

@@ -59,7 +59,6 @@ def _sign_fresh_key(signing: SigningSession) -> Roster:
     body = build_next_roster(signing, *get_roster_and_draft(signing, catalog))
     body = attach_cluster_key(body, catalog, [signing.unlock()], signing.entropy, rotate=True)
     _sign_with_attached_key(signing, catalog, body)
-    signing.compact_history(catalog)
     return body
 
 

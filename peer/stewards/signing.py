@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
 from itertools import chain
-from math import inf
 from typing import TypeVar
 
 from peer.core.clock import Clock, Entropy
@@ -21,7 +20,6 @@ from peer.core.shared_folder import call_with_timeout, open_share
 from peer.governance.quotas import StewardQuota
 from peer.governance.relocation import find_new_location, relocate_stewards
 from peer.governance.verify_documents import verify_network_marker
-from peer.stewards import history
 from peer.stewards.catalog import DocumentCatalog, build_catalog
 from peer.stewards.describe import format_title
 from peer.stewards.first_seen import FirstSeenLog
@@ -88,7 +86,6 @@ class SigningSession:
         signed_root: The last root that this session put into effect, if any.
         is_offline: Whether the last document may not have reached the cluster's shared folder.
         has_read_share: Whether the last catalog includes the shared folder.
-        history_error: The reason why the roster history could not be compacted, if any.
         key_warnings: A message for each cluster whose key should be replaced, but was not.
         unreachable_locations: Other shared folders to which an order or root could not be copied.
     """
@@ -110,7 +107,6 @@ class SigningSession:
     is_offline: bool = field(default=False, init=False)
     has_read_share: bool = field(default=False, init=False)
     unreachable_locations: set[str] = field(default_factory=set, init=False)
-    history_error: ShareError | HomeError | None = field(default=None, init=False)
     _last_catalog: DocumentCatalog | None = field(default=None, init=False, repr=False)
     _unlocked: list[Signer] = field(default_factory=list, init=False, repr=False)
     _signed_digests: set[str] = field(default_factory=set, init=False, repr=False)
@@ -300,22 +296,6 @@ class SigningSession:
                 document = documents[digest]
                 if not steward_documents.is_published(self.share, document):
                     steward_documents.publish_document(self.share, document)
-        history.copy_packs(self.archive, None, self.identity.cluster, self.share)
-
-    def compact_history(self, before: DocumentCatalog) -> None:
-        """Pack superseded rosters after signing, given the catalog from before it.
-
-        The signed document is already in effect, so a failure is only kept in `history_error`.
-        """
-        if self.is_offline:
-            return
-        cluster = self.identity.cluster
-        try:
-            if history.has_long_history(before):
-                catalog = self.load_catalog()  # If a move was just signed, this changes `share`.
-                history.compact_rosters(catalog, self.archive, self.share, cluster)
-        except (ShareError, HomeError) as error:
-            self.history_error = error
 
     def retry_on_conflict(self, attempt: Callable[[], tuple[T, bool]]) -> tuple[T, bool]:
         """Run a signing step, repeating it if another machine signed the same version concurrently.
@@ -349,12 +329,9 @@ class SigningSession:
             return False
         path = layout.document_path(published.type, published.number, published.hash)
         prefix = path.removesuffix(f"{published.hash[:8]}.json")
-        # A conflicting roster may have been packed once two later versions exist.
-        packed_from = published.number + 2 if published.type == ROSTER else inf
         try:
             if not any(
-                (name.startswith(prefix) and name != path)
-                or layout.parse_roster_version(name) >= packed_from
+                name.startswith(prefix) and name != path
                 for name in steward_documents.iter_document_paths(self.share)
             ):
                 return False
@@ -373,9 +350,7 @@ class SigningSession:
             ),
             None,
         )
-        effective = catalog.get_effective(published.type, published.scope)
-        is_overtaken = effective is not None and effective.number >= packed_from
-        return is_overtaken or self._conflicting is not None
+        return self._conflicting is not None
 
     def get_base_document(
         self, catalog: DocumentCatalog, type_: str, scope: str
@@ -459,7 +434,6 @@ class SigningSession:
                 waiting_errors.append(error)
         if waiting_errors:
             raise waiting_errors[0]
-        self.compact_history(catalog)
         return published
 
     def preview(self, body: StewardBody, catalog: DocumentCatalog) -> None:

@@ -13,7 +13,6 @@ from peer.core.encryption.keyring import find_cluster_key
 from peer.core.local_peer import LocalPeer
 from peer.governance.document_texts import decrypt_body
 from peer.governance.refresh import refresh_documents
-from peer.stewards.history import decode_pack_at
 from soma_protocol import canonical, limits, wire
 from soma_protocol.encrypted_fields import decrypt_fields, read_field_key_id
 from soma_protocol.errors import (
@@ -33,10 +32,10 @@ from soma_protocol.governance.trust import BODY_TYPES
 from soma_protocol.messages import load_stored_item
 from soma_protocol.peer_documents import HEARTBEAT
 from soma_protocol.signing import parse_decoded_envelope
-from soma_registry import layout
 from soma_registry.interface import check_folder
 
 MAX_LISTED_ENTRIES = 10_000
+_MAX_FILE_BYTES = 8 * 1024 * 1024
 _LIST_FILES = "list the files with `peer network inspect`"
 
 
@@ -68,9 +67,7 @@ def read_shared_file(peer: LocalPeer, name: str) -> dict[str, Any] | list[str] |
         match path.split("/"):
             case ["peers", _, "blobs", digest]:
                 return _decrypt_blob(peer, digest, peer.share.read(path, limits.blob_bytes_max))
-        data = peer.share.read(path, limits.pack_bytes_max)
-        if layout.parse_pack_start(path) is not None:
-            return wire.dump(decode_pack_at(data, path))
+        data = peer.share.read(path, _MAX_FILE_BYTES)
     except (MissingError, SpecialFileError):
         raise NotFoundError(f"the shared folder has no file {path}", _LIST_FILES) from None
     except UnknownKeyError:

@@ -11,8 +11,6 @@ item_bytes_max = 64 * 1024
 document_bytes_max = 64 * 1024  # heartbeat, receipt, card
 steward_bytes_max = 1024 * 1024  # root, charter, roster, order
 roster_chain_bytes_max = 2 * 1024 * 1024  # The rosters on the route to another cluster.
-pack_bytes_max = 8 * 1024 * 1024  # A pack of superseded rosters, compressed or not.
-pack_files_max = 128
 
 # Canonical JSON. The largest integer every JSON implementation keeps exactly (RFC 8785 §3.2.2.3).
 int_abs_max = 2**53 - 1

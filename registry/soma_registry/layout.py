@@ -2,7 +2,6 @@
 
     NETWORK.json                        the marker: root version 1, and the cluster as a hint
     charter/<n>.<type>.<hash8>.json     versioned steward documents: root, charter, roster
-    charter/history.<n>.<hash16>.gz     packs of superseded rosters, from version n
     charter/request.<ticket16>.<hash16>.json, admission.<ticket16>.<hash16>.json
     charter/<hash16>.key                the key to the texts of another cluster's document
     orders/<hash16>.json                halts and resumes
@@ -42,10 +41,8 @@ _PARTIAL_DOCUMENT = LazyPattern(
     rf"(?:{_NUMBER}\.(?:{_TYPES})\.[0-9a-f]{{8}}|(?:revocation\.)?[0-9a-f]{{16}})"
     r"\.[0-9a-f]{8}\.sig\Z"
 )
-_PACK = LazyPattern(rf"{CHARTER}/history\.({_NUMBER})\.[0-9a-f]{{16}}\.gz\Z")
 _TICKET_FILE = LazyPattern(r"(?:request|admission)(?:\.[0-9a-f]{16}){2}\.json\Z")
 TicketFileKind = Literal["request", "admission"]
-_VERSIONS_PER_PACK = 64
 _READ_PRIORITY = {"root": 0, "delegation": 1, "revocation": 2}
 _BLOB = LazyPattern(r"[0-9a-f]{64}\Z")
 _ORDER = LazyPattern(r"[0-9a-f]{16}\.json\Z")
@@ -150,35 +147,6 @@ def partial_document_path(type_: str, number: int, digest: str, key: str) -> str
     from hashlib import sha256
 
     return f"{path}.{sha256(key.encode()).hexdigest()[:8]}.sig"
-
-
-def parse_roster_version(path: str) -> int:
-    """Return the unverified version in a roster's path, or 0 for any other path."""
-    match = _DOCUMENT.match(path.removeprefix(f"{CHARTER}/"))
-    return int(match[1]) if match and match[2] == "roster" else 0
-
-
-def get_pack_start(version: int) -> int:
-    """Return the first version of the range that is packed together with a roster version."""
-    return version - (version - 1) % _VERSIONS_PER_PACK
-
-
-def pack_path(start: int, data: bytes) -> str:
-    """Return the path of a pack of rosters, given its range's first version and its content."""
-    from hashlib import sha256
-
-    return f"{CHARTER}/history.{start}.{sha256(data).hexdigest()[:16]}.gz"
-
-
-def parse_pack_start(path: str) -> int | None:
-    """Return the first version of a pack's range, or None if the path is not that of a pack."""
-    match = _PACK.match(path)
-    return int(match[1]) if match else None
-
-
-def is_pack_file(name: str) -> bool:
-    """Return whether a file name in `charter/` is that of a pack of superseded rosters."""
-    return parse_pack_start(f"{CHARTER}/{name}") is not None
 
 
 def is_partial_document_file(name: str) -> bool:

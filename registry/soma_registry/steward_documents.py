@@ -99,15 +99,8 @@ def iter_partial_document_paths(share: Share) -> Iterator[str]:
     return _iter_paths(share, (layout.is_partial_document_file, layout.is_partial_document_file))
 
 
-def iter_pack_paths(share: Share) -> Iterator[str]:
-    """Yield the path of every pack of superseded rosters."""
-    return _iter_paths(share, (layout.is_pack_file,), (layout.CHARTER,))
-
-
-def _iter_paths(
-    share: Share, name_filters: tuple[NameFilter, ...], folders: tuple[str, ...] = FOLDERS
-) -> Iterator[str]:
-    for folder, name_filter in zip(folders, name_filters, strict=True):
+def _iter_paths(share: Share, name_filters: tuple[NameFilter, ...]) -> Iterator[str]:
+    for folder, name_filter in zip(FOLDERS, name_filters, strict=True):
         batch = [""]
         while batch:
 
@@ -149,17 +142,12 @@ def fetch_document(share: Share, path: str) -> bytes:
     return share.read(path, limits.steward_bytes_max)
 
 
-def fetch_pack(share: Share, path: str) -> bytes:
-    """Read an unverified pack of superseded rosters, or raise ShareError."""
-    return share.read(path, limits.pack_bytes_max)
-
-
 def overwrite_file(share: Share, path: str, data: bytes) -> None:
     """Write a file, replacing a directory or special file that would block its path.
 
     Args:
         share: The shared folder.
-        path: The path of a document, part or pack.
+        path: The path of a document or part.
         data: Its content.
     """
     try:
@@ -167,20 +155,6 @@ def overwrite_file(share: Share, path: str, data: bytes) -> None:
     except SpecialFileError:
         share.remove(path)  # Only a regular file can be a document, so nothing is lost.
         share.write(path, data)
-
-
-def publish_pack(share: Share, path: str, data: bytes) -> None:
-    """Write a pack of superseded rosters, unless the shared folder has an intact copy.
-
-    Args:
-        share: The shared folder.
-        path: The pack's path.
-        data: The encoded pack.
-    """
-    with suppress(ShareError):
-        if fetch_pack(share, path) == data:
-            return
-    overwrite_file(share, path, data)
 
 
 def is_published(share: Share, document: StewardDocument) -> bool:

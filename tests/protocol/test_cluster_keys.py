@@ -18,7 +18,6 @@ from soma_protocol.governance.cluster_keys import (
     seal_box,
 )
 from soma_protocol.governance.documents import Member, MemberKey, Roster
-from soma_protocol.governance.history_pack import HistoryPack, decode_pack, encode_pack
 from soma_protocol.governance.verify import sign_document
 from soma_protocol.signing import Signer, convert_to_x25519
 
@@ -58,27 +57,18 @@ def test_damaged_list_of_former_keys_counts_as_empty(earlier: str) -> None:
 
 
 @pytest.mark.integration
-def test_largest_cluster_fits_a_roster_and_an_admission_adds_little_to_a_pack() -> None:
+def test_largest_cluster_fits_a_roster() -> None:
     signers = [Signer(index.to_bytes(32, "big")) for index in range(limits.members_max)]
     pairs = [(signer.key, derive_decryption_key(signer).key) for signer in signers]
     keys = [
         make_cluster_key(index.to_bytes(32, "big")) for index in range(2 * limits.former_keys_max)
     ]
-    pack = HistoryPack()
-    sizes = []
-    for listed in (pairs[:-1], pairs):
-        members = tuple(
-            Member(name=f"m{index:031}", keys=(MemberKey(key=key, encryption=encryption),))
-            for index, (key, encryption) in enumerate(listed)
-        )
-        field = build_cluster_key(ROSTER, keys, dict(listed))
-        data = sign_document(
-            replace(ROSTER, members=members, cluster_key=field), NETWORK, signers[0]
-        )
-        pack = pack.add_file(data)
-        sizes.append(len(encode_pack(pack)))
+    members = tuple(
+        Member(name=f"m{index:031}", keys=(MemberKey(key=key, encryption=encryption),))
+        for index, (key, encryption) in enumerate(pairs)
+    )
+    field = build_cluster_key(ROSTER, keys, dict(pairs))
+    data = sign_document(replace(ROSTER, members=members, cluster_key=field), NETWORK, signers[0])
     roster = wire.validate(Roster, canonical.encode(canonical.decode(data)["signed"]), "AUTH-1")
     assert len(open_earlier_keys(roster, keys[0])) == limits.former_keys_max
     assert len(data) < 0.6 * limits.steward_bytes_max
-    assert decode_pack(encode_pack(pack)).extract_file(1) == data
-    assert sizes[1] - sizes[0] < 2_000

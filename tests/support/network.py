@@ -151,17 +151,6 @@ class SeededEntropy:
 class DocumentList(list[StewardDocument]):
     """An in-memory archive of steward documents."""
 
-    def __init__(self, documents: Iterable[StewardDocument] = ()) -> None:
-        super().__init__(documents)
-        self._packs: dict[str, dict[str, bytes]] = {}
-
-    def discard(self, path: str) -> None:
-        self[:] = [document for document in self if get_document_path(document) != path]
-
-    def open_packs(self, cluster: str) -> dict[str, bytes]:
-        """Return the packs of superseded rosters, by shared-folder path."""
-        return self._packs.setdefault(cluster, {})
-
     def store(self, document: StewardDocument) -> None:
         self.append(document)
 

@@ -13,8 +13,7 @@ from functools import cached_property, partial
 from peer.core.effective_documents import summarize_documents
 from peer.core.shared_folder import call_with_timeout, open_share
 from peer.stewards.catalog import DocumentCatalog, build_catalog
-from peer.stewards.history import iter_packed_rosters
-from peer.stewards.keep_list import find_document, find_valid_copy
+from peer.stewards.keep_list import find_document
 from peer.stewards.known_admissions import open_network_homes
 from peer.stewards.signing import SigningSession
 from peer.stewards.texts import TextKeys
@@ -188,15 +187,8 @@ class ResetEvidence:
             if entry.type != ROSTER or series in recovered or self.first_seen_ms[digest] >= cut_ms:
                 continue
             if digest not in self.documents and entry.at_ms >= self.get_generation_start_ms() - 1:
-                signing = self._signing
-                packed = iter_packed_rosters(
-                    signing.archive, signing.share, entry.scope, entry.number
-                )
                 with suppress(ShareError):
-                    self._add_document(
-                        find_document(self.catalog, digest, self._former_trusts)
-                        or find_valid_copy(packed, digest, self._former_trusts)
-                    )
+                    self._add_document(find_document(self.catalog, digest, self._former_trusts))
             if digest in self.documents:
                 recovered.add(series)
 

@@ -94,22 +94,6 @@ def test_repeated_commands_report_that_the_first_run_took_effect(team: Team) -> 
 
 
 @pytest.mark.integration
-def test_reset_restores_roster_that_thief_pruned_and_deleted(team: Team) -> None:
-    """AUTH-30."""
-    team.delegate_to_ann()
-    team.run("kay", "tick --all")
-    for number in range(20):
-        team.run("ann", f"member invite spy{number} --admitter core")
-    for number in range(18):
-        team.run("kay", f"member invite guest{number}")
-    for pack in Path(team.net, "charter").glob("history.*"):
-        pack.unlink()
-    team.run("kay", "steward reset ann")
-    team.join_newcomer()
-    assert team.list_members("new") == {"core", "new"}
-
-
-@pytest.mark.integration
 def test_reset_takes_effect_with_second_root_signature_despite_thiefs_rival(team: Team) -> None:
     """An abandoned draft, which kept mallory, must not take effect either (AUTH-28)."""
     added = [f"--add={team.create_steward(name)}" for name in ("bob", "eve")]
