@@ -68,7 +68,7 @@ class Team:
         """Create the network and its squad, in which only the desktop has an agent."""
         self.call("laptop", "init", self._share, "--as", "laptop", "--no-passphrase")
         for name in MACHINES[1:]:
-            code = self.call("laptop", "invite", name, "--squad", "dev")["code"]
+            code = self.call("laptop", "member", "invite", name, "--squad", "dev")["code"]
             self.call(name, "join", self._share, "--code", code)
         self.call("desktop", "config", "set", "engines.script", str(self.root / "agent"))
         time.sleep(15)  # The services load the new roster and settings.

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli.aliases import ALIASES, expand_alias, find_option_aliases
 from peer.cli.errors import format_guesses, run_cli
 from peer.cli.options import make_common_options, make_help_option, make_version_option
 from peer.formatting.output import format_examples
@@ -115,7 +114,7 @@ class RootGroup(click.Group):
     """The top-level `peer` group. Its help and shell completion import no command."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return the current names of all commands, in the order of the help sections."""
+        """Return the names of all commands, in the order of the help sections."""
         return [*_SUMMARIES, *HIDDEN_COMMANDS]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
@@ -129,22 +128,19 @@ class RootGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve a current or former command name, and let the command accept its former options.
+        """Resolve a command name.
 
         Raises:
             UsageError: The name is a common wrong guess or belongs to a subcommand.
             click.UsageError: The name is otherwise unknown.
         """
-        args = expand_alias(args)
-        if options := find_option_aliases(args):
-            ctx.token_normalize_func = lambda name: options.get(name, name)
         try:
             return super().resolve_command(ctx, args)
         except click.exceptions.NoSuchCommand:
             raise self._make_unknown_command_error(ctx, args[0][:40]) from None
 
     def _make_unknown_command_error(self, ctx: click.Context, name: str) -> Exception:
-        """Return an error that suggests the current names of the commands that may be meant."""
+        """Return an error that suggests the names of the commands that may be meant."""
         from difflib import get_close_matches
 
         if name in COMMAND_SUGGESTIONS:
@@ -154,8 +150,7 @@ class RootGroup(click.Group):
             nouns = [noun for noun in _SUMMARIES if name in self._list_subcommands(ctx, noun)]
             if suggestions := " or ".join(f"`peer {noun} {name}`" for noun in nouns):
                 return UsageError(f"unknown command `peer {name}`; use {suggestions}")
-        guesses = get_close_matches(name, [*_SUMMARIES, *filter(str.isalpha, ALIASES)])
-        hint = format_guesses([ALIASES.get(guess, guess) for guess in guesses])
+        hint = format_guesses(get_close_matches(name, _SUMMARIES))
         return click.UsageError(f"unknown command {name!r}{hint}", ctx)
 
     def _list_subcommands(self, ctx: click.Context, name: str) -> list[str]:

@@ -9,11 +9,22 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli.aliases import find_command_words
 from peer.cli.options import PeerCommand
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
+
+
+def find_command_words(args: Sequence[str]) -> list[int]:
+    """Return the indexes of the arguments that are not common options or their values."""
+    indexes = []
+    remaining = enumerate(args)
+    for index, word in remaining:
+        if word.partition("=")[0] not in ("--home", "--network", "--as", "--json"):
+            indexes.append(index)
+        elif word != "--json" and "=" not in word:
+            next(remaining, None)
+    return indexes
 
 
 class PeerGroup(PeerCommand, click.Group):

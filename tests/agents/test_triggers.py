@@ -37,7 +37,7 @@ class Steps:
     """
 
     def __init__(self, account: AgentAccount, author: str, *calls: ToolCall) -> None:
-        self._share = lambda text: account("share", "--as", author, "--everywhere", text)
+        self._share = lambda text: account("knowledge", "add", "--as", author, "--everywhere", text)
         self._calls = list(calls)
         self.counts: list[tuple[int, int]] = []
 

@@ -22,7 +22,7 @@ def assert_held(cli: PeerCli, repository: Path, task_id: str, expected: Behaviou
     if expected.state == "failed":
         assert {attempt["outcome"] for attempt in task["attempts"]} == {"check_failed"}, details
 
-    report = cli("report", "--json").json
+    report = cli("status", "report", "--json").json
     assert any(
         item["kind"] != "merge" and task_id[:8] in str(item) for item in report["action_items"]
     ), report
@@ -53,7 +53,7 @@ def assert_merged_without_warning(cli: PeerCli, repository: Path, task_id: str) 
     assert (task["state"], task["evidence"]) == ("done", "checked"), details
     assert len(task["attempts"]) == 1, details
     assert task["result_metadata"]["sandbox"] == "on", details
-    report = cli("report", "--json").json
+    report = cli("status", "report", "--json").json
     assert [item["kind"] for item in report["action_items"]] == ["merge"], report
     assert report["not_ready"] == []
     assert cli("task", "diff", "--json").json["findings"] == []

@@ -22,14 +22,20 @@ def test_only_author_and_recipient_can_inspect_a_message_and_its_attachment(peer
     [page] = map(str, peer.share.glob("peers/scout/inbox/*.page"))
     [blob] = map(str, peer.share.glob("peers/core/blobs/*"))
     for name in ("core", "scout"):
-        assert peer("inspect", page, "--as", name).json["items"][0]["body"]["text"] == "see this"
+        assert (
+            peer("network", "inspect", page, "--as", name).json["items"][0]["body"]["text"]
+            == "see this"
+        )
     for path in (page, blob):
-        assert peer("inspect", path, "--as", "librarian", code=1).stdout == ""
+        assert peer("network", "inspect", path, "--as", "librarian", code=1).stdout == ""
     peer("tick", "--as", "scout")
-    assert peer("inspect", blob, "--as", "scout").stdout == "the plan"
-    assert b64decode(peer("inspect", blob, "--as", "core", "--json").json["base64"]) == b"the plan"
+    assert peer("network", "inspect", blob, "--as", "scout").stdout == "the plan"
+    assert (
+        b64decode(peer("network", "inspect", blob, "--as", "core", "--json").json["base64"])
+        == b"the plan"
+    )
     Path(blob).write_bytes(b"damaged")
-    assert peer("inspect", blob, "--as", "scout", code=1).stdout == ""
+    assert peer("network", "inspect", blob, "--as", "scout", code=1).stdout == ""
 
 
 def test_inspect_decrypts_the_fields_of_heartbeats_and_charters(peer: PeerCli) -> None:
@@ -54,11 +60,11 @@ def test_inspect_refuses_a_path_that_is_not_a_shared_file(
 
 
 def test_agent_cannot_inspect_files(peer: PeerCli) -> None:
-    peer("inspect", "NETWORK.json", "--as", "core", env={"PEER_AGENT": "1"}, code=6)
+    peer("network", "inspect", "NETWORK.json", "--as", "core", env={"PEER_AGENT": "1"}, code=6)
 
 
 def test_inspect_lists_directories(peer: PeerCli) -> None:
     for path in ([], ["."], [str(peer.share)]):
         listed = peer("network", "inspect", *path, "--as", "core", "--json").json
         assert {"NETWORK.json", "peers/"} <= set(listed)
-    assert "peers/core/" in peer("inspect", "peers/", "--as", "core").stdout.splitlines()
+    assert "peers/core/" in peer("network", "inspect", "peers/", "--as", "core").stdout.splitlines()

@@ -1,4 +1,4 @@
-"""Every command in the source, templates and documentation exists under its current name."""
+"""Every command in the source, templates and documentation exists."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ import click
 import pytest
 
 from peer.cli import cli
-from peer.cli.aliases import ALIASES, find_command_words
+from peer.cli.groups import find_command_words
 from tests.support.peer_cli import ROOT
 
-_NAMES = "|".join([*cli.list_commands(click.Context(cli)), *filter(str.isalpha, ALIASES)])
+_NAMES = "|".join(cli.list_commands(click.Context(cli)))
 # Outside of code markup, "peer" may be a noun, so a command's name has to follow it.
 _MENTION = re.compile(
     r"`peer\s+([a-z-][^`]*)`|<code>peer ([^<]+)<"
@@ -22,7 +22,6 @@ _MENTION = re.compile(
     r"(?=$|[`·<;|&)]|  )",
     re.MULTILINE,
 )
-_FORMER_OPTIONS = {name.split()[-1] for name in ALIASES if "--" in name} - {"--budget"}
 
 
 def list_strings(node: ast.AST) -> Iterator[str]:
@@ -46,14 +45,12 @@ def read_texts(file: Path) -> list[str]:
     if file.suffix != ".py":
         return [re.sub(r"\{[{%].*?[%}]\}", "X", text)]
     return (
-        list(list_strings(ast.parse(text)))
-        if re.search(rf"`peer|peer ({_NAMES})\b|--\w", text)
-        else []
+        list(list_strings(ast.parse(text))) if re.search(rf"`peer|peer ({_NAMES})\b", text) else []
     )
 
 
 def find_unknown_word(line: str) -> str | None:
-    """Return the first subcommand or option of a command line that is not a current name."""
+    """Return the first subcommand or option of a command line that does not exist."""
     args = re.split(r"[|;&]", re.sub(r""""[^"]*"?|'[^']*'?""", "X", line))[0].split()
     words = [args[index] for index in find_command_words(args)]
     command: click.Command | None = cli
@@ -76,7 +73,7 @@ def find_unknown_word(line: str) -> str | None:
     return next((option for option in used if option not in known), None)
 
 
-def test_every_mentioned_command_and_option_has_a_current_name() -> None:
+def test_every_mentioned_command_and_option_exists() -> None:
     patterns = (
         "*.md",
         "docs/**/*.md",
@@ -85,14 +82,11 @@ def test_every_mentioned_command_and_option_has_a_current_name() -> None:
     files = {file for pattern in patterns for file in ROOT.glob(pattern)}
     count = 0
     problems = []
-    for file in sorted(files - {ROOT / "CHANGELOG.md", ROOT / "peer/cli/aliases.py"}):
+    for file in sorted(files - {ROOT / "CHANGELOG.md"}):
         for text in read_texts(file):
             lines = ["".join(groups) for groups in _MENTION.findall(text)]
             count += len(lines)
-            wrong = [
-                *filter(find_unknown_word, lines),
-                *_FORMER_OPTIONS.intersection(re.findall(r"--[\w-]+", text)),
-            ]
+            wrong = filter(find_unknown_word, lines)
             problems += [f"{file.relative_to(ROOT)}: {mention}" for mention in wrong]
     assert count > 2_000
     assert not problems, "\n".join(problems)
@@ -102,5 +96,5 @@ def test_every_mentioned_command_and_option_has_a_current_name() -> None:
     ("line", "word"),
     [("tasks", "tasks"), ("task take X", "take"), ("knowledge search --budget 500", "--budget")],
 )
-def test_former_name_counts_as_unknown(line: str, word: str) -> None:
+def test_unknown_word_is_found(line: str, word: str) -> None:
     assert find_unknown_word(line) == word

@@ -14,7 +14,7 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.cli import HIDDEN_COMMANDS, cli, main
+from peer.cli import COMMANDS, HIDDEN_COMMANDS, cli, main
 from peer.platform.programs import restrict_search_path
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.git_repositories import RepositoryPeer
@@ -88,7 +88,6 @@ def test_help_imports_no_command_or_storage_module(peer: PeerCli) -> None:
     assert project_modules <= {
         "peer",
         "peer.cli",
-        "peer.cli.aliases",
         "peer.cli.options",
         "peer.formatting.output",
         "peer.cli.errors",
@@ -241,7 +240,7 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
         ("install", "peer setup"),
         ("ls", "peer inbox"),
         ("whoami", "peer status"),
-        ("endorse", "peer knowledge endorse"),
+        ("reply", "peer message reply"),
     ],
 )
 def test_unknown_command_suggests_intended_command(
@@ -250,8 +249,12 @@ def test_unknown_command_suggests_intended_command(
     assert f"`{expected}" in peer(guess, "x", code=2).stderr
 
 
+def test_at_most_30_commands_are_visible() -> None:
+    assert sum(map(len, COMMANDS.values())) <= 30
+
+
 def test_mistyped_command_suggests_similar_names(peer: PeerCli) -> None:
-    assert "did you mean 'send' or 'status spend'?" in peer("sned", code=2).stderr
+    assert "did you mean 'send'?" in peer("sned", code=2).stderr
 
 
 def test_no_arguments_print_help_and_usage_errors_exit_2_with_a_hint(peer: PeerCli) -> None:
@@ -354,7 +357,6 @@ def test_shell_completion_imports_no_command(peer: PeerCli) -> None:
     finally:
         peer.env.clear()
     assert not {name for name in loaded if name.startswith("peer.cli.")} - {
-        "peer.cli.aliases",
         "peer.cli.options",
         "peer.formatting.output",
         "peer.cli.errors",

@@ -45,7 +45,9 @@ def server(tmp_path: Path) -> PeerCli:
 def invitation(laptop: PeerCli, tmp_path: Path) -> list[str]:
     """Set up the laptop, and return the arguments of the command that it prints for the server."""
     laptop(*SETUP)
-    line = laptop("invite", "server", "--mine", "--move-to", str(tmp_path / "a drive")).stdout
+    line = laptop(
+        "member", "invite", "server", "--mine", "--move-to", str(tmp_path / "a drive")
+    ).stdout
     return [*shlex.split(line)[1:], "--yes", "--json"]
 
 
@@ -143,8 +145,8 @@ def test_broken_agent_fails_the_setup_but_not_the_other_agents(laptop: PeerCli) 
 
 def test_local_network_invites_nobody_until_it_has_moved(laptop: PeerCli) -> None:
     share = laptop(*SETUP).json["share"]
-    assert not laptop("invite", "server", code=6).stdout
-    laptop("invite", "server", "--move-to", str(laptop.base / "no" / "drive"), code=5)
+    assert not laptop("member", "invite", "server", code=6).stdout
+    laptop("member", "invite", "server", "--move-to", str(laptop.base / "no" / "drive"), code=5)
     network = laptop("network", "show", "--json").json
     assert (network["share"], network["members"]) == (share, [])
 
@@ -174,9 +176,9 @@ def test_setup_asks_for_a_new_code_after_the_first_was_cancelled(
 ) -> None:
     """JOIN-7."""
     server(*invitation)
-    laptop("invite", "--cancel", "server")
+    laptop("member", "invite", "--cancel", "server")
     server(*invitation, code=6)
-    code = laptop("invite", name, "--json").json["code"]
+    code = laptop("member", "invite", name, "--json").json["code"]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("peer.cli.invitation_code.is_terminal", Mock(return_value=True))
         patch.setattr("click.termui.hidden_prompt_func", Mock(return_value=code))

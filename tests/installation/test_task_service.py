@@ -53,7 +53,7 @@ class Team:
         return self.machines[name]
 
     def join(self, name: str, *options: str) -> PeerCli:
-        code = self.kay("invite", name, "--squad", "dev", "--json").json["code"]
+        code = self.kay("member", "invite", name, "--squad", "dev", "--json").json["code"]
         member = self._add_machine(name)
         member("join", str(self.root / "net"), "--code", code, *options)
         return member

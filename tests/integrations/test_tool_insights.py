@@ -123,7 +123,7 @@ def test_note_is_repeated_for_a_subagent_and_after_compaction(agent: Agent) -> N
 
 def test_new_note_arrives_for_a_file_that_was_read_before(agent: Agent) -> None:
     agent.read()
-    agent.cli("share", "--as", "core", "--everywhere", "Amounts in ledger.py are CENTS.")
+    agent.cli("knowledge", "add", "--as", "core", "--everywhere", "Amounts in ledger.py are CENTS.")
     assert "CENTS" in agent.read()
 
 

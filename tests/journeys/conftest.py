@@ -25,7 +25,7 @@ def server(laptop: Account, tmp_path: Path) -> Iterator[Account]:
     """Yield an account that has joined the squad dev as scout."""
     with ExitStack() as cleanup:
         account = Account(tmp_path / "server", cleanup)
-        code = laptop("invite", "scout", "--squad", "dev", "--json").json["code"]
+        code = laptop("member", "invite", "scout", "--squad", "dev", "--json").json["code"]
         account("join", str(tmp_path / "net"), "--code", code, "--every", "never")
         for machine in (laptop, account):
             machine("tick")

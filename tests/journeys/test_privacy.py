@@ -136,7 +136,7 @@ def work_for_a_day(laptop: Account, server: Account, canaries: Canaries) -> None
     laptop("charter", "goal", "add", plant("goal_name"), plant("goal"))
     task_id = laptop.submit("--squad", "dev", "--send-copies", plant("task"))
     assert len(laptop.wait_for_state(task_id, "done")["attempts"]) == 2
-    laptop("halt", "--because", plant("halt"))
+    laptop("halt", "--reason", plant("halt"))
 
 
 def write_every_field(peer: LocalPeer, canaries: Canaries) -> None:

@@ -61,7 +61,7 @@ def test_imported_insight_reaches_a_relevant_prompt_on_another_machine(
     (laptop.base / "CLAUDE.md").write_text(f"# Prices\n\n{insight}\n")
     laptop("knowledge", "import", "CLAUDE.md")
     server.start_daemon()
-    server.wait_for_rows("recall", "cents")
+    server.wait_for_rows("knowledge", "search", "cents")
 
     def submit_prompt(prompt: str) -> str:
         payload = {"session_id": "first", "cwd": str(server.base), "prompt": prompt}
@@ -87,7 +87,7 @@ def test_plan_runs_while_the_laptop_is_off_and_is_merged_in_the_morning(
 
     laptop.start_daemon()
     laptop.wait_for_state(docs, "needs_input")
-    assert "Which unit?" in laptop("report").stdout
+    assert "Which unit?" in laptop("status", "report").stdout
     attempts = laptop.show_task(price)["attempts"]
     assert [attempt["outcome"] for attempt in attempts] == ["check_failed", "landed"]
     laptop("task", "answer", docs, "ANSWER:cents")

@@ -292,5 +292,5 @@ def test_searches_and_exports_name_the_directory_of_a_rule(
     write_file(notes / "legacy" / "AGENTS.md", "Write no tests here.")
     core.import_knowledge(notes)
     assert core.recall("tests").hits[0].paths == ("legacy/**",)
-    assert "legacy/**" in cli("recall", "tests", "--as", "core").stdout
+    assert "legacy/**" in cli("knowledge", "search", "tests", "--as", "core").stdout
     assert "legacy/**" in (notes / core.export_knowledge(notes).files[0]).read_text()

@@ -247,7 +247,7 @@ def test_agent_its_second_attempt_and_the_hook_share_one_setup(account: PeerCli)
     run_git(repository, "config", "user.email", "core@example.org")
     account("config", "set", "engines.stub", "sh agent.sh")
     account("do", "--wait", "--engine", "stub", "--repo", str(repository), "Work.")
-    [task] = account("tasks", "--all", "--json").json
+    [task] = account("task", "list", "--all", "--json").json
     account("task", "accept", task["id"])
     account("task", "merge", task["id"])
     first, second = (repository / "seen").read_text().split()

@@ -106,7 +106,7 @@ def test_host_of_a_silent_setup_is_named_in_every_view(online: PeerCli) -> None:
     for view in (
         submission.stdout + submission.stderr,
         online("task", "show", task["id"]).stdout,
-        online("report").stdout,
+        online("status", "report").stdout,
         ParsedPage(WebClient(online, "core").log_in().get(f"/tasks/{task['id']}")).text,
     ):
         assert 'hosts = ["packages.invalid"]' in view

@@ -50,16 +50,16 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
         publish_forgery(bridge.local, "pia@plant", Endorsement(text="yes"), re=endorsed)
     lab("tick", "--all")
     commands = [
-        "recall setup --keywords-only",
-        "recall setup --keywords-only --json",
+        "knowledge search setup --keywords-only",
+        "knowledge search setup --keywords-only --json",
         "knowledge graph",
         "knowledge digest",
         "inbox",
         "status",
-        f"read {forged}",
-        f"trace {forged}",
+        f"message show {forged}",
+        f"message trace {forged}",
         *(
-            f"why {subject_id} {flag}"
+            f"knowledge show {subject_id} {flag}"
             for subject_id in (forged, genuine, endorsed)
             for flag in ("", "--json")
         ),

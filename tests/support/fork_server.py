@@ -217,17 +217,17 @@ _WARM_UP_COMMANDS = """
     network create SHARE --cluster lab --steward kay --no-passphrase
     join SHARE --name core
     join SHARE --name scout
-    admit core
-    admit scout
+    member admit core
+    member admit scout
     tick --all
     send --as core scout hello
-    share --as core copper-conducts --topic metal
-    ask --as scout what-conducts? --topic metal
+    knowledge add --as core copper-conducts --topic metal
+    knowledge ask --as scout what-conducts? --topic metal
     tick --all
     tick --all
     inbox --as scout --json
     status --as core --json
-    peers --as core
+    member list --as core
     network show
 """
 

@@ -23,7 +23,7 @@ def cli(tmp_path: Path) -> PeerCli:
 
 
 def share(cli: PeerCli, *arguments: str) -> Any:
-    return cli("share", *arguments, "--everywhere", "--as", "core", "--json").json
+    return cli("knowledge", "add", *arguments, "--everywhere", "--as", "core", "--json").json
 
 
 def list_current(cli: PeerCli) -> list[Any]:

@@ -36,7 +36,7 @@ def running(tmp_path: Path, backend: str) -> Iterator[tuple[Account, str]]:
     with ExitStack() as cleanup:
         laptop, server = (Account(tmp_path / name, cleanup) for name in ("laptop", "server"))
         laptop("init", share, "--no-passphrase", "--every", "never")
-        code = laptop("invite", "scout", "--squad", "dev", "--json").json["code"]
+        code = laptop("member", "invite", "scout", "--squad", "dev", "--json").json["code"]
         server("join", share, "--code", code, "--every", "never")
         laptop("tick")
         server.install_agent(AGENT)

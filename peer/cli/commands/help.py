@@ -5,7 +5,6 @@ from __future__ import annotations
 import click
 
 from peer.cli import RootGroup
-from peer.cli.aliases import expand_alias
 from peer.cli.invocation import Invocation
 from peer.cli.options import PeerCommand
 from peer.formatting import output
@@ -25,10 +24,9 @@ def command(invocation: Invocation, names: tuple[str, ...], include_all: bool) -
         context.command.format_all_commands(context, formatter)
         text = formatter.getvalue().strip("\n")
     else:
-        words = [word for word in expand_alias(names) if not word.startswith("-")] if names else []
-        for number, part in enumerate(words):
+        for number, part in enumerate(names):
             if not isinstance(context.command, click.Group):
-                path = " ".join(words[:number])
+                path = " ".join(names[:number])
                 raise click.UsageError(f"`peer {path}` has no subcommands", context)
             name, subcommand, _ = context.command.resolve_command(context, [part])
             assert subcommand is not None
