@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 
-from peer.core.config.settings import SECRET_SETTINGS, environment_name, list_aliases
+from peer.core.config.settings import SECRET_SETTINGS, environment_name
 
 MIN_PORT = 1024  # A sandbox cannot listen on a privileged port.
 PROXY_PORTS = (1080, 3128)  # The sandbox's proxies use these.
@@ -80,14 +80,10 @@ _ALLOWED_VARIABLES = (
 def select_variables(environment: Mapping[str, str], patterns: Iterable[str]) -> dict[str, str]:
     """Return the variables whose names match any of the patterns, such as `AWS_*`.
 
-    The variables of secret settings never match, even under their former names.
+    The variables of secret settings never match.
     """
     patterns = tuple(patterns)
-    secret_names = {
-        environment_name(name)
-        for setting in SECRET_SETTINGS
-        for name in (setting, *list_aliases(setting))
-    }
+    secret_names = set(map(environment_name, SECRET_SETTINGS))
     return {
         name: value
         for name, value in environment.items()

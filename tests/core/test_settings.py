@@ -254,3 +254,10 @@ def test_lenient_load_ignores_privileged_variables_of_an_agent(tmp_path: Path) -
     """An agent can make a tick fail with an invalid variable, and so trigger the failure ping."""
     environment = {"PEER_AGENT": "core", "PEER_PING_FAILURE": "http://127.0.0.1/stolen"}
     assert load_settings_leniently(str(tmp_path), environment).ping.failure == ""
+
+
+def test_removed_sections_of_an_earlier_file_are_ignored(tmp_path: Path) -> None:
+    (tmp_path / settings.SETTINGS_FILE).write_text(
+        '[answer]\nengine = "codex"\n[brain]\nevery = 60\n'
+    )
+    assert settings.load_settings(str(tmp_path), {}) == settings.load_settings(None, {})

@@ -238,7 +238,7 @@ def test_commands_report_failures_without_showing_the_urls(
 
 def test_urls_in_the_environment_never_reach_a_task() -> None:
     """NOTIFY-3."""
-    environment = {"PEER_NOTIFY_URLS": SECRET, "PEER_REPORT_URL": SECRET}
+    environment = {"PEER_NOTIFY_URLS": SECRET}
     assert not allowed_environment(environment, ["PEER_*"])
     assert not settings.strip_privileged_variables(environment)
 
@@ -277,12 +277,11 @@ def test_escalation_cannot_pass_for_the_question_of_a_task(service: Service) -> 
     assert ["core: help" in text for text in service.texts] == [True]
 
 
-@pytest.mark.parametrize("name", ["notify.urls", "report.url"])
-def test_webhook_gets_the_credentials_in_its_url(tmp_path: Path, name: str) -> None:
+def test_webhook_gets_the_credentials_in_its_url(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     cli.env["PEER_NAME"] = "core"
     with serve_json(lambda _: (200, "ok")) as (url, requests):
-        cli("config", "set", name, url.replace("//", "//kay:a%40b@"))
+        cli("config", "set", "notify.urls", url.replace("//", "//kay:a%40b@"))
         cli("config", "test-notification")
     assert requests[0]["headers"]["Authorization"] == "Basic a2F5OmFAYg=="
 

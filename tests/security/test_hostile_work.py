@@ -33,7 +33,6 @@ def test_command_that_checks_another_peers_task_result_inherits_no_secret_variab
         "GITHUB_TOKEN",
         "BOT",
         "PEER_NOTIFY_URLS",
-        "PEER_REPORT_URL",
         "JAVA_HOME",
     ):
         monkeypatch.setenv(name, "https://copper")

@@ -98,13 +98,6 @@ _PRICE_DESCRIPTION = (
     "dollars per million input/output tokens; empty means 0/0 for a local server without a key, "
     "else the cost that the server reports, else 3/15"
 )
-# The former keys of renamed settings, by section. They are accepted but never shown.
-_KEY_ALIASES = {
-    "api": {"shape": "format"},
-    _PROVIDERS: {"shape": "format"},
-    "work": {"full": "trusted_squads"},
-}
-_MOVED_SETTINGS = {"report.url": "notify.urls"}
 # A file of version 0.4 may have these sections. They are ignored.
 _REMOVED_SECTIONS = ("answer", "brain", "mentor")
 SETTINGS_FILE = "settings.toml"
@@ -117,7 +110,6 @@ _PRIVILEGED_PREFIXES = (
     "PEER_MEMORY_",
     "PEER_SESSIONS_",
     "PEER_NOTIFY_",
-    "PEER_REPORT_",
     "PEER_TELEGRAM_",
     "PEER_PING_",
     "PEER_METRICS_",
@@ -520,21 +512,6 @@ class ResolvedSetting(NamedTuple):
     description: str
 
 
-def resolve_alias(name: str) -> str:
-    """Return a setting's current dotted name, given that name or a former one."""
-    table, _, key = name.rpartition(".")
-    aliases = _KEY_ALIASES.get(name.partition(".")[0], {})
-    return f"{table}.{aliases[key]}" if key in aliases else _MOVED_SETTINGS.get(name, name)
-
-
-def list_aliases(name: str) -> list[str]:
-    """Return the former dotted names of a setting."""
-    table, _, key = name.rpartition(".")
-    aliases = _KEY_ALIASES.get(name.partition(".")[0], {})
-    moved = [alias for alias, current in _MOVED_SETTINGS.items() if current == name]
-    return moved + [f"{table}.{alias}" for alias, current in aliases.items() if current == key]
-
-
 def environment_name(name: str) -> str:
     """Return a setting's environment variable, such as `PEER_RUN_POLL_S` for `run.poll_s`."""
     return "PEER_" + name.upper().replace(".", "_")
@@ -616,13 +593,13 @@ def resolve_settings(folder: str | None, environment: Mapping[str, str]) -> list
     resolved = []
     environment = effective_environment(environment)
     for name, definition in _iter_definitions():
-        variables = map(environment_name, (name, *list_aliases(name)))
+        variable = environment_name(name)
         value = definition.default
         origin = _DEFAULT_ORIGIN
         if name in file_values:
             value = validate_setting(name, file_values[name], f"{path}: {name}")
             origin = "file"
-        if variable := next(filter(environment.get, variables), None):
+        if environment.get(variable):
             value = parse_setting(name, environment[variable], variable)
             origin = "environment"
         resolved.append(
@@ -721,13 +698,11 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
                 "move the setting below a header such as [schedule], or remove it",
             )
         for table, key, value in _list_table_values(section, values):
-            name = resolve_alias(f"{table}.{key}")
+            name = f"{table}.{key}"
             location = f"{path}{describe_line(text, table, key)}"
             if name not in definitions and not _is_custom_setting(name):
                 raise UsageError(f"{location}: unknown setting {name}", _suggest_setting(name))
-            valid = validate_setting(name, value, f"{location}: {name}")
-            is_extended = name in parsed and name in _MOVED_SETTINGS.values()
-            parsed[name] = f"{parsed[name]} {valid}".strip() if is_extended else valid
+            parsed[name] = validate_setting(name, value, f"{location}: {name}")
     return parsed
 
 

@@ -72,8 +72,7 @@ def update_settings(folder: str, changes: Mapping[str, SettingValue | None]) -> 
     with wait_for_lock(folder, settings.SETTINGS_LOCK, lambda: None):
         old_text = read_settings_text(path)
         settings.parse_settings_text(path, old_text)
-        removals = {alias: None for name in changes for alias in settings.list_aliases(name)}
-        new_text = _apply_changes(path, old_text, {**changes, **removals})
+        new_text = _apply_changes(path, old_text, changes)
         values = settings.parse_settings_text(path, new_text)
         if any(name.startswith("schedule.") for name in changes):
             settings.build_settings(values).schedule.build_timetable("")

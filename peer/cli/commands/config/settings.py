@@ -64,7 +64,6 @@ def set_setting(
             "it"
         )
 
-    name = settings.resolve_alias(name)
     require_user(Caller(), "change settings")
     folder, identity = invocation.identity()
     if value and name.startswith(_REPOSITORY):
