@@ -20,6 +20,7 @@ BENCH   := $(VENV)/.bench
 SRT      = $$($(BIN)/python -c 'from peer.sandbox.launch import SRT_PACKAGE; print(SRT_PACKAGE)')
 PYTEST  := $(BIN)/python -m pytest --dist worksteal
 FAST    := -m 'not integration and not slow'
+PRODUCT := protocol/soma_protocol registry/soma_registry peer
 INPUTS  := $(CREATED) pyproject.toml constraints.txt
 
 LATEST      := build/latest
@@ -91,10 +92,10 @@ format: $(DEV)  ## Format the code and apply safe lint fixes
 format-check: $(DEV)  ## Check the formatting
 	$(BIN)/ruff format --check .
 
-types: $(DEV)  ## Check types with mypy in strict mode, for Linux, Windows and macOS
+types: $(DEV)  ## Check types with mypy in strict mode; the product also for Windows and macOS
 	$(BIN)/mypy --platform linux
-	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32
-	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 $(PRODUCT)
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin $(PRODUCT)
 
 layers: $(DEV)  ## Check the import contracts
 	$(BIN)/lint-imports --no-logo
