@@ -1,12 +1,13 @@
 """The SDK's JSON-RPC connection to an agent.
 
-This is the only module that imports the SDK. It does so late, because that takes about a second,
-during which the agent can start.
+This is the only module that imports the SDK. It does so late, while the agent starts.
 """
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Awaitable, Callable
+from importlib.util import find_spec, module_from_spec
 
 from peer.agents.acp.agent_process import AgentProcess
 from peer.agents.base.event_fields import Json
@@ -30,15 +31,20 @@ class Connection:
         self, handler: Callable[[str, object, bool], Awaitable[object]], process: AgentProcess
     ) -> None:
         """Pass each message to `handler`, as its method, parameters and notification flag."""
+        # The package's `__init__` builds hundreds of pydantic models, which takes more than a
+        # second. The connection needs none of them, so the package is registered without running.
+        if spec := find_spec("acp"):
+            sys.modules.setdefault("acp", module_from_spec(spec))
         import acp.connection
+        import acp.exceptions
 
         async def handle_message(method: str, params: object, is_notification: bool) -> object:
             try:
                 return await handler(method, params, is_notification)
             except RpcError as error:
-                raise acp.RequestError(error.code, str(error), error.data) from error
+                raise acp.exceptions.RequestError(error.code, str(error), error.data) from error
 
-        self._request_error = acp.RequestError
+        self._request_error = acp.exceptions.RequestError
         self._connection = acp.connection.Connection(handle_message, process)
 
     async def send_request(self, method: str, params: object) -> object:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import os
 import sys
@@ -147,4 +148,7 @@ async def _run_driver() -> None:
 
 
 if __name__ == "__main__":
+    # Scanning the SDK's many classes for garbage would slow down the start and the exit.
+    gc.set_threshold(50_000, 20, 100)
     asyncio.run(_run_driver())
+    gc.freeze()

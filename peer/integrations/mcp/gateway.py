@@ -11,6 +11,7 @@ failed call is not repeated, because it may have had an effect.
 from __future__ import annotations
 
 import asyncio
+import gc
 import hashlib
 import json
 import logging
@@ -293,4 +294,7 @@ async def _run_gateway() -> None:
 
 if __name__ == "__main__":
     logging.disable()  # The SDK would log URLs and invalid output, which may hold secrets.
+    # Scanning the SDK's many classes for garbage would slow down the start and the exit.
+    gc.set_threshold(50_000, 20, 100)
     asyncio.run(_run_gateway())
+    gc.freeze()
