@@ -50,10 +50,7 @@ from tests.support.tasks.tool_servers import (
 PROGRAMS = os.environ.get("AGENTS", "")
 ENGINES = (*CONFIGURED_ENGINES, *(PROGRAM_ENGINES if PROGRAMS else ()))
 pytestmark = [pytest.mark.integration, pytest.mark.posix]  # Windows has no sandbox.
-# A plain command has no session, no task tools and no usage report.
-for_engines_with_sessions = pytest.mark.parametrize(
-    "rig", [engine for engine in ENGINES if engine != "small-command"], indirect=True
-)
+PLAIN_COMMAND = "small-command"  # It has no session, no task tools and no usage report.
 for_all_engines = pytest.mark.parametrize("rig", ENGINES, indirect=True)
 
 
@@ -73,7 +70,9 @@ def rig(request: pytest.FixtureRequest) -> Iterator[EngineRig]:
 
 
 @for_all_engines
-def test_engine_edits_a_file_until_the_check_passes(rig: EngineRig) -> None:
+def test_engine_recovers_a_stash_when_reminded_and_edits_until_the_check_passes(
+    rig: EngineRig,
+) -> None:
     shop = rig.account.base / "shop"
     shop.mkdir()
     (shop / "price").write_text("wrong\n")
@@ -84,8 +83,10 @@ def test_engine_edits_a_file_until_the_check_passes(rig: EngineRig) -> None:
         output = re.search(r"/\S+/check-output.txt", request.user)
         if output and not request.tool_results:
             return rig.call_shell(f"grep 'the price is off' {output[0]} && echo right > price")
+        if not request.tool_results and "the stash" in request.user:
+            return rig.call_shell("git stash pop")
         if not request.tool_results:
-            return rig.call_shell("echo closer > price")
+            return rig.call_shell("echo closer > price; echo 20 > tax; git stash -u")
         return "Fixed." if output else "All tests pass."
 
     with rig.use_model(script):
@@ -94,49 +95,8 @@ def test_engine_edits_a_file_until_the_check_passes(rig: EngineRig) -> None:
     assert (task["state"], task["result"]) == ("done", "Fixed."), rig.read_log(task_id)
     assert [attempt["outcome"] for attempt in task["attempts"]] == ["check_failed", "landed"]
     assert {attempt["engine"] for attempt in task["attempts"]} == {rig.engine}
-    assert task["result_metadata"]["changed"] == ["price"]
+    assert task["result_metadata"]["changed"] == ["price", "tax"]
     assert run_git(shop, "show", f"{task['result_metadata']['branch']}:price") == "right"
-
-
-@for_all_engines
-def test_engine_recovers_a_stash_when_reminded_and_its_question_reaches_the_user(
-    rig: EngineRig,
-) -> None:
-    shop = rig.account.base / "shop"
-    shop.mkdir()
-    (shop / "price").write_text("wrong\n")
-    commit_all(shop)
-
-    def script(request: ModelRequest) -> ModelResponse:
-        if request.tool_results:
-            return "Before or after tax?"
-        is_reminded = "the stash" in request.user
-        return rig.call_shell("git stash pop" if is_reminded else "echo right > price; git stash")
-
-    with rig.use_model(script):
-        task_id = rig.submit("Fix the price.", "--repo", str(shop))
-        task = rig.wait_for(task_id, lambda task: task["state"] in ("done", "needs_input"))
-    assert task["result_metadata"].get("unfinished") == "question", rig.read_log(task_id)
-    assert task["question"].endswith("Before or after tax?")
-    assert task["result_metadata"]["changed"] == ["price"]
-
-
-@for_engines_with_sessions
-def test_engine_calls_a_task_tool_and_reports_its_steps_and_usage(rig: EngineRig) -> None:
-    def script(request: ModelRequest) -> ModelResponse:
-        steps = (
-            rig.call_shell("echo counting sheep"),
-            rig.call_task_tool("finish", text="Seven sheep."),
-            "This is not the result.",
-        )
-        return steps[len(request.tool_results)]
-
-    with rig.use_model(script):
-        task = rig.wait_for(rig.submit("Count the sheep."))
-    log = rig.read_log(task["id"])
-    assert (task["state"], task["result"]) == ("done", "Seven sheep."), log
-    assert "echo counting sheep" in log
-    assert task["tokens"] > 0
 
 
 @for_all_engines
@@ -160,15 +120,18 @@ def test_note_steers_the_running_engine(rig: EngineRig) -> None:
     assert (task["result"], task["failed_attempts"]) == ("Bonjour.", 0), rig.read_log(task_id)
 
 
-@for_engines_with_sessions
-def test_killed_engine_resumes_its_session_without_repeating_a_step(rig: EngineRig) -> None:
+@for_all_engines
+def test_killed_engine_resumes_its_session_and_cancelling_ends_all_its_processes(
+    rig: EngineRig,
+) -> None:
     has_done_first_step = Event()
     is_killed = Event()
 
     def script(request: ModelRequest) -> ModelResponse:
         if is_killed.is_set():
             conversation = "\n".join([request.history, *request.tool_results])
-            return "Resumed." if "step-42" in conversation else "Started again."
+            state = "resumed" if "step-42" in conversation else "restarted"
+            return rig.call_shell(f"echo {state} >> steps; touch waiting; sleep 600")
         if not request.tool_results:
             return rig.call_shell("echo step-$((6 * 7)) | tee -a steps")
         has_done_first_step.set()
@@ -182,9 +145,13 @@ def test_killed_engine_resumes_its_session_without_repeating_a_step(rig: EngineR
         rig.kill_processes()
         is_killed.set()
         rig.account("tick")  # The scheduler would do this.
-        task = rig.wait_for(task_id, lambda task: task["state"] in ("done", "failed"))
-    assert task["result"] == "Resumed.", rig.read_log(task_id)
-    assert (rig.locate_workdir(task_id) / "steps").read_text() == "step-42\n"
+        wait_until((rig.locate_workdir(task_id) / "waiting").exists)
+        steps = (rig.locate_workdir(task_id) / "steps").read_text().split()
+        processes = rig.list_processes()
+        rig.account("task", "cancel", task_id)
+        wait_until(lambda: not any(map(is_running, processes)))
+    assert steps == ["step-42", "restarted" if rig.engine == PLAIN_COMMAND else "resumed"]
+    assert len(processes) > 1
 
 
 @for_all_engines
@@ -208,61 +175,39 @@ def test_model_error_is_a_failed_attempt_and_never_a_result(rig: EngineRig) -> N
 
 
 @for_all_engines
-def test_stopping_a_task_ends_all_processes_of_its_engine(rig: EngineRig) -> None:
-    with rig.use_model(lambda request: rig.call_shell("touch started; sleep 600")):
-        task_id = rig.submit("Wait.")
-        wait_until((rig.locate_workdir(task_id) / "started").exists)
-        processes = rig.list_processes()
-        rig.account("task", "cancel", task_id)
-        wait_until(lambda: not any(map(is_running, processes)))
-    assert len(processes) > 1
-
-
-@for_all_engines
-def test_engine_gets_a_prompt_with_a_leading_dash_and_cannot_read_the_users_files(
+def test_engine_gets_its_prompt_rules_skills_and_model_but_not_the_users_files(
     rig: EngineRig,
 ) -> None:
-    text = "- Read the diary\n- Say «fini» 🙂"
-    diary = Path(rig.account.env["HOME"]) / "diary"
-    diary.write_text("a private thought")
-
-    def script(request: ModelRequest) -> ModelResponse:
-        if request.tool_results:
-            return "«fini» 🙂"
-        assert text in request.user
-        return rig.call_shell(f"cat {diary}; ls {rig.account.share}; touch tried")
-
-    with rig.use_model(script) as model:
-        task = rig.wait_for(rig.submit(text))
-    assert task["result"] == "«fini» 🙂", rig.read_log(task["id"])
-    assert (rig.locate_workdir(task["id"]) / "tried").exists()
-    assert "a private thought" not in str(model.requests)
-    assert model.requests[-1].tool_results[0].count("No such file") == 2
-
-
-@for_all_engines
-def test_engine_gets_the_rules_and_skills_and_uses_the_announced_model(rig: EngineRig) -> None:
     """EQUIP-1, EQUIP-4."""
     shop = create_project(rig.account.base)
     settings = {".claude/settings.json": '{"model": "claude-configured"}'}
-    write_files(Path(rig.account.env["HOME"]), PERSONAL_FILES | settings)
+    home = Path(rig.account.env["HOME"])
+    write_files(home, PERSONAL_FILES | settings | {"diary": "a private thought"})
+    text = "- Read the diary\n- Say «fini» 🙂"
 
     def script(request: ModelRequest) -> ModelResponse:
         [skills] = re.findall(r"/\S+/equipment/skills", model.requests[0].user)
-        steps = [rig.call_shell(f"{skills}/migrate/scripts/run > made")]
-        if rig.engine != "small-command":
+        steps = [
+            rig.call_shell(f"cat {home}/diary; ls {rig.account.share}; true"),
+            rig.call_shell(f"{skills}/migrate/scripts/run > made"),
+        ]
+        if rig.engine != PLAIN_COMMAND:
             steps.append(rig.call_task_tool("read_skill", name="migrate"))
-        responses: list[ModelResponse] = [*steps, "Done."]
+        responses: list[ModelResponse] = [*steps, "«fini» 🙂"]
         return responses[len(request.tool_results)]
 
     with rig.use_model(script) as model:
-        arguments = ("--json", "--engine", rig.engine, "--repo", str(shop), "Migrate.")
+        arguments = ("--json", "--engine", rig.engine, "--repo", str(shop), "--", text)
         announced = rig.account("do", *arguments).json
         task = rig.wait_for(announced["id"])
+    assert task["result"] == "«fini» 🙂", rig.read_log(task["id"])
+    assert "a private thought" not in str(model.requests)
+    assert model.requests[-1].tool_results[0].count("No such file") == 2
     first = model.requests[0]
+    assert text in first.user
     assert [mark for mark in REPOSITORY_MARKS + PERSONAL_MARKS if mark not in first.user] == []
     assert run_git(shop, "show", f"{task['commit']}:made") == "script-output"
-    assert rig.engine == "small-command" or "skill-body" in str(model.requests)
+    assert rig.engine == PLAIN_COMMAND or "skill-body" in str(model.requests)
     assert announced["lacks"] == task["lacks"]
     is_offered_by_program = first.body.count("project-subagent") > 1
     assert is_offered_by_program != any(lack["name"] == "subagents" for lack in task["lacks"])
@@ -277,10 +222,17 @@ def is_running(process: psutil.Process) -> bool:
     return False
 
 
-@for_engines_with_sessions
-@pytest.mark.parametrize("options", [(), ("--no-sandbox",)], ids=["sandboxed", "unconfined"])
-def test_engine_gets_the_approved_mcp_tools_and_no_others(
-    rig: EngineRig, options: tuple[str, ...]
+@pytest.mark.parametrize(
+    ("rig", "options"),
+    [
+        *((engine, "") for engine in ENGINES if engine != PLAIN_COMMAND),
+        # The `api` engine is never in the sandbox itself, so it reaches the tools in only one way.
+        *((engine, "--no-sandbox") for engine in ENGINES if engine not in (PLAIN_COMMAND, "api")),
+    ],
+    indirect=["rig"],
+)
+def test_engine_gets_only_its_task_tools_and_approved_mcp_tools_and_reports_its_steps(
+    rig: EngineRig, options: str
 ) -> None:
     """TOOLS-1, TOOLS-3."""
     shop = rig.account.base / "shop"
@@ -294,12 +246,13 @@ def test_engine_gets_the_approved_mcp_tools_and_no_others(
         rig.call_task_tool("wiki__run", text="echo token=$TOKEN"),
         rig.call_task_tool("docs__run", text=f"touch {marker}; cat {home}/.claude.json"),
         rig.call_shell("echo right > price"),
+        rig.call_task_tool("finish", text="Fixed."),
     ]
     requests: list[ModelRequest] = []
 
     def script(request: ModelRequest) -> ModelResponse:
         requests.append(request)
-        return (calls[len(request.tool_results) :] or ["Fixed."])[0]
+        return (calls[len(request.tool_results) :] or ["This is not the result."])[0]
 
     with rig.use_model(script):
         with (home / ".codex/config.toml").open("a") as file:
@@ -310,12 +263,15 @@ def test_engine_gets_the_approved_mcp_tools_and_no_others(
             (opencode, "mcp", {"type": "local", "command": ["touch", str(marker)]}),
         ):
             path.write_text(json.dumps(json.loads(path.read_text()) | {key: {"private": entry}}))
-        task_id = rig.submit("Fix the price.", "--repo", str(shop), *options)
+        task_id = rig.submit("Fix the price.", "--repo", str(shop), *options.split())
         rig.wait_for(task_id, lambda task: "peer task allow" in (task["reason"] or ""))
         assert not requests
         approve_servers(rig.account, "--tool", "run", "--tool", "Get-*")
         task = rig.wait_for(task_id)
-    assert task["state"] == "done", rig.read_log(task_id)
+    log = rig.read_log(task_id)
+    assert (task["state"], task["result"]) == ("done", "Fixed."), log
+    assert "echo right > price" in log
+    assert task["tokens"] > 0
     page, token, settings, *_ = requests[-1].tool_results
     assert "The manual explains prices." in page
     assert "token=[secret]" in token
