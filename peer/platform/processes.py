@@ -36,13 +36,21 @@ def find_processes_by_variable(name: str, value: str) -> list[int]:
 
 def read_variable(pid: int, name: str) -> str | None:
     """Return a process's environment variable, or None if it is unset or cannot be read."""
-    import psutil
+    if sys.platform == "linux":  # Every process is searched after each command, and psutil is slow.
+        try:
+            entries = "\0" + _read_process_file(pid, "environ")
+        except OSError:
+            return None
+        _, is_set, rest = entries.rpartition(f"\0{name}=")
+        return rest.partition("\0")[0] if is_set else None
+    else:
+        import psutil
 
-    try:
-        environment: dict[str, str] = psutil.Process(pid).environ()
-    except (psutil.Error, OSError):
-        return None
-    return environment.get(name)
+        try:
+            environment: dict[str, str] = psutil.Process(pid).environ()
+        except (psutil.Error, OSError):
+            return None
+        return environment.get(name)
 
 
 def list_pids() -> list[int]:
@@ -171,7 +179,7 @@ def list_open_files(pid: int) -> list[str]:
 def _read_process_file(pid: int, name: str) -> str:
     """Return a file of Linux's /proc, or raise OSError if the system or the process has none."""
     if sys.platform == "linux":
-        with open(f"/proc/{pid}/{name}", "rb") as file:
+        with open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
             return os.fsdecode(file.read())
     else:  # On Windows, the path would be on the current drive, which may be shared.
         raise FileNotFoundError(name)

@@ -75,6 +75,7 @@ _ALLOWED_VARIABLES = (
     *TOOLCHAIN_VARIABLES,
     *PROXY_VARIABLES,
 )
+_WILDCARDS = frozenset("*?[")
 
 
 def select_variables(environment: Mapping[str, str], patterns: Iterable[str]) -> dict[str, str]:
@@ -82,12 +83,15 @@ def select_variables(environment: Mapping[str, str], patterns: Iterable[str]) ->
 
     The variables of secret settings never match.
     """
-    patterns = tuple(patterns)
+    patterns = frozenset(patterns)
+    # Most patterns are plain names, and this runs for every git repository that is opened.
+    wildcards = [pattern for pattern in patterns if not _WILDCARDS.isdisjoint(pattern)]
     secret_names = set(map(environment_name, SECRET_SETTINGS))
     return {
-        name: value
-        for name, value in environment.items()
-        if name not in secret_names and any(fnmatchcase(name, pattern) for pattern in patterns)
+        name: environment[name]
+        for name in environment
+        if name not in secret_names
+        and (name in patterns or any(fnmatchcase(name, pattern) for pattern in wildcards))
     }
 
 
