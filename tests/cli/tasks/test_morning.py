@@ -87,7 +87,9 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     tick_until(lambda task: task["merged"], name="scout")
 
 
-@pytest.mark.parametrize("command", ["status", "attention", "task show {id}", "task diff"])
+@pytest.mark.parametrize(
+    "command", ["status", "status attention", "task show {id}", "task diff"]
+)
 def test_first_command_after_waking_receives_the_results(tmp_path: Path, command: str) -> None:
     peer = make_network(tmp_path)
     peer("squad", "add", "dev", "core", "scout")

@@ -422,7 +422,8 @@ def test_agent_output_is_escaped_and_fits_terminal(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", f"printf '{ESCAPE}gone %0200d\\n' 1")
     result = peer("do", "--wait", f"{ESCAPE} count {'the copper ' * 20}")
     task = peer("task", "list", "--all", "--json").json[0]["id"]
-    texts = [peer("task", subcommand, task).stdout for subcommand in ("show", "tail", "watch")]
+    commands = (["show"], ["log"], ["log", "--follow"])
+    texts = [peer("task", *command, task).stdout for command in commands]
     listed = run_on_terminal(peer, ["task", "list", "--all"], 80)
     assert not any("\x1b" in text for text in (result.stdout, result.stderr, *texts, listed))
     for args in (["task", "list", "--all"], ["task", "show", task], ["agent", "engines"]):
