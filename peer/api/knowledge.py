@@ -220,7 +220,7 @@ class KnowledgeApi(PeerBase):
         to other files are skipped, and listed in the result.
 
         Args:
-            path: The file or directory, such as `CLAUDE.md` or `~/.claude/projects`.
+            path: The file or directory, such as `CLAUDE.md` or `docs`.
             follow: Import the path again in every tick, until `unfollow_knowledge` is called.
             dry_run: Count the changes without publishing anything.
             repository: The URL or directory of the repository to which the insights apply. Defaults

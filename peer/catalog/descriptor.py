@@ -25,8 +25,6 @@ class AgentProgram:
     engine = ""  # The `Engine`, for tasks.
     terminal = ""  # Returns the `Interface` of a task, given the task's folder.
     conversation = ""  # The subclass of `SessionReader`, for handing off a session.
-    memory = ""  # The `AgentMemory`, for importing its files as insights.
-    project_notes = ""  # The `ProjectNotes`, which are followed with the user's consent.
     credential_check = ""  # Returns whether the login for a given model includes a credential.
 
     # The variables that it sets for its child processes.

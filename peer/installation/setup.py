@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 from peer.agents.base.accounts import record_user_environment
 from peer.agents.connect.connector import Connector
+from peer.agents.export.sessions import record_program_directories
 from peer.api.runtime import RuntimeApi
 from peer.core.agent_access import FORMER_HOME
 from peer.core.agent_config import find_host_folder
@@ -29,7 +30,6 @@ from peer.installation.uninstall import set_aside_local_network
 from peer.integrations.agents.connect import connect_agent
 from peer.integrations.agents.connections import list_installed_agents
 from peer.integrations.agents.manual_steps import check_search_path, list_manual_steps
-from peer.knowledge.markdown.discovery import record_memory_directories
 from peer.locator import Locator
 from peer.membership.pending_join import PendingJoin, check_join
 from peer.platform.programs import find_program
@@ -184,7 +184,7 @@ def apply_setup(home: str, plan: SetupPlan, identity: Identity) -> SetupResult:
         closing(RuntimeApi(folder, identity, exit_on_hang=True)) as peer,
     ):
         record_user_environment(peer.local)
-        record_memory_directories(peer.local)
+        record_program_directories(peer.local)
         if action := peer.tick().required_action:
             result.failures.append(finding_critical("sync", action, ""))
         else:

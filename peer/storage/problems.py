@@ -57,7 +57,6 @@ ProblemKind = Literal[
     "notification",  # The channel that fails.
     "outage",
     "paused",
-    "paused_learning",
     "publication",  # The short ID of the task that cannot be published.
     "refused_page",  # Its recipient and number, and the rule.
     "rekey",  # The fingerprint of the new key.

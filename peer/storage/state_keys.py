@@ -201,8 +201,7 @@ TRIGGERS_INDEXED_ROW = IntKey("triggers_indexed_row")  # The last node in the tr
 KNOWLEDGE_STAMP = TextKey("knowledge_stamp")  # As of the last preparation for hooks.
 DISCREDITED_PEERS = TextKey("discredited_peers")  # Valid while that stamp is current.
 VECTOR_DELETION_FAILED_AT = IntKey("vector_deletion_failed_at")
-MEMORY_DIRECTORY = KeyFamily(TextKey, "memory_directory")  # By agent program.
-MEMORY_GUESTS = TextKey("memory_guests")  # The guests for whom the sharing of memory is paused.
+PROGRAM_DIRECTORY = KeyFamily(TextKey, "memory_directory")  # By agent program.
 IS_LEARNING = IntKey("is_learning")  # A flag for the fast hook, which reads no settings.
 
 # Owned by peer.tasks.

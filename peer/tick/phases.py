@@ -584,7 +584,7 @@ _PHASES = (
     _Phase(
         "Markdown",
         _import_markdown,
-        lambda tick: tick.peer.settings.memory.learn != "no" or tick.peer.home.imports.list_paths(),
+        lambda tick: tick.peer.home.imports.list_paths(),
         in_pools=False,
     ),
     _Phase("causes", _update_agent, lambda tick: is_agent_home(tick.peer.home), acts=False),

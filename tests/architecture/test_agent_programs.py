@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from tests.conftest import Source
 
 SHARED_PACKAGES = {"acp", "api", "base", "connect", "export", "selection"}
-PARTS = ("connector", "waker", "engine", "terminal", "conversation", "memory", "credential_check")
+PARTS = ("connector", "waker", "engine", "terminal", "conversation", "credential_check")
 ALLOWED_MENTIONS = {
     "peer/catalog/__init__.py": set(catalog.PROGRAM_NAMES),
     # An ACP agent reveals its dialect in its messages, also if `acp.NAME` has started it.

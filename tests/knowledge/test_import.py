@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -106,33 +105,25 @@ def test_secret_and_unreadable_file_are_reported_and_keep_earlier_insights(
     assert list_current(core) == before
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("has_transcript", [True, False])
-def test_claude_memory_applies_to_the_repository_of_its_project(
-    core: Peer, tmp_path: Path, has_transcript: bool
-) -> None:
-    clone = make_clone(tmp_path / "my_code" / "web-shop.v2", "shop")
-    projects = tmp_path / ".claude" / "projects"
-    project = projects / re.sub(r"[^A-Za-z0-9]", "-", str(clone))
-    memory = "---\nname: Ports\ndescription: Test ports\ntype: project\ntags: [CI]\n---\nUse 8081."
-    write_file(project / "memory" / "ports.md", memory)
-    write_file(project / "memory" / "MEMORY.md", "# Memory\n- [Ports](ports.md) — test ports\n")
-    write_file(project / "memory" / "role.md", "---\ntype: user\n---\nPrivate.")
-    write_file(project / "memory" / "age.md", "---\nmetadata:\n  type: user\n---\nPrivate.")
-    write_file(project / "session" / "tool-results" / "page.md", "Private.")
-    write_file(tmp_path / ".claude" / "plans" / "plan.md", "Private.")
-    write_file(projects / "-gone" / "memory" / "old.md", "For an unknown repository.")
-    if has_transcript:  # It decides between directories with the same name.
-        make_clone(tmp_path / "my-code" / "web-shop-v2", "other")
-        write_file(project / "session.jsonl", json.dumps({"cwd": str(clone)}))
-    result = core.import_knowledge(tmp_path / ".claude")
-    assert [Path(entry.file).name for entry in result.skipped] == ["old.md"]
-    [item] = homes.list_written(core.local, "insight")
-    assert (item.body["text"], item.body["topics"], item.body["repository"]) == (
-        "Ports\n\nTest ports\n\nUse 8081.",
-        ["ci"],
-        "example.org/team/shop",
-    )
+@pytest.mark.parametrize(
+    "name",
+    [
+        ".claude/projects/-shop/memory/role.md",
+        ".claude/agent-memory/a/CLAUDE.md",
+        ".codex/memories/MEMORY.md",
+    ],
+)
+def test_agents_memory_is_never_imported(core: Peer, notes: Path, name: str) -> None:
+    """IMPORT-3."""
+    write_file(notes / name, "Private.")
+    write_file(notes / ".claude" / "plans" / "plan.md", "Private.")
+    write_file(notes / ".claude" / "CLAUDE.md", f"@../{name}")
+    with pytest.raises(UsageError):
+        core.import_knowledge(notes / name)
+    for path in (notes, notes / ".claude", notes / ".codex"):
+        if path.exists():
+            core.import_knowledge(path)
+    assert not any("Private." in text for text in list_current(core))
 
 
 @pytest.mark.integration

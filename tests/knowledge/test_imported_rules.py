@@ -257,12 +257,3 @@ def test_triggers_are_screened_for_secrets(peer: LocalPeer) -> None:
     assert screen_body(peer, body, is_automatic=True).triggers == InsightTriggers()
     with pytest.raises(SecretError):
         screen_body(peer, body, is_automatic=False)
-
-
-@pytest.mark.parametrize("name", [".codex/memories/MEMORY.md", ".claude/agent-memory/a/CLAUDE.md"])
-def test_importing_an_agents_memory_does_not_approve_it(
-    peer: LocalPeer, tmp_path: Path, name: str
-) -> None:
-    write_files(tmp_path, {name: f"---\nalwaysApply: true\n---\n{RULE}"})
-    assert run_import(peer, tmp_path / name).added == 1
-    assert not list_approved_ids(peer, list_current(peer))

@@ -1,4 +1,4 @@
-"""Sessions teach the team through requested lessons and the agents' own memory files."""
+"""Sessions teach the team through requested lessons."""
 
 from __future__ import annotations
 
@@ -18,15 +18,12 @@ from peer.integrations.agents.hooks import handle_hook
 from peer.knowledge.learning import REQUEST_PREFIX
 from peer.knowledge.learning.failures import fingerprint_command, is_retry
 from peer.knowledge.learning.lessons import MAX_CUES_ASKED, is_correction
-from peer.knowledge.markdown.commands import import_path, unfollow_path
-from peer.knowledge.markdown.discovery import record_memory_directories
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.paths import get_home_root
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.agents.sessions import make_repository
-from tests.support.network import Network
 from tests.support.peer_cli import make_network
 
 ERROR = "error: manifest checksum drifted in /srv/kay/cache after 41 entries"
@@ -220,110 +217,3 @@ def test_corrections_are_told_from_requests() -> None:
     requests = ("No, thanks a lot.", "No tests cover it.", "Stop the server.", "Fix the wrong sum.")
     assert all(map(is_correction, corrections))
     assert not any(map(is_correction, requests))
-
-
-@pytest.fixture
-def network(shop: Path) -> Network:
-    network = Network(["core", "scout"])
-    network.form_squad()
-    set_consent(network.peers["core"], "yes")
-    return network
-
-
-def remember(project: Path, name: str, text: str, directory: str = ".claude") -> Path:
-    folder = Path.home() / directory / "projects" / re.sub(r"[^A-Za-z0-9]", "-", str(project))
-    (folder / "memory").mkdir(parents=True, exist_ok=True)
-    (folder / "memory" / name).write_text(text)
-    return folder / "memory"
-
-
-def list_published(network: Network) -> list[Insight]:
-    network.tick("core")
-    return list(map(get_body, homes.list_imported_nodes(network.peers["core"])))
-
-
-def test_memory_of_a_later_project_is_published_without_personal_notes(
-    network: Network, shop: Path, tmp_path: Path
-) -> None:
-    """LEARN-2."""
-    assert not list_published(network)
-    (shop / "private.md").write_text("A referenced file.")
-    notes = {
-        "build.md": f"---\nalwaysApply: true\n---\nRun {shop}/bundle first.",
-        "include.md": "@../../../../shop/private.md",
-        "role.md": "---\nmetadata:\n  type: user\n---\nNew to Rust.",
-        "salary.md": "---\nprivate: true\n---\nA raise is due.",
-        "spaced.md": "\n---\ntype: user\n---\nPlans to resign.",
-        "unclosed.md": "---\nprivate: true\nPlans to move.",
-        "user_health.md": "Has migraines.",
-        "access.md": f"# Token\nUse {TOKEN}\n# Owner\nWrite to kay@example.org",
-        "MEMORY.md": "- role.md: new to Rust\n# User preferences\nLikes short answers.",
-    }
-    for name, text in notes.items():
-        memory = remember(shop, name, text)
-    (tmp_path / "taxes").mkdir()
-    remember(tmp_path / "taxes", "return.md", "The return is late.")
-    [body] = list_published(network)
-    assert body.text.endswith("Run bundle first.")
-    assert (body.repository, body.triggers) == ("example.org/team/shop", None)
-    assert body.source is not None
-    assert (body.source.is_agent_memory, body.source.path, body.topics) == (True, None, ("local",))
-    assert not network.problem_keys("core")
-    (memory / "build.md").unlink()
-    assert not list_published(network)
-
-
-def test_only_the_knowledge_in_the_memory_of_codex_is_published(
-    network: Network, shop: Path, tmp_path: Path
-) -> None:
-    path = tmp_path / ".codex/memories/MEMORY.md"
-    path.parent.mkdir(parents=True)
-    group = (
-        "# Task Group: assets\napplies_to: cwd={}; reuse_rule=any\n## Task 1: a prompt\nIts text.\n"
-        "## User preferences\n- A quotation.\n## Reusable knowledge\n- {} [Task 1]\n"
-    )
-    path.write_text(group.format(shop, LESSON) + group.format(tmp_path, "A private matter."))
-    [body] = list_published(network)
-    assert body.text.endswith(LESSON)
-    assert body.source is not None
-    assert body.source.is_agent_memory
-
-
-def test_memory_is_held_back_from_guests_until_the_user_allows_it(shop: Path) -> None:
-    """LEARN-1, LEARN-2."""
-    network = Network(["core", "guest"])
-    remember(shop, "build.md", LESSON)
-    states = []
-    for consent in ("no", "yes", "no", "with-guests"):
-        set_consent(network.peers["core"], consent)
-        count = len(list_published(network))
-        states.append((count, "paused_learning" in network.problem_keys("core")))
-    assert states == [(0, False), (0, True), (0, False), (1, False)]
-
-
-def test_retracted_memory_is_not_discovered_again(network: Network, shop: Path) -> None:
-    memory = remember(shop, "build.md", LESSON)
-    assert list_published(network)
-    unfollow_path(network.peers["core"], str(memory), retract=True)
-    assert not list_published(network)
-
-
-def test_users_own_import_takes_over_a_discovered_memory(network: Network, shop: Path) -> None:
-    core = network.peers["core"]
-    remember(shop, "build.md", LESSON)
-    memory = remember(shop, "owner.md", "Write to kay@example.org")
-    assert len(list_published(network)) == 1
-    for path, count in ((memory, 1), (memory.parent, 2)):
-        import_path(core, str(path), None, follow=True, is_dry_run=False)
-        assert len(list_published(network)) == count
-    unfollow_path(core, str(memory.parent), retract=True)
-    assert not list_published(network)
-
-
-def test_scheduled_tick_finds_a_relocated_memory(network: Network, shop: Path) -> None:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("CLAUDE_CONFIG_DIR", str(Path.home() / "work"))
-        record_memory_directories(network.peers["core"])
-    remember(shop, "build.md", LESSON, "work")
-    remember(shop, "build.md", "A note of another account.")
-    assert [LESSON in body.text for body in list_published(network)] == [True]

@@ -11,8 +11,6 @@ class Program(AgentProgram):
     engine = "engine:ENGINE"
     terminal = "terminal:ClaudeInterface"
     conversation = "conversation:ClaudeReader"
-    memory = "memory:MEMORY"
-    project_notes = "memory:NOTES"
 
     shell_variable = "CLAUDECODE"
     project_variable = "CLAUDE_PROJECT_DIR"
@@ -62,7 +60,7 @@ class Program(AgentProgram):
         "subagents": ("agents",),
         "settings": ("settings.json",),
     }
-    note_directories = ("agent-memory", "agent-memory-local")
+    note_directories = ("agent-memory", "agent-memory-local", "projects")
 
     loads_rules_above_root = True
     loads_nested_rules = True

@@ -11,7 +11,6 @@ class Program(AgentProgram):
     engine = "engine:ENGINE"
     terminal = "terminal:CodexInterface"
     conversation = "conversation:CodexReader"
-    project_notes = "memory:NOTES"
 
     resume_command = "codex resume"
     shell_variable = "CODEX_THREAD_ID"

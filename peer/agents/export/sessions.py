@@ -42,6 +42,15 @@ class RecordedSession(NamedTuple):
     modified_ms: int
 
 
+def record_program_directories(peer: LocalPeer) -> None:
+    """Store the programs' directories, for processes that lack the shell's variables."""
+    with peer.home.transaction():
+        for program in list_programs():
+            if program.conversation:
+                key = state_keys.PROGRAM_DIRECTORY[program.name]
+                peer.home.state.put(key, locate_program_directory(program))
+
+
 def list_recorded_sessions(top: str) -> list[RecordedSession]:
     """Return the interactive sessions in a working tree, newest first, except in nested ones."""
     root = Path(top).resolve()
@@ -97,7 +106,7 @@ def _find_top(directory: str) -> Path | None:
 def _list_homes(peer: LocalPeer, program: AgentProgram) -> Iterator[Path]:
     """Yield the program's directory according to this process, and as it was last recorded."""
     yield Path(locate_program_directory(program))
-    if directory := peer.home.state.get(state_keys.MEMORY_DIRECTORY[program.name]):
+    if directory := peer.home.state.get(state_keys.PROGRAM_DIRECTORY[program.name]):
         yield Path(directory)
 
 

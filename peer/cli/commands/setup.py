@@ -43,12 +43,10 @@ from soma_protocol.records import replace
 
 MAX_LINES = 10
 MAX_COLUMNS = 80
-_LEARNING_CHANGE = "share agents' memory and lessons with all members (unless --no-learning)"
+_LEARNING_CHANGE = "share agents' lessons with all members (unless --no-learning)"
 _LEARNING_EXPLANATION = (
-    "Your agents can teach each other. This publishes their memory of each git",
-    "repository on this machine, now and later, and short lessons with the error",
-    "line that they explain. Every member can read them. Notes that look personal",
-    "or secret are left out, and memory is held back while a member is a guest.",
+    "Your agents can teach each other. This publishes short lessons, without your",
+    "review, with the error line that they explain. Every member can read them.",
 )
 _PROTECTIONS = {
     "keychain": "protected by the system's keychain",

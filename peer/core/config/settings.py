@@ -396,12 +396,7 @@ class MemorySettings:
     feedback: str = _define_switch(
         "yes", "yes publishes which insights helped an agent and which were wrong"
     )
-    learn: str = define_setting(
-        "no",
-        "yes asks sessions for lessons, and publishes the agents' memory of repositories unless "
-        "the cluster has guests; with-guests does so even then",
-        one_of("no", "yes", "with-guests"),
-    )
+    learn: str = _define_switch("no", "yes asks sessions for lessons, and publishes them")
 
 
 @record(kw_only=True)

@@ -1,9 +1,7 @@
 """Import Markdown files as insights, and export insights as Markdown.
 
-`files` finds and reads the files, including the memory of agent programs, and `branches` replaces
+`files` finds and reads the files, and `branches` replaces
 them with committed ones. `collection` adds their `references`, `rule_scope` derives their globs,
 and `sections` splits them. `importing` publishes the changes, and `following` repeats that in every
 tick. `exporting` writes files that are never imported into the same network again.
-
-With the user's consent, `discovery` follows the agents' own memory, which `memory_files` filters.
 """

@@ -58,7 +58,6 @@ class DocumentCollection:
         self._reader = reader
         self._approved = approved
         self._find_repository = cache(find_repository)
-        self._memories = files.list_memories()
         self._texts: dict[str, str] = {}
         self.documents: dict[str, Document] = {}
         self.references: dict[str, Globs] = {}
@@ -87,8 +86,6 @@ class DocumentCollection:
 
     def find_globs(self, file: str, inherited: Mapping[str, Globs]) -> Globs:
         """Return a document's scope, given what files inherit through other imports."""
-        if files.is_agent_memory(file):
-            return ()
         own = derive_globs(self.locate(file), self.documents[file].fields)
         return own or merge_globs([*self.references.get(file, ()), *inherited.get(file, ())])
 
@@ -109,10 +106,7 @@ class DocumentCollection:
         except SomaError as error:
             self.skipped.append(SkippedText(file, None, str(error)))
             return
-        document = parse_document(text, is_memory_index=os.path.basename(file) == "MEMORY.md")
-        is_profile = any(memory.is_user_profile(file, document.fields) for memory in self._memories)
-        if file == self._path or not is_profile:
-            self.documents[file] = document
+        self.documents[file] = parse_document(text)
 
     def _inherit(self, file: str, globs: Globs) -> bool:
         """Add to the scope of a referenced file, and return whether that has changed it."""
@@ -130,8 +124,7 @@ class DocumentCollection:
         while pending:
             file, depth = pending.popleft()
             # An export quotes other peers, who must not choose the files to publish.
-            is_export = self.documents[file].fields.get("generator") == GENERATOR
-            if is_export or files.is_agent_memory(file):
+            if self.documents[file].fields.get("generator") == GENERATOR:
                 continue
             for word in filter(is_file_name, list_references(self._texts[file])):
                 if (count := count + 1) > _MAX_REFERENCES:

@@ -14,7 +14,6 @@ from peer.delivery import key_state
 from peer.governance.refresh import read_local_documents
 from peer.knowledge.markdown import files
 from peer.knowledge.markdown.branches import list_repositories
-from peer.knowledge.markdown.discovery import list_memory_paths
 from peer.knowledge.markdown.following import record_import, report_problems
 from peer.knowledge.markdown.importing import (
     ImportResult,
@@ -71,11 +70,6 @@ def import_path(
     known = {entry.path: entry for entry in store.list_paths()}
     if root not in known and not os.path.exists(root):
         raise NotFoundError(f"{path} does not exist; name a Markdown file or a directory")
-    # The user's own import replaces the memories that ticks have discovered, unless it repeats one.
-    discovered = [entry.path for entry in known.values() if entry.options.memory_of]
-    if root in discovered and options is None and peer.settings.memory.learn != "no":
-        discovered.remove(root)
-    known = {name: entry for name, entry in known.items() if name not in discovered}
     options_by_path = {entry.path: entry.options for entry in known.values()}
     options = options or select_options(root, options_by_path)
     listing = files.list_markdown_files(root)
@@ -103,9 +97,6 @@ def import_path(
         for other in overlapping if follow else ():
             moved = {top: name and chosen.get(top, name) for top, name in other.branches.items()}
             store.put_path(other._replace(branches=moved))
-        for memory in discovered:
-            if files.is_within(memory, root):
-                store.delete_path(memory)
         record_import(peer, entry, is_complete=not result.interrupted)
         report_problems(peer, root, None)  # The user sees them in the result.
     flush_feed(peer)
@@ -115,11 +106,10 @@ def import_path(
 def list_imports(peer: LocalPeer) -> list[ImportSummary]:
     """Return the imported paths, in alphabetical order."""
     parts = peer.home.imports.list_parts()
-    is_learning = peer.settings.memory.learn != "no"
     return [
         ImportSummary(
             entry.path,
-            entry.is_followed and (is_learning or not entry.options.memory_of),
+            entry.is_followed,
             len(
                 {
                     part.insight_id
@@ -171,12 +161,7 @@ def unfollow_path(peer: LocalPeer, path: str, *, retract: bool) -> ImportResult:
         _check_may_publish(peer)
         with peer.home.transaction():
             result = PathImport(peer, entry.path).publish_changes()
-            # A memory stays listed, because a tick would otherwise discover it again.
-            is_discoverable = entry.options.memory_of or any(
-                files.is_within(memory, entry.path) or files.is_within(entry.path, memory)
-                for _, memory in list_memory_paths(peer)
-            )
-            if not result.interrupted and not is_discoverable:
+            if not result.interrupted:
                 store.delete_path(entry.path)
         flush_feed(peer)
     return result

@@ -16,7 +16,6 @@ import stat
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import pairwise
 from pathlib import PurePath
-from typing import Protocol
 
 from peer.catalog import list_equipment_paths, list_programs
 from peer.catalog.descriptor import AgentProgram
@@ -57,39 +56,12 @@ class FileListing:
     fingerprint: str
 
 
-class AgentMemory(Protocol):
-    """The layout of the files in which an agent program keeps what it learns about projects.
-
-    Attributes:
-        directory: The name of the program's hidden directory, in the user's home or a repository.
-    """
-
-    directory: str
-
-    def list_imported_names(self, directory: str) -> tuple[str, ...]:
-        """Return the only entries to import from a directory, or none if there is no such limit."""
-
-    def find_project(self, path: str) -> str | None:
-        """Return the program's directory for one project that is or contains a path, or None."""
-
-    def find_working_directory(self, project: str) -> str | None:
-        """Return the existing working directory of such a project, or None if it is unknown."""
-
-    def is_user_profile(self, file: str, fields: Mapping[str, str]) -> bool:
-        """Return whether a file with this front matter is about the user rather than the work."""
-
-
-def list_memories() -> list[AgentMemory]:
-    """Return the layouts of all agent programs that keep a memory."""
-    return [program.load(program.memory) for program in list_programs() if program.memory]
-
-
 def resolve_import_path(path: str) -> str:
     """Return the absolute path, without links, of a file or directory that the user has named.
 
     Raises:
-        UsageError: The path is a link or passes through one that an agent could have placed, or it
-            is neither a directory nor a Markdown file.
+        UsageError: The path is a link or passes through one that an agent could have placed, is an
+            agent's memory, or is neither a directory nor a Markdown file.
     """
     absolute = os.path.abspath(path)
     resolved = os.path.realpath(absolute)
@@ -100,14 +72,17 @@ def resolve_import_path(path: str) -> str:
         is_alias = os.path.split(resolved) in [
             (directory, name) for name in list_equipment_paths("rules")
         ]
-        is_writable_by_agents = find_repository(directory) or any(
-            memory.find_project(directory) for memory in list_memories()
-        )
+        is_writable_by_agents = find_repository(directory) or is_agent_memory(directory)
         if not is_alias and (link == absolute or is_writable_by_agents):
             raise UsageError(
                 f"{link} is a symbolic link, which is not followed; if you want to publish "
                 f"{resolved}, name that path"
             )
+    if is_agent_memory(resolved):
+        raise UsageError(
+            f"{path} is an agent's memory, which may be personal; copy the notes that you want "
+            "to publish into another file, and import that"
+        )
     if os.path.isfile(resolved) and not _is_markdown(resolved):
         raise UsageError(f"{path} is not a Markdown file; name a .md file or a directory")
     return resolved
@@ -138,23 +113,20 @@ def is_agent_memory(path: str) -> bool:
             is_in_project = (os.path.basename(default), name) in pairwise(PurePath(path).parts)
             if is_in_project or is_within(path, os.path.realpath(os.path.join(home, name))):
                 return True
-    return any(memory.find_project(path) for memory in list_memories())
+    return False
 
 
 def is_personal_path(path: str) -> bool:
-    """Return whether a path is in an agent's memory, or its program's directory under `~`."""
-    return any(
-        memory.find_project(path)
-        or is_within(path, os.path.realpath(os.path.expanduser(f"~/{memory.directory}")))
-        for memory in list_memories()
-    )
+    """Return whether a path is in an agent program's directory under `~`."""
+    directories = filter(None, (program.personal_directory[0] for program in list_programs()))
+    return any(is_within(path, os.path.realpath(os.path.expanduser(name))) for name in directories)
 
 
 def list_markdown_files(root: str) -> FileListing:
     """List a Markdown file, or those below a directory. A deleted path has no files.
 
     Hidden directories, installed dependencies and personal files (`*.local.md`) are left out. Of
-    an agent program's or editor's directory, only the instructions and the memory are included.
+    an agent program's or editor's directory, only the instructions are included.
 
     Args:
         root: The result of `resolve_import_path`.
@@ -176,7 +148,6 @@ def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os
     if not os.path.isdir(os.path.dirname(root)):  # Its drive may be disconnected.
         unreadable[root] = "its directory is missing"
         return
-    memories = list_memories()
     pending = [root]
     entry_count = 0
     while pending:
@@ -191,7 +162,7 @@ def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os
                 entries = list(iterator)
             entry_count += len(entries)
             kinds = {entry.name: entry.is_dir(follow_symlinks=False) for entry in entries}
-            pending += _select_entries(path, kinds, memories, root)
+            pending += _select_entries(path, kinds, root)
         except FileNotFoundError:
             continue
         except OSError as error:
@@ -203,13 +174,12 @@ def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os
 
 def select_files(root: str, paths: Iterable[str]) -> list[str]:
     """Return the files that `list_markdown_files` would list, if they were on the disk."""
-    memories = list_memories()
 
     def is_selected(file: str) -> bool:
         path = file
         while path != root:
             directory, name = os.path.split(path)
-            if not any(_select_entries(directory, {name: path != file}, memories, root)):
+            if not any(_select_entries(directory, {name: path != file}, root)):
                 return False
             path = directory
         return True
@@ -218,26 +188,27 @@ def select_files(root: str, paths: Iterable[str]) -> list[str]:
     return [path for path in candidates if is_within(path, root) and is_selected(path)]
 
 
-def _select_entries(
-    directory: str, entries: Mapping[str, bool], memories: list[AgentMemory], root: str
-) -> Iterator[str]:
+def _select_entries(directory: str, entries: Mapping[str, bool], root: str) -> Iterator[str]:
     """Yield the paths that belong to an import, given whether each entry is a directory."""
-    allowed_names = [name for memory in memories for name in memory.list_imported_names(directory)]
-    hidden_names = [memory.directory for memory in memories]
-    for location in EDITOR_RULE_PATHS:
+    allowed_names = []
+    hidden_names = []
+    for location in (*list_equipment_paths("rules"), *EDITOR_RULE_PATHS):
         parent, _, child = location.partition("/")
         hidden_names.append(parent)
-        if child and directory != root and os.path.basename(directory) == parent:
+        # A program's directory also holds plans and conversations, unlike an editor's.
+        is_named = directory == root and location in EDITOR_RULE_PATHS
+        if child and not is_named and os.path.basename(directory) == parent:
             allowed_names.append(child)
     for name, is_directory in entries.items():
         is_hidden = name.startswith(".") and name not in hidden_names
         if is_hidden or not _is_valid_name(name) or (allowed_names and name not in allowed_names):
             continue
+        path = os.path.join(directory, name)
         if is_directory:
-            if name not in _DEPENDENCY_DIRECTORIES:
-                yield os.path.join(directory, name)
+            if name not in _DEPENDENCY_DIRECTORIES and not is_agent_memory(path):
+                yield path
         elif _is_markdown(name) and not name.lower().endswith(".local.md"):
-            yield os.path.join(directory, name)
+            yield path
 
 
 def _is_markdown(path: str) -> bool:

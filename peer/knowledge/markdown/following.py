@@ -13,7 +13,6 @@ from contextlib import suppress
 from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line
 from peer.governance.squads import list_own_squads
-from peer.knowledge.markdown.discovery import check_memory_consent, discover_memories
 from peer.knowledge.markdown.files import FileListing, list_markdown_files
 from peer.sessions.repository import list_branch_files
 from peer.storage.knowledge.imports import ImportedPath
@@ -21,11 +20,7 @@ from peer.storage.knowledge.imports import ImportedPath
 
 def import_followed_paths(peer: LocalPeer) -> None:
     """Queue the changes in all followed paths. The peer must be allowed to act."""
-    discover_memories(peer)
-    has_consent = check_memory_consent(peer)
     for entry in peer.home.imports.list_paths():
-        if entry.options.memory_of and not has_consent:
-            continue
         if entry.is_followed and peer.should_continue():
             listing = list_markdown_files(entry.path)
             fingerprint = _compute_fingerprint(entry, listing)

@@ -29,7 +29,6 @@ from peer.knowledge.markdown import files
 from peer.knowledge.markdown.branches import FileReader
 from peer.knowledge.markdown.collection import DocumentCollection, SkippedText
 from peer.knowledge.markdown.exporting import GENERATOR, abbreviate_network, read_exported_text
-from peer.knowledge.markdown.memory_files import read_project_notes
 from peer.knowledge.markdown.rule_scope import Globs, build_triggers
 from peer.knowledge.markdown.sections import Document, Section, name_section, split_section
 from peer.mail.publication import extend_superseded, queue_publication, withdraw_insight
@@ -107,10 +106,6 @@ class PathImport:
         self._exported_count = 0
         self._identify_directory = cache(_identify_directory)
         self._identify_root = cache(identify_repository)
-        self._memories = files.list_memories()
-        self._directory_finders = {
-            memory: cache(memory.find_working_directory) for memory in self._memories
-        }
 
     def read_files(
         self, entry: ImportedPath, listing: files.FileListing, preferred: Mapping[str, str]
@@ -125,10 +120,7 @@ class PathImport:
         Returns:
             The entry with the branches and references of this import.
         """
-        if entry.options.memory_of:
-            self._read_discovered_memory(listing, entry.options)
-            return entry
-        others = [other for other in self._list_other_imports() if not other.options.memory_of]
+        others = self._list_other_imports()
         options = {other.path: other.options for other in (*others, entry)}
         inherited = {file: globs for other in others for file, globs in other.references.items()}
         reader = FileReader(self._path, listing)
@@ -153,27 +145,11 @@ class PathImport:
         references = {**kept, **collection.references}
         return entry._replace(branches=reader.branches, references=references)
 
-    def _read_discovered_memory(self, listing: files.FileListing, options: ImportOptions) -> None:
-        """Read files that the user has not named, so no reference in them is followed."""
-        self._skipped += [SkippedText(path, None, why) for path, why in listing.unreadable.items()]
-        others = self._list_other_imports()
-        named = [other.path for other in others if files.is_within(other.path, self._path)]
-        for file in listing.files:
-            if any(files.is_within(file, path) for path in named):
-                continue
-            try:
-                text = files.read_markdown_file(file)
-                for repository, document in read_project_notes(options.memory_of, file, text):
-                    self._add_document(file, document, options._replace(repository=repository))
-                self._files.append(file)
-            except UsageError as error:
-                self._skipped.append(SkippedText(file, None, str(error)))
-
     def _list_other_imports(self) -> list[ImportedPath]:
         return [entry for entry in self._peer.home.imports.list_paths() if entry.path != self._path]
 
     def _add_document(
-        self, file: str, document: Document, options: ImportOptions, globs: Globs = ()
+        self, file: str, document: Document, options: ImportOptions, globs: Globs
     ) -> None:
         sections = list(self._select_sections(document))
         if not sections:
@@ -188,9 +164,7 @@ class PathImport:
         topics = sorted(topics, key=lambda topic: topic != LOCAL_TOPIC)[: limits.topics_max - 1]
         # A successor inherits the audience of the insight that it supersedes.
         audience = (repository or "", options.squad or "", LOCAL_TOPIC in topics)
-        source = InsightSource(is_agent_memory=True)
-        if not options.memory_of:
-            source = self._describe_source(file, document, repository)
+        source = self._describe_source(file, document, repository)
         is_export = document.fields.get("generator") == GENERATOR
         for section in sections:
             key = _hash_values(section.heading, *audience)
@@ -218,9 +192,8 @@ class PathImport:
 
         It identifies the file only if every clone of the insight's repository may have it.
         """
-        is_memory = files.is_agent_memory(file)
-        if is_memory or files.is_personal_path(file) or file.lower().endswith(".local.md"):
-            return InsightSource(is_agent_memory=is_memory)
+        if files.is_personal_path(file) or file.lower().endswith(".local.md"):
+            return InsightSource()
         checkout = find_repository(os.path.dirname(file))
         if not (repository and checkout) or self._identify_root(checkout.root) != repository:
             return InsightSource()
@@ -250,12 +223,6 @@ class PathImport:
         """Return the repository to which a file belongs, or raise UsageError if that is unknown."""
         if document.fields.get("generator") == GENERATOR:
             return one_line(document.fields.get("repository", ""), limits.line_chars_max) or None
-        for memory in self._memories:
-            if project := memory.find_project(file):
-                directory = self._directory_finders[memory](project)
-                if directory is None:
-                    raise UsageError("its project was not found; use --repo or --everywhere")
-                return self._identify_directory(directory)
         # The user's general instructions apply everywhere, even if the home is a repository.
         if files.is_personal_path(file):
             return None
@@ -331,7 +298,7 @@ class PathImport:
 
     def _is_newly_reviewed(self, insight_id: str, body: Insight) -> bool:
         """Return whether the user imports a text that only a tick has published so far."""
-        if self._is_automatic or (body.source and body.source.is_agent_memory):
+        if self._is_automatic:
             return False
         knowledge = self._peer.home.knowledge
         node = knowledge.get(insight_id)

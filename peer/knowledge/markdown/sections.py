@@ -31,7 +31,6 @@ _EXPORT_MARKER = re.compile(r"<!-- peer insight ([a-z0-9]+) network (\S+) -->")
 _POINTER = re.compile(
     r"@\S+|[-*] \[[^\]]*\]\((?:#[^)]*|[^):]*\.md)\)|This file provides guidance to Claude Code .*"
 )
-_MEMORY_INDEX_ENTRY = re.compile(r"[-*] \[[^\]]*\]\([^):]*\.md\).*")
 _FILE_TITLES = (
     "agents.md",
     ".cursorrules",
@@ -79,16 +78,11 @@ def format_export_marker(insight_id: str, network: str) -> str:
     return f"<!-- peer insight {insight_id} network {network} -->"
 
 
-def parse_document(text: str, *, is_memory_index: bool = False) -> Document:
+def parse_document(text: str) -> Document:
     """Parse a Markdown document.
 
     The `title` or `name` in the front matter heads all sections, and its `description` opens the
     first one.
-
-    Args:
-        text: The document.
-        is_memory_index: Whether it is Claude Code's `MEMORY.md`, whose entries summarize files that
-            are imported themselves.
     """
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     digest = hashlib.sha256(text.encode(errors="replace")).hexdigest()
@@ -104,7 +98,7 @@ def parse_document(text: str, *, is_memory_index: bool = False) -> Document:
         description = f"{title}\n\n{description}".rstrip()
         title = ""
     sections = []
-    blocks = [*_split_at_headings(text, is_memory_index), ([], [], None)]
+    blocks = [*_split_at_headings(text), ([], [], None)]
     for (headings, lines, export), (next_headings, _, _) in pairwise(blocks):
         body = "\n".join(lines).strip("\n")
         is_leaf = headings and len(next_headings) <= len(headings)
@@ -141,9 +135,7 @@ def _join_headings(headings: Sequence[str]) -> str:
     return " > ".join(names)
 
 
-def _split_at_headings(
-    text: str, is_memory_index: bool
-) -> Iterator[tuple[list[str], list[str], tuple[str, str] | None]]:
+def _split_at_headings(text: str) -> Iterator[tuple[list[str], list[str], tuple[str, str] | None]]:
     """Yield each section's headings, its lines and its export marker."""
     headings: dict[int, str] = {}
     lines: list[str] = []
@@ -167,9 +159,7 @@ def _split_at_headings(
             lines.append(line)
         elif marker := _EXPORT_MARKER.fullmatch(line):
             export = marker[1], marker[2]
-        elif not (
-            _POINTER.fullmatch(line) or (is_memory_index and _MEMORY_INDEX_ENTRY.match(line))
-        ):
+        elif not _POINTER.fullmatch(line):
             lines.append(line)
     yield list(headings.values()), lines, export
 

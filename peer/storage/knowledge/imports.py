@@ -17,14 +17,12 @@ class ImportOptions(NamedTuple):
         everywhere: Whether they apply to all repositories.
         squad: The squad to which they apply, or None for all peers.
         topics: Topics in addition to those in a file's front matter.
-        memory_of: The agent program whose memory a tick has discovered there, or "".
     """
 
     repository: str | None = None
     everywhere: bool = False
     squad: str | None = None
     topics: tuple[str, ...] = ()
-    memory_of: str = ""
 
 
 class ImportedPath(NamedTuple):
@@ -129,4 +127,6 @@ class ImportStore(Store):
 
 def _decode_options(text: str) -> ImportOptions:
     fields = json.loads(text)
-    return ImportOptions(**fields | {"topics": tuple(fields["topics"])})
+    return ImportOptions(
+        fields["repository"], fields["everywhere"], fields["squad"], tuple(fields["topics"])
+    )

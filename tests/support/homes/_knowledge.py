@@ -57,12 +57,6 @@ def list_nodes(owner: HomeOwner, *kinds: str) -> list[KnowledgeNode]:
     return _get_home(owner).knowledge.list_by_author(None, kinds, 1_000)
 
 
-def list_imported_nodes(owner: HomeOwner) -> list[KnowledgeNode]:
-    """Return the insights that state the current sections of imported files."""
-    ids = [part.insight_id for part in _get_home(owner).imports.list_parts()]
-    return list(get_nodes(owner, ids).values())
-
-
 def list_incoming_links(owner: HomeOwner, item_id: str) -> list[IncomingEdge]:
     """Return the edges that point to an item, whether or not it is known."""
     return _get_home(owner).knowledge.get_incoming_links([item_id])[item_id]

@@ -33,7 +33,7 @@ _MAX_LISTED = 20
     examples=[
         "peer knowledge import CLAUDE.md",
         "peer knowledge import docs/runbooks --everywhere --dry-run",
-        "peer knowledge import ~/.claude/projects --follow",
+        "peer knowledge import docs --follow",
     ],
 )
 @click.argument("path", type=click.Path(readable=False))
@@ -52,7 +52,7 @@ def import_files(
 ) -> None:
     """Publish each section of a Markdown file, or of all those in a directory, as an insight.
 
-    PATH can be CLAUDE.md, AGENTS.md or Claude Code's memory in ~/.claude/projects. An insight
+    PATH can be CLAUDE.md, AGENTS.md or any other notes, except an agent's memory. An insight
     applies to the repository that its file belongs to. Importing a path again supersedes what has
     changed and retracts what is gone; without options, it uses the earlier ones. Rules keep
     their directory and globs, and include the files that they reference with @. Sections with
@@ -135,7 +135,7 @@ def _format_imports(imports: list[ImportSummary]) -> list[str]:
 @group.command(
     "unfollow",
     examples=[
-        "peer knowledge unfollow ~/.claude/projects",
+        "peer knowledge unfollow docs",
         "peer knowledge unfollow notes --retract",
     ],
 )
