@@ -18,7 +18,6 @@ from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.knowledge.curation.staleness import FileHistory
-    from peer.knowledge.markdown.commands import ImportSummary
     from peer.knowledge.markdown.exporting import ExportResult
     from peer.knowledge.markdown.importing import ImportResult
     from peer.knowledge.provenance import InsightExplanation, Provenance, RatedInsight
@@ -206,7 +205,6 @@ class KnowledgeApi(PeerBase):
         self,
         path: str | os.PathLike[str],
         *,
-        follow: bool = False,
         dry_run: bool = False,
         repository: str | None = None,
         everywhere: bool = False,
@@ -221,7 +219,6 @@ class KnowledgeApi(PeerBase):
 
         Args:
             path: The file or directory, such as `CLAUDE.md` or `docs`.
-            follow: Import the path again in every tick, until `unfollow_knowledge` is called.
             dry_run: Count the changes without publishing anything.
             repository: The URL or directory of the repository to which the insights apply. Defaults
                 to the one that each file belongs to.
@@ -231,11 +228,11 @@ class KnowledgeApi(PeerBase):
 
         Raises:
             NotFoundError: The path does not exist.
-            UsageError: It is a link or not Markdown, or the scope is invalid.
+            UsageError: It is a link, an agent's memory or not Markdown, or the scope is invalid.
             HumanNeededError: The caller is an agent, or the peer is halted or not admitted.
         """
         from peer.core.validation import validate_topics
-        from peer.knowledge.markdown.commands import import_path
+        from peer.knowledge.markdown.importing import import_path
         from peer.knowledge.scope import check_own_squad, resolve_repository
         from peer.storage.knowledge.imports import ImportOptions
         from peer.storage.paths import expand_user_path
@@ -251,28 +248,8 @@ class KnowledgeApi(PeerBase):
             peer,
             expand_user_path(os.fspath(path)),
             options if any(options) else None,
-            follow=follow,
             is_dry_run=dry_run,
         )
-
-    def knowledge_imports(self) -> list[ImportSummary]:
-        """Return the imported paths, and whether each is followed."""
-        from peer.knowledge.markdown.commands import list_imports
-
-        return list_imports(self.local)
-
-    def unfollow_knowledge(
-        self, path: str | os.PathLike[str], *, retract: bool = False
-    ) -> ImportResult:
-        """Stop importing a path in ticks, and with `retract` also retract its insights.
-
-        Raises:
-            NotFoundError: The path has not been imported.
-        """
-        from peer.knowledge.markdown.commands import unfollow_path
-        from peer.storage.paths import expand_user_path
-
-        return unfollow_path(self.local, expand_user_path(os.fspath(path)), retract=retract)
 
     def export_knowledge(
         self, directory: str | os.PathLike[str], *, untrusted: bool = False

@@ -60,17 +60,6 @@ def find_repository(directory: str) -> Repository | None:
     return Repository(to_wire_name(name), root, branch, normalize_url(origin[1]) if origin else "")
 
 
-def list_branch_files(root: str, branch: str) -> list[str]:
-    """Return the files of which one changes when a branch moves; "" is the checked-out branch."""
-    git_directory = _find_git_directory(root)
-    if git_directory is None:
-        return []
-    common = os.path.join(git_directory, _read_text(git_directory, "commondir"))
-    branch = branch or _read_text(git_directory, "HEAD").partition("ref: refs/heads/")[2]
-    names = (f"refs/heads/{branch}", "packed-refs", "reftable/tables.list")
-    return [os.path.join(common, name) for name in names]
-
-
 def identify_repository(directory: str, *, timeout_s: float = 30.0) -> str | None:
     """Return the identifier that all clones of a directory's repository share (SCOPE-1).
 

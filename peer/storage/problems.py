@@ -32,7 +32,6 @@ ProblemKind = Literal[
     "ended_epoch",  # The address of the peer that still uses it.
     "engine_cooldown",  # The engine.
     "expired_messages",  # Their audience.
-    "failed_import",  # A hash of the path.
     "feedback_limit",  # The pull request's URL.
     "forbidden_item",  # Its effect and kind.
     "forge",  # The URL of the repository that cannot be polled.

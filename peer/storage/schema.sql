@@ -618,9 +618,6 @@ CREATE INDEX insight_use_by_time ON insight_use (peer, last_at);
 CREATE TABLE imported_path (
     path             TEXT PRIMARY KEY,
     options          TEXT NOT NULL,
-    is_followed      INTEGER NOT NULL,
-    fingerprint      TEXT NOT NULL,
-    branches         TEXT NOT NULL,
     referenced_files TEXT NOT NULL
 ) WITHOUT ROWID;
 

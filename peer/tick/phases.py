@@ -422,12 +422,6 @@ def _advertise_engines(peer: LocalPeer, *, may_act: bool) -> None:
         peer.home.state.put(state_keys.ENGINES_STAMP, stamp)
 
 
-def _import_markdown(tick: _Tick) -> None:
-    from peer.knowledge.markdown.following import import_followed_paths
-
-    import_followed_paths(tick.peer)
-
-
 def _update_agent(tick: _Tick) -> None:
     from peer.turns.launcher import update_agent
 
@@ -581,12 +575,6 @@ _PHASES = (
         acts=False,
     ),
     _Phase("tasks", _sync_tasks, lambda tick: not is_agent_home(tick.peer.home), acts=False),
-    _Phase(
-        "Markdown",
-        _import_markdown,
-        lambda tick: tick.peer.home.imports.list_paths(),
-        in_pools=False,
-    ),
     _Phase("causes", _update_agent, lambda tick: is_agent_home(tick.peer.home), acts=False),
     _Phase("gossip", _gossip, _is_gossip_due),
     _Phase("summaries", _exchange_summaries, _can_exchange_summaries, acts=False),

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from peer.core.caller import UNREGISTERED, Caller
-from peer.knowledge.markdown.commands import import_path
 from peer.knowledge.markdown.exporting import export_insights, read_exported_text
+from peer.knowledge.markdown.importing import import_path
 from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.questions.history import is_equivalent
 from peer.knowledge.relevance import Scope, find_relevant_insights
@@ -83,7 +83,7 @@ def test_agents_process_cannot_import_through_the_python_api(
 ) -> None:
     monkeypatch.setenv("PEER_AGENT", network.peers["ann"].address)
     with pytest.raises(HumanNeededError):
-        import_path(network.peers["ann"], str(tmp_path), None, follow=True, is_dry_run=False)
+        import_path(network.peers["ann"], str(tmp_path), None)
 
 
 @pytest.mark.integration

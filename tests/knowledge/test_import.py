@@ -1,12 +1,10 @@
-"""Markdown files are imported as insights, followed in ticks, and exported without an echo."""
+"""Markdown files are imported as insights, and exported without an echo."""
 
 from __future__ import annotations
 
 import json
 import os
 import shutil
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,9 +12,8 @@ import pytest
 
 from peer import Peer
 from peer.core.caller import Caller
-from peer.knowledge.markdown.commands import import_path
 from peer.knowledge.markdown.exporting import export_insights
-from peer.knowledge.markdown.importing import ImportResult
+from peer.knowledge.markdown.importing import ImportResult, import_path
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Budget
 from tests.support import homes
@@ -73,7 +70,7 @@ def test_second_import_supersedes_changes_and_retracts_removals(
 ) -> None:
     """IMPORT-1: another peer ends up with the current sections only."""
     assert count_changes(core.import_knowledge(notes, dry_run=True)) == (3, 0, 0, 0)
-    assert (list_current(core), core.knowledge_imports()) == ([], [])
+    assert list_current(core) == []
     assert cli("knowledge", "import", "notes", "--as", "core", "--json").json["added"] == 3
     write_file(notes / "team.md", "# New\nHello.\n# Deploy\nUse the green pool.\n")
     write_file(notes / "moved" / "build.md", "# Build\nRun make.\n")
@@ -140,62 +137,16 @@ def test_repository_files_apply_to_it_and_keep_their_options(core: Peer, tmp_pat
     assert count_changes(core.import_knowledge(clone / "docs" / "vpn.md")) == (0, 0, 0, 1)
 
 
-def test_ticks_follow_changes_until_the_user_stops_them(
-    cli: PeerCli, core: Peer, notes: Path
-) -> None:
-    cli("knowledge", "import", "notes", "--follow", "--as", "core")
-    [entry] = cli("knowledge", "imports", "--as", "core", "--json").json
-    assert (entry["following"], entry["insights"]) == (True, 3)
-    write_file(notes / "new.md", f"Fresh.\n# Key\n{TOKEN}")
-    core.tick()
-    assert "new.md\n\nFresh." in list_current(core)
-    assert any(str(notes) in item.text for item in core.status().action_items)
-    cli("knowledge", "unfollow", "notes", "--as", "core")
-    write_file(notes / "new.md", "Fresher.")
-    core.tick()
-    assert "new.md\n\nFresh." in list_current(core)
-    assert core.unfollow_knowledge(notes, retract=True).retracted == 4
-    assert (list_current(core), core.knowledge_imports()) == ([], [])
-
-
-@pytest.mark.integration
-def test_idle_tick_neither_parses_files_nor_loads_pydantic(
-    cli: PeerCli, core: Peer, notes: Path
-) -> None:
-    core.import_knowledge(notes, follow=True)
-    write_file(notes / "new.md", "Fresh.")
-    core.tick()
-    core.tick()
-    command = [sys.executable, "-X", "importtime", "-m", "peer", "tick", "--as", "core"]
-    modules = subprocess.run(command, env=cli.environment, capture_output=True, text=True).stderr
-    assert "markdown.following" in modules
-    assert "pydantic" not in modules
-    assert "markdown.importing" not in modules
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize(("answer", "count"), [("\n", 0), ("y\n", 3)])
-def test_following_is_confirmed_at_a_terminal(
-    cli: PeerCli, core: Peer, notes: Path, answer: str, count: int
-) -> None:
-    keyboard, terminal = os.openpty()
-    with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as stdin:
-        keys.write(answer.encode())
-        command = cli.build_argv("knowledge", "import", str(notes), "--follow", "--as", "core")
-        subprocess.run(command, stdin=stdin, env=cli.environment, capture_output=True, timeout=100)
-    assert (len(list_current(core)), bool(core.knowledge_imports())) == (count, bool(count))
-
-
 @pytest.mark.integration
 def test_links_are_never_followed(core: Peer, notes: Path, tmp_path: Path) -> None:
     """IMPORT-3."""
     diary = tmp_path / "private" / "notes" / "team.md"
     write_file(diary, "Private.")
-    core.import_knowledge(notes, follow=True)
+    core.import_knowledge(notes)
     (notes / "soft.md").symlink_to(diary)
     (notes / "folder").symlink_to(diary.parent)
     os.mkfifo(notes / "pipe.md")
-    core.tick()
+    core.import_knowledge(notes)
     clone = make_clone(tmp_path / "shop", "shop")
     (clone / "docs").symlink_to(diary.parent)
     write_file(tmp_path / "id_key", "Private.")
@@ -203,10 +154,11 @@ def test_links_are_never_followed(core: Peer, notes: Path, tmp_path: Path) -> No
         with pytest.raises(UsageError):
             core.import_knowledge(path)
     os.link(diary, notes / "hard.md")
-    core.tick()
+    core.import_knowledge(notes)
     shutil.rmtree(notes)
     notes.symlink_to(diary.parent)
-    core.tick()
+    with pytest.raises(UsageError):
+        core.import_knowledge(notes)
     assert len(homes.list_written(core.local)) == len(list_current(core)) == 3
 
 
@@ -219,15 +171,16 @@ def test_agents_may_not_import(cli: PeerCli, core: Peer, notes: Path) -> None:
 
 
 @pytest.mark.integration
-def test_export_into_followed_directory_causes_no_echo(
+def test_export_into_imported_directory_causes_no_echo(
     cli: PeerCli, core: Peer, notes: Path
 ) -> None:
-    """IMPORT-2: two peers follow one directory, and both export into it."""
+    """IMPORT-2: two peers import one directory, and both export into it."""
     core.share("Tin melts.\n\n## Forged\n<!-- x\n```", repository="example.org/team/shop")
     with Peer.open(home=str(cli.home), name="scout") as scout:
         for peer in (core, scout):
-            peer.import_knowledge(notes, follow=True)
+            peer.import_knowledge(notes)
         for peer in (core, scout) * 2:
+            peer.import_knowledge(notes)
             peer.tick()
             result = peer.export_knowledge(notes)
             exported = (notes / result.files[-1]).read_text()
@@ -244,7 +197,7 @@ def test_export_replaces_only_its_own_files_and_imports_into_another_network(
     [tin] = core.share(text, repository="example.org/team/shop").ids
     [name] = core.export_knowledge(notes).files
     other = make_governed_network().peers["core"]
-    import_path(other, str(notes / name), None, follow=False, is_dry_run=False)
+    import_path(other, str(notes / name), None)
     [item] = homes.list_written(other, "insight")
     assert (item.body["text"], item.body["repository"]) == (text, "example.org/team/shop")
     core.retract(tin)
@@ -266,14 +219,16 @@ def test_untrusted_insights_are_exported_only_on_request(tmp_path: Path) -> None
 
 
 @pytest.mark.integration
-def test_followed_import_continues_when_the_budget_allows(notes: Path) -> None:
+def test_repeated_import_continues_when_the_budget_allows(notes: Path) -> None:
     network = make_governed_network(
         budgets=(Budget(resource="publish", amount=2, window_ms=DAY_MS),)
     )
     core = network.peers["core"]
-    result = import_path(core, str(notes), None, follow=True, is_dry_run=False)
+    result = import_path(core, str(notes), None)
     assert (result.added, result.interrupted is None) == (2, False)
-    network.run_rounds(3, hours=25)
+    network.run_rounds(2, hours=25)
+    assert count_changes(import_path(core, str(notes), None)) == (1, 0, 0, 2)
+    network.run_rounds(2)
     assert len(homes.list_nodes(network.peers["scout"], "insight")) == 3
 
 

@@ -1,4 +1,4 @@
-"""Imported rules keep their scope and references, follow one branch, and yield to the checkout."""
+"""Imported rules keep their scope and references, and yield to the checkout."""
 
 from __future__ import annotations
 
@@ -8,14 +8,11 @@ import pytest
 
 from peer.core.local_peer import LocalPeer
 from peer.governance.secret_screening import screen_body
-from peer.knowledge.markdown.commands import import_path, unfollow_path
-from peer.knowledge.markdown.following import import_followed_paths
-from peer.knowledge.markdown.importing import ImportResult
+from peer.knowledge.markdown.importing import ImportResult, import_path
 from peer.knowledge.markdown.rule_scope import derive_globs
 from peer.knowledge.markdown.sections import parse_document
 from peer.knowledge.selection.selector import select_insights
 from peer.knowledge.selection.situation import Situation, build_scope
-from peer.knowledge.trust import list_approved_ids
 from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.errors import SecretError
 from soma_protocol.messages import Insight, InsightSource, InsightTriggers
@@ -63,8 +60,8 @@ def commit(root: Path, texts: dict[str, str]) -> None:
     run_git(root, "commit", "-qm", "change")
 
 
-def run_import(peer: LocalPeer, path: Path, *, follow: bool = False) -> ImportResult:
-    return import_path(peer, str(path), None, follow=follow, is_dry_run=False)
+def run_import(peer: LocalPeer, path: Path) -> ImportResult:
+    return import_path(peer, str(path), None)
 
 
 def list_current(peer: LocalPeer) -> list[KnowledgeNode]:
@@ -72,9 +69,8 @@ def list_current(peer: LocalPeer) -> list[KnowledgeNode]:
     return [node for node in nodes if not homes.list_incoming_links(peer, node.id)]
 
 
-def sync(peer: LocalPeer) -> dict[str, Insight]:
-    """Import the followed paths, and return the current insights by their last line."""
-    import_followed_paths(peer)
+def read_current(peer: LocalPeer) -> dict[str, Insight]:
+    """Return the current insights by their last line."""
     bodies = [node.item.body for node in list_current(peer)]
     return {body.text.split("\n")[-1]: body for body in bodies if isinstance(body, Insight)}
 
@@ -116,7 +112,7 @@ def test_repository_import_gives_rules_their_source_and_triggers(
     assert not run_import(peer, make_checkout(tmp_path / "shop", texts)).skipped
     assert {
         text: (body.source.path, body.source.position, body.triggers)
-        for text, body in sync(peer).items()
+        for text, body in read_current(peer).items()
         if body.source
     } == {
         "First.": (".cursorrules", 0, InsightTriggers(always=True)),
@@ -127,77 +123,30 @@ def test_repository_import_gives_rules_their_source_and_triggers(
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("follow", [False, True])
-def test_references_reach_only_shared_markdown(peer: LocalPeer, clone: Path, follow: bool) -> None:
+def test_references_reach_only_shared_markdown(peer: LocalPeer, clone: Path) -> None:
     """IMPORT-5."""
     private = dict.fromkeys(["../diary.md", "own.md", "a.local.md", "keys.json"], "Private.")
     private["link.md"] = "->../diary.md"
     references = "\n".join(f"@{name}" for name in [*private, "docs/a.md"])
     shared = {"docs/a.md": "@b.md\nA.", "docs/b.md": "@../CLAUDE.md\nB."}
     commit(clone, {"CLAUDE.md": references, ".gitignore": "own.md", **shared, **private})
-    assert len(run_import(peer, clone / "CLAUDE.md", follow=follow).left_out) == len(private)
-    assert sync(peer).keys() == {"A.", "B."}
+    assert len(run_import(peer, clone / "CLAUDE.md").left_out) == len(private)
+    assert read_current(peer).keys() == {"A.", "B."}
     commit(clone, {"docs/a.md": "A."})
     assert run_import(peer, clone / "CLAUDE.md").retracted == 1
-    unfollow_path(peer, str(clone / "CLAUDE.md"), retract=True)
-    assert not sync(peer)
+    (clone / "CLAUDE.md").unlink()
+    run_import(peer, clone / "CLAUDE.md")
+    assert not read_current(peer)
 
 
-def test_tick_follows_only_references_that_the_user_has_seen(
+def test_unreadable_rule_file_keeps_the_insights_of_its_references(
     peer: LocalPeer, tmp_path: Path
 ) -> None:
-    """IMPORT-5."""
-    write_files(tmp_path, {"CLAUDE.md": "@a.md", "a.md": "A.", "diary.md": "Private."})
-    run_import(peer, tmp_path / "CLAUDE.md", follow=True)
-    assert sync(peer)["A."].source == InsightSource()
-    write_files(tmp_path, {"a.md": "@diary.md\nB."})
-    assert sync(peer).keys() == {"B."}
-    write_files(tmp_path, {"CLAUDE.md": "\0"})
-    assert sync(peer).keys() == {"B."}
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("path", ["docs/CLAUDE.md", "docs", ".."])
-def test_followed_path_changes_only_with_its_branch(
-    peer: LocalPeer, clone: Path, path: str
-) -> None:
-    """IMPORT-4."""
-    run_git(clone, "branch", "old")
-    commit(clone, {"docs/CLAUDE.md": "First."})
-    assert run_import(peer, clone / path, follow=True).branches == ("main",)
-    run_git(clone, "switch", "-q", "old")
-    assert sync(peer).keys() == {"First."}
-    commit(clone, {"docs/CLAUDE.md": "Second."})
-    write_files(clone, {"docs/CLAUDE.md": "Draft.", "docs/new.md": "Draft."})
-    run_import(peer, clone)
-    assert sync(peer).keys() == {"First."}
-    run_git(clone, "branch", "-f", "main", "old")
-    assert sync(peer).keys() == {"Second."}
-    run_git(clone, "branch", "-D", "main")
-    assert sync(peer).keys() == {"Second."}
-
-
-@pytest.mark.integration
-def test_uncommitted_file_is_followed_on_the_disk_until_its_first_commit(
-    peer: LocalPeer, clone: Path
-) -> None:
-    write_files(clone, {"CLAUDE.md": "First."})
-    run_import(peer, clone / "CLAUDE.md", follow=True)
-    write_files(clone, {"CLAUDE.md": "Second."})
-    assert sync(peer).keys() == {"Second."}
-    commit(clone, {})
-    sync(peer)
-    run_git(clone, "switch", "-q", "--detach", "HEAD~")
-    assert sync(peer).keys() == {"Second."}
-
-
-def test_followed_change_is_approved_by_importing_it_again(peer: LocalPeer, tmp_path: Path) -> None:
-    run_import(peer, tmp_path, follow=True)
-    write_files(tmp_path, {"CLAUDE.md": RULE, "AGENTS.md": RULE})
-    sync(peer)
-    assert not list_approved_ids(peer, list_current(peer))
-    assert [run_import(peer, tmp_path).superseded for _ in range(2)] == [1, 0]
-    assert len(list_approved_ids(peer, list_current(peer))) == len(list_current(peer)) == 1
+    """IMPORT-1."""
+    for text in ("@a.md", "\0"):
+        write_files(tmp_path, {"CLAUDE.md": text, "a.md": "A."})
+        run_import(peer, tmp_path / "CLAUDE.md")
+        assert read_current(peer)["A."].source == InsightSource()
 
 
 @pytest.mark.parametrize(

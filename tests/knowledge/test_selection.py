@@ -54,7 +54,7 @@ def test_crowded_start_has_the_rule_and_a_lesson_and_cuts_nothing(network: Netwo
         ("ben", {"source": SOURCE}, {"depth": 1}),
         ("ben", {"source": InsightSource(is_agent_memory=True)}, {}),
     ],
-    ids=["agent", "followed file", "agent's memory"],
+    ids=["agent", "automatic import", "agent's memory"],
 )
 def test_only_a_trusted_person_gives_an_insight_standing(
     network: Network, author: str, fields: dict[str, Any], options: dict[str, Any]

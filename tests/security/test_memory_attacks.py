@@ -9,8 +9,8 @@ import pytest
 
 from peer.knowledge import feedback
 from peer.knowledge.feedback import record_feedback
-from peer.knowledge.markdown.commands import import_path
 from peer.knowledge.markdown.exporting import export_insights
+from peer.knowledge.markdown.importing import import_path
 from peer.knowledge.markdown.sections import MAX_PART_CHARS, parse_document, split_section
 from peer.knowledge.matching import MAX_INSIGHT_CHARS
 from peer.knowledge.questions.asking import ask_question
@@ -214,7 +214,7 @@ def test_secret_at_the_length_limit_of_a_heading_is_not_imported(
 ) -> None:
     """SECRET-1."""
     (tmp_path / "notes.md").write_text(template.format(f"{'x' * 180}{separator}{TOKEN}"))
-    result = import_path(network.peers["ann"], str(tmp_path), None, follow=False, is_dry_run=True)
+    result = import_path(network.peers["ann"], str(tmp_path), None, is_dry_run=True)
     assert (result.added, len(result.skipped)) == (0, 1)
 
 

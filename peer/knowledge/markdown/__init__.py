@@ -1,7 +1,6 @@
 """Import Markdown files as insights, and export insights as Markdown.
 
-`files` finds and reads the files, and `branches` replaces
-them with committed ones. `collection` adds their `references`, `rule_scope` derives their globs,
-and `sections` splits them. `importing` publishes the changes, and `following` repeats that in every
-tick. `exporting` writes files that are never imported into the same network again.
+`files` finds and reads the files. `collection` adds their `references`, `rule_scope` derives their
+globs, and `sections` splits them. `importing` publishes the changes. `exporting` writes files that
+are never imported into the same network again.
 """

@@ -2,20 +2,19 @@
 
 A referenced file has the scope of the files that include it, unless it has one of its own. The
 author of a reference is not always the user, so it reaches only Markdown in the same repository
-that is not personal. A tick adds a new file from outside the followed path only if it is committed.
+that is not personal.
 """
 
 from __future__ import annotations
 
 import os
 from collections import deque
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from functools import cache
 
 from peer.core.text import JsonModel
 from peer.git.command import Git, join_paths, split_paths
 from peer.knowledge.markdown import files
-from peer.knowledge.markdown.branches import FileReader
 from peer.knowledge.markdown.exporting import GENERATOR
 from peer.knowledge.markdown.references import MAX_REFERENCE_DEPTH, is_file_name, list_references
 from peer.knowledge.markdown.rule_scope import Globs, derive_globs, find_rule_directory, merge_globs
@@ -46,26 +45,19 @@ class DocumentCollection:
         left_out: The references that are never followed.
     """
 
-    def __init__(self, path: str, reader: FileReader, approved: Collection[str] | None) -> None:
-        """Read all documents.
-
-        Args:
-            path: The imported path.
-            reader: Its files.
-            approved: In a tick, the files that it referenced before. None if the user imports it.
-        """
+    def __init__(self, path: str) -> None:
+        """Read all documents of a path, which is a result of `resolve_import_path`."""
         self._path = path
-        self._reader = reader
-        self._approved = approved
+        self._listing = listing = files.list_markdown_files(path)
         self._find_repository = cache(find_repository)
         self._texts: dict[str, str] = {}
         self.documents: dict[str, Document] = {}
         self.references: dict[str, Globs] = {}
-        self.skipped = [SkippedText(name, None, why) for name, why in reader.unreadable.items()]
+        self.skipped = [SkippedText(name, None, why) for name, why in listing.unreadable.items()]
         self.left_out: dict[str, SkippedText] = {}
-        listed = set(reader.files)
-        for file in reader.files:
-            target = reader.resolve(file) if self._is_rule(file) else None
+        listed = set(listing.files)
+        for file in listing.files:
+            target = _resolve_file(file) if self._is_rule(file) else None
             if target and target != file and target in listed:  # It is another name for that file.
                 self._inherit(target, derive_globs(self.locate(file), {}))
             else:
@@ -76,7 +68,7 @@ class DocumentCollection:
     def has_unread_rules(self) -> bool:
         """Whether a file that may have references could not be read."""
         unread = (entry.file for entry in self.skipped)
-        return bool(self._reader.unreadable) or any(
+        return bool(self._listing.unreadable) or any(
             file == self._path or self._is_rule(file) for file in unread
         )
 
@@ -102,7 +94,7 @@ class DocumentCollection:
             return
         self._texts[file] = ""
         try:
-            text = self._texts[file] = self._reader.read(file)
+            text = self._texts[file] = files.read_markdown_file(file)
         except SomaError as error:
             self.skipped.append(SkippedText(file, None, str(error)))
             return
@@ -138,20 +130,16 @@ class DocumentCollection:
         """Read the document that a reference names and return its path, or report why not."""
         name = os.path.expanduser(word) if word.startswith("~/") else word
         target = os.path.normpath(os.path.join(os.path.dirname(file), name))
-        if file.endswith(".mdc") and not self._reader.resolve(target):  # Cursor starts at the top.
+        if file.endswith(".mdc") and not _resolve_file(target):  # Cursor starts at the top.
             target = os.path.normpath(os.path.join(self._find_top(file), name))
-        if (resolved := self._reader.resolve(target)) in self.documents:
+        if (resolved := _resolve_file(target)) in self.documents:
             return resolved
         if reason := self._find_refusal(file, target, depth):
             self.left_out[target] = SkippedText(target, None, reason)
-        elif self._approved is None or target in self._approved or self._reader.is_committed(file):
-            self._read(target)
-            if target not in self.documents:  # Its repair must lead to another import.
-                self._inherit(target, ())
         else:
-            self.skipped.append(
-                SkippedText(target, None, "it is newly referenced and needs your review")
-            )
+            self._read(target)
+            if target not in self.documents:  # An unreadable file keeps its earlier insights.
+                self._inherit(target, ())
         return target if target in self.documents else None
 
     def _find_refusal(self, file: str, target: str, depth: int) -> str | None:
@@ -160,8 +148,8 @@ class DocumentCollection:
             return "it is outside the repository or folder"
         if not target.lower().endswith(files.SUFFIXES) or not target.isprintable():
             return "it is not Markdown"
-        if self._reader.resolve(target) != target:
-            return "it is missing, uncommitted or a link"
+        if _resolve_file(target) != target:
+            return "it is missing or a link"
         if depth >= MAX_REFERENCE_DEPTH:
             return f"it is more than {MAX_REFERENCE_DEPTH} references deep"
         is_personal = target.lower().endswith(".local.md") or files.is_agent_memory(target)
@@ -172,7 +160,7 @@ class DocumentCollection:
     def _is_more_private(self, target: str, file: str) -> bool:
         """Return whether git ignores a file, but not the one that references it."""
         repository = self._find_repository(os.path.dirname(file))
-        if repository is None or self._reader.is_committed(target):
+        if repository is None:
             return False
         try:
             ignored = Git.with_user_config(repository.root).run(
@@ -181,3 +169,8 @@ class DocumentCollection:
         except SomaError:
             return True
         return split_paths(ignored) == [target] or ".git" in self.locate(target).split("/")
+
+
+def _resolve_file(path: str) -> str | None:
+    """Return the path, without links, of the file to which a path leads, or None."""
+    return os.path.realpath(path) if os.path.isfile(path) else None

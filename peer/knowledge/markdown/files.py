@@ -1,19 +1,16 @@
 """Find and read the Markdown files below an imported path, without following any link.
 
-An agent can usually write to an imported directory, and ticks read it with the user's permissions.
-A path is therefore resolved only once, when the user names it. From then on, no symbolic or hard
-link in any of its components is followed (IMPORT-3).
-
-Every tick lists the followed files, so this module must stay light.
+An agent can usually write to an imported directory, and an import reads it with the user's
+permissions. A path is therefore resolved only once, when the user names it. From then on, no
+symbolic or hard link in any of its components is followed (IMPORT-3).
 """
 
 from __future__ import annotations
 
-import hashlib
 import os
 import re
 import stat
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from pathlib import PurePath
 
@@ -48,12 +45,10 @@ class FileListing:
     Attributes:
         files: Their absolute paths, sorted. Some may turn out to be links.
         unreadable: The directories that could not be listed, each with the reason.
-        fingerprint: A hash that changes whenever a file is added, changed or removed.
     """
 
     files: list[str]
     unreadable: dict[str, str]
-    fingerprint: str
 
 
 def resolve_import_path(path: str) -> str:
@@ -132,19 +127,10 @@ def list_markdown_files(root: str) -> FileListing:
         root: The result of `resolve_import_path`.
     """
     unreadable: dict[str, str] = {}
-    statuses = dict(_stat_files(root, unreadable))
-    states = [
-        (path, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
-        for path, status in sorted(statuses.items())
-    ]
-    fingerprint = hashlib.sha256(ascii((states, unreadable)).encode()).hexdigest()
-    return FileListing(sorted(statuses), unreadable, fingerprint)
+    return FileListing(sorted(_walk_files(root, unreadable)), unreadable)
 
 
-def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os.stat_result]]:
-    if os.path.realpath(root) != root:
-        unreadable[root] = "it now leads through a symbolic link"
-        return
+def _walk_files(root: str, unreadable: dict[str, str]) -> Iterator[str]:
     if not os.path.isdir(os.path.dirname(root)):  # Its drive may be disconnected.
         unreadable[root] = "its directory is missing"
         return
@@ -153,16 +139,14 @@ def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os
     while pending:
         path = pending.pop()
         try:
-            status = os.lstat(path)
-            if not stat.S_ISDIR(status.st_mode):
+            if not stat.S_ISDIR(os.lstat(path).st_mode):
                 if _is_markdown(path):
-                    yield path, status
+                    yield path
                 continue
             with os.scandir(path) as iterator:
                 entries = list(iterator)
             entry_count += len(entries)
-            kinds = {entry.name: entry.is_dir(follow_symlinks=False) for entry in entries}
-            pending += _select_entries(path, kinds, root)
+            pending += _select_entries(path, entries, root)
         except FileNotFoundError:
             continue
         except OSError as error:
@@ -172,24 +156,10 @@ def _stat_files(root: str, unreadable: dict[str, str]) -> Iterator[tuple[str, os
             return
 
 
-def select_files(root: str, paths: Iterable[str]) -> list[str]:
-    """Return the files that `list_markdown_files` would list, if they were on the disk."""
-
-    def is_selected(file: str) -> bool:
-        path = file
-        while path != root:
-            directory, name = os.path.split(path)
-            if not any(_select_entries(directory, {name: path != file}, root)):
-                return False
-            path = directory
-        return True
-
-    candidates = (path for path in paths if _is_markdown(path) and path == os.path.normpath(path))
-    return [path for path in candidates if is_within(path, root) and is_selected(path)]
-
-
-def _select_entries(directory: str, entries: Mapping[str, bool], root: str) -> Iterator[str]:
-    """Yield the paths that belong to an import, given whether each entry is a directory."""
+def _select_entries(
+    directory: str, entries: Iterable[os.DirEntry[str]], root: str
+) -> Iterator[str]:
+    """Yield the paths of a directory's entries that belong to the import of `root`."""
     allowed_names = []
     hidden_names = []
     for location in (*list_equipment_paths("rules"), *EDITOR_RULE_PATHS):
@@ -199,16 +169,16 @@ def _select_entries(directory: str, entries: Mapping[str, bool], root: str) -> I
         is_named = directory == root and location in EDITOR_RULE_PATHS
         if child and not is_named and os.path.basename(directory) == parent:
             allowed_names.append(child)
-    for name, is_directory in entries.items():
+    for entry in entries:
+        name = entry.name
         is_hidden = name.startswith(".") and name not in hidden_names
         if is_hidden or not _is_valid_name(name) or (allowed_names and name not in allowed_names):
             continue
-        path = os.path.join(directory, name)
-        if is_directory:
-            if name not in _DEPENDENCY_DIRECTORIES and not is_agent_memory(path):
-                yield path
+        if entry.is_dir(follow_symlinks=False):
+            if name not in _DEPENDENCY_DIRECTORIES and not is_agent_memory(entry.path):
+                yield entry.path
         elif _is_markdown(name) and not name.lower().endswith(".local.md"):
-            yield path
+            yield entry.path
 
 
 def _is_markdown(path: str) -> bool:
@@ -235,18 +205,8 @@ def read_markdown_file(path: str) -> str:
             data = file.read(MAX_FILE_BYTES + 1)
     except (OSError, UsageError) as error:
         raise UsageError("it is a link, or not a readable regular file") from error
-    check_size(len(data))
-    return decode_markdown(data)
-
-
-def check_size(size_bytes: int) -> None:
-    """Raise UsageError if a file is too large to import."""
-    if size_bytes > MAX_FILE_BYTES:
+    if len(data) > MAX_FILE_BYTES:
         raise UsageError(f"it is larger than {MAX_FILE_BYTES >> 20} MiB")
-
-
-def decode_markdown(data: bytes) -> str:
-    """Return the text of a file's content, or raise UsageError if it is not text."""
     try:
         text = decode_text(data)
     except UnicodeDecodeError as error:

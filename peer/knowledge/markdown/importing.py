@@ -4,7 +4,6 @@ The home records which insight states each part of each section. An import compa
 with the files, in one transaction:
 
 - A text that is already published with the same scope and source path keeps its insight.
-- If a tick has published it, the user's import publishes it again, as the user's own.
 - A changed text supersedes the earlier one under the same heading.
 - The insights of the remaining old texts are retracted.
 
@@ -18,25 +17,27 @@ import hashlib
 import os
 import re
 from collections import defaultdict, deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from functools import cache
 
+from peer.core.caller import require_user
 from peer.core.local_peer import LocalPeer
 from peer.core.secret_formats import find_secret, mask_secrets
 from peer.core.text import JsonModel, one_line
 from peer.core.validation import convert_to_topic
+from peer.delivery import key_state
+from peer.governance.refresh import read_local_documents
 from peer.knowledge.markdown import files
-from peer.knowledge.markdown.branches import FileReader
 from peer.knowledge.markdown.collection import DocumentCollection, SkippedText
 from peer.knowledge.markdown.exporting import GENERATOR, abbreviate_network, read_exported_text
 from peer.knowledge.markdown.rule_scope import Globs, build_triggers
 from peer.knowledge.markdown.sections import Document, Section, name_section, split_section
-from peer.mail.publication import extend_superseded, queue_publication, withdraw_insight
-from peer.mail.send import build_insight
+from peer.mail.publication import extend_superseded, flush_feed, queue_publication, withdraw_insight
+from peer.mail.send import build_insight, check_may_send
 from peer.sessions.repository import find_repository, identify_repository
 from peer.storage.knowledge.imports import ImportedPart, ImportedPath, ImportOptions
 from soma_protocol import canonical, limits
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.messages import SOURCE_PATH_PATTERN, Insight, InsightSource
 from soma_protocol.records import record, replace
 from soma_protocol.relay import LOCAL_TOPIC
@@ -60,8 +61,6 @@ class ImportResult(JsonModel):
         exported: The number of sections that were ignored because they came from an export.
         skipped: The files and sections that could not be imported.
         interrupted: The reason why some changes are not published yet, or None.
-        following: Whether ticks import the path again.
-        branches: The branches whose commits were read in place of a working tree.
         referenced: Those of `files` that are outside the path, and that an `@` reference includes.
         left_out: The referenced files that are never imported.
     """
@@ -76,63 +75,84 @@ class ImportResult(JsonModel):
     exported: int = 0
     skipped: tuple[SkippedText, ...] = ()
     interrupted: str | None = None
-    following: bool = False
-    branches: tuple[str, ...] = ()
     referenced: tuple[str, ...] = ()
     left_out: tuple[SkippedText, ...] = ()
 
 
-class PathImport:
+def import_path(
+    peer: LocalPeer, path: str, options: ImportOptions | None, *, is_dry_run: bool = False
+) -> ImportResult:
+    """Publish what has changed in a Markdown file or a directory since its last import.
+
+    Agents may not do this, because they could publish any Markdown file that the user can read.
+
+    Args:
+        peer: The author of the insights.
+        path: The file or directory. If it no longer exists, its insights are retracted.
+        options: The scope and topics, or None for those that the path was last imported with.
+        is_dry_run: Whether to count the changes without making them.
+
+    Raises:
+        NotFoundError: The path does not exist and was never imported.
+        UsageError: It is a link, an agent's memory, or not Markdown.
+        HumanNeededError: The caller is an agent, or the peer may not publish.
+    """
+    require_user(peer.caller, "import files")
+    root = files.resolve_import_path(path)
+    known = {entry.path: entry for entry in peer.home.imports.list_paths()}
+    if root not in known and not os.path.exists(root):
+        raise NotFoundError(f"{path} does not exist; name a Markdown file or a directory")
+    options_by_path = {entry.path: entry.options for entry in known.values()}
+    options = options or _select_options(root, options_by_path)
+    earlier_references = known[root].references if root in known else {}
+    run = _PathImport(peer, root)
+    references = run.read_files(ImportedPath(root, options, earlier_references))
+    if is_dry_run:
+        return run.publish_changes(is_dry_run=True)
+    key_state.require_not_paused(peer)
+    read_local_documents(peer)  # A halt that was signed on this machine applies at once.
+    check_may_send(peer)
+    with peer.home.transaction():
+        result = run.publish_changes()
+        if result.interrupted:  # The insights of earlier references may still have to be retracted.
+            references = {**earlier_references, **references}
+        peer.home.imports.put_path(ImportedPath(root, options, references))
+    flush_feed(peer)
+    return result
+
+
+class _PathImport:
     """One import of a file or directory: `read_files`, and then `publish_changes`."""
 
-    def __init__(self, peer: LocalPeer, path: str, *, is_automatic: bool = False) -> None:
-        """Prepare an import, which has no files so far.
-
-        Args:
-            peer: The author of the insights.
-            path: The result of `resolve_import_path`.
-            is_automatic: Whether a tick runs the import, rather than the user.
-        """
+    def __init__(self, peer: LocalPeer, path: str) -> None:
+        """Prepare the import of a path, which is a result of `resolve_import_path`."""
         self._peer = peer
         self._path = path
-        self._is_automatic = is_automatic
         self._parts: dict[tuple[str, str], tuple[str, Insight]] = {}  # By file and digest.
         self._files: list[str] = []
         self._skipped: list[SkippedText] = []
         self._skipped_keys = set[tuple[str, str]]()
         self._left_out: list[SkippedText] = []
         self._kept_references = set[str]()
-        self._branches: list[str] = []
         self._exported_count = 0
         self._identify_directory = cache(_identify_directory)
         self._identify_root = cache(identify_repository)
 
-    def read_files(
-        self, entry: ImportedPath, listing: files.FileListing, preferred: Mapping[str, str]
-    ) -> ImportedPath:
-        """Read and split the files.
+    def read_files(self, entry: ImportedPath) -> dict[str, Globs]:
+        """Read and split the files, and return the referenced ones with their inherited scopes.
 
         Args:
-            entry: The path's options, and the branches and references of its last import.
-            listing: The files at or below the path, on the disk.
-            preferred: The branches to try where the entry has none, as in `FileReader`.
-
-        Returns:
-            The entry with the branches and references of this import.
+            entry: The path's options, and the references of its last import.
         """
         others = self._list_other_imports()
         options = {other.path: other.options for other in (*others, entry)}
         inherited = {file: globs for other in others for file, globs in other.references.items()}
-        reader = FileReader(self._path, listing)
-        reader.use_branches(entry.branches, preferred)
-        approved = entry.references if self._is_automatic else None
-        collection = DocumentCollection(self._path, reader, approved)
-        self._branches = sorted(set(reader.branches.values()) - {""})
+        collection = DocumentCollection(self._path)
         self._skipped += collection.skipped
         self._left_out += collection.left_out.values()
         for file, document in collection.documents.items():
             has_options = any(files.is_within(file, path) for path in options)
-            file_options = select_options(file, options) if has_options else entry.options
+            file_options = _select_options(file, options) if has_options else entry.options
             try:
                 globs = collection.find_globs(file, inherited)
                 self._add_document(file, document, file_options, globs)
@@ -142,8 +162,7 @@ class PathImport:
         # An unreadable file may still have its references.
         kept = entry.references if collection.has_unread_rules else {}
         self._kept_references = kept.keys() - collection.documents.keys()
-        references = {**kept, **collection.references}
-        return entry._replace(branches=reader.branches, references=references)
+        return {**kept, **collection.references}
 
     def _list_other_imports(self) -> list[ImportedPath]:
         return [entry for entry in self._peer.home.imports.list_paths() if entry.path != self._path]
@@ -169,7 +188,7 @@ class PathImport:
         for section in sections:
             key = _hash_values(section.heading, *audience)
             secret = find_secret(f"{section.heading}\n{section.body}")
-            if secret and (self._is_automatic or not self._peer.caller.allows_secrets):
+            if secret and not self._peer.caller.allows_secrets:
                 heading = one_line(mask_secrets(section.heading), 80)
                 self._skipped.append(SkippedText(file, heading, f"it seems to contain {secret}"))
                 self._skipped_keys.add((file, key))
@@ -214,7 +233,7 @@ class PathImport:
                 continue
             insight_id, network = section.export
             is_known = network == abbreviate_network(peer) or peer.home.knowledge.get(insight_id)
-            if is_known or self._is_automatic:
+            if is_known:
                 self._exported_count += 1
             elif text := read_exported_text(section.body):
                 yield Section("", text)
@@ -248,7 +267,6 @@ class PathImport:
             exported=self._exported_count,
             skipped=tuple(self._skipped),
             interrupted=interrupted,
-            branches=tuple(self._branches),
             referenced=tuple(file for file in self._files if not files.is_within(file, self._path)),
             left_out=tuple(self._left_out),
         )
@@ -277,10 +295,6 @@ class PathImport:
                 previous = obsolete.pop(candidates[0]) if candidates else None
                 change = "added" if previous is None else "superseded"
                 insight_ids[digest] = "" if is_dry_run else self._publish(body, previous)
-            elif self._is_newly_reviewed(insight_ids[digest], body):
-                change = "superseded"
-                if not is_dry_run:
-                    insight_ids[digest] = self._republish(body, insight_ids[digest], stored)
             if not is_dry_run and (file, digest) not in stored_keys:
                 store.add_part(ImportedPart(file, digest, key, insight_ids[digest]))
             if digest not in counted_digests:
@@ -289,30 +303,12 @@ class PathImport:
         for part in obsolete.values():
             if not is_dry_run:
                 withdraw_insight(
-                    self._peer, part.insight_id, _RETRACTION_REASON, is_automatic=self._is_automatic
+                    self._peer, part.insight_id, _RETRACTION_REASON, is_automatic=False
                 )
                 store.delete_insight(part.insight_id)
             yield "retracted"
         if not is_dry_run:
             store.delete_parts(stale)
-
-    def _is_newly_reviewed(self, insight_id: str, body: Insight) -> bool:
-        """Return whether the user imports a text that only a tick has published so far."""
-        if self._is_automatic:
-            return False
-        knowledge = self._peer.home.knowledge
-        node = knowledge.get(insight_id)
-        if node is None or not node.item.head.auto:
-            return False
-        edges = knowledge.get_incoming_links([insight_id], ("retracts", "supersedes"))
-        return all(edge.author != node.author for edge in edges.get(insight_id, ()))
-
-    def _republish(self, body: Insight, insight_id: str, stored: Sequence[ImportedPart]) -> str:
-        parts = [part for part in stored if part.insight_id == insight_id]
-        successor_id = self._publish(body, parts[0])
-        for part in parts:
-            self._peer.home.imports.add_part(part._replace(insight_id=successor_id))
-        return successor_id
 
     def _list_stale_parts(self, stored: list[ImportedPart]) -> list[ImportedPart]:
         """Return the recorded parts of this import that the files no longer have."""
@@ -348,31 +344,13 @@ class PathImport:
     def _publish(self, body: Insight, previous: ImportedPart | None) -> str:
         if previous is not None:
             body = replace(body, supersedes=extend_superseded(self._peer, [previous.insight_id]))
-        insight_id = queue_publication(self._peer, body, is_automatic=self._is_automatic)
+        insight_id = queue_publication(self._peer, body, is_automatic=False)
         if previous is not None:
             self._peer.home.imports.delete_insight(previous.insight_id)
         return insight_id
 
 
-def list_overlapping(path: str, entries: Sequence[ImportedPath]) -> list[ImportedPath]:
-    """Return the followed paths that share files with a path, and so must read the same branch."""
-    return [
-        entry
-        for entry in entries
-        if entry.is_followed
-        and any(
-            files.is_within(path, other) or files.is_within(other, path)
-            for other in (entry.path, *entry.references)
-        )
-    ]
-
-
-def collect_branches(entries: Sequence[ImportedPath]) -> dict[str, str]:
-    """Return the branches that some paths follow, by repository."""
-    return {root: name for entry in entries for root, name in entry.branches.items() if name}
-
-
-def select_options(path: str, options: dict[str, ImportOptions]) -> ImportOptions:
+def _select_options(path: str, options: dict[str, ImportOptions]) -> ImportOptions:
     """Return the options of the nearest imported path that contains a path, or the defaults."""
     roots = [root for root in options if files.is_within(path, root)]
     return options[max(roots, key=len)] if roots else ImportOptions()

@@ -98,7 +98,7 @@ def _add_opening(
     if sum(len(insight.text.encode()) for insight in insights) > START_BYTES:
         # An engine may report no tool calls, so a task also gets rules for paths in advance.
         scoped = [insight for insight in insights if is_task and insight.globs and is_rule(insight)]
-        # A rule that was changed in a followed file gets only the room that approved ones leave.
+        # An unapproved rule gets only the room that approved ones leave.
         insights = [insight for insight in lessons if is_marked_always(insight)]
         insights += sorted(scoped, key=score_rule, reverse=True)
     builder.add(insights, "start", START_BYTES - builder.spent["start"])

@@ -31,18 +31,11 @@ class ImportedPath(NamedTuple):
     Attributes:
         path: Its absolute path, without links.
         options: The options of its last import.
-        is_followed: Whether ticks import it again.
-        fingerprint: The state of its files after the last complete import, or "".
-        branches: By the top of each of its repositories, the followed branch, or "" while none of
-            its files is committed there.
         references: The files that its own files include, each with the globs that it inherits.
     """
 
     path: str
     options: ImportOptions
-    is_followed: bool
-    fingerprint: str
-    branches: Mapping[str, str] = {}
     references: Mapping[str, tuple[str, ...]] = {}
 
 
@@ -67,37 +60,27 @@ class ImportStore(Store):
 
     def list_paths(self) -> list[ImportedPath]:
         """Return the imported paths, in alphabetical order."""
-        rows = self._db.read_cached(
-            "SELECT path, options, is_followed, fingerprint, branches, referenced_files"
-            " FROM imported_path ORDER BY path"
+        rows = self._db.read(
+            "SELECT path, options, referenced_files FROM imported_path ORDER BY path"
         )
         return [
             ImportedPath(
                 path,
                 _decode_options(options),
-                bool(is_followed),
-                fingerprint,
-                json.loads(branches),
                 {file: tuple(globs) for file, globs in json.loads(references).items()},
             )
-            for path, options, is_followed, fingerprint, branches, references in rows
+            for path, options, references in rows
         ]
 
     def put_path(self, entry: ImportedPath) -> None:
         """Add or replace an imported path."""
         self._db.write(
-            "INSERT OR REPLACE INTO imported_path VALUES (?, ?, ?, ?, ?, ?)",
+            "INSERT OR REPLACE INTO imported_path (path, options, referenced_files)"
+            " VALUES (?, ?, ?)",
             entry.path,
             json.dumps(entry.options._asdict()),
-            entry.is_followed,
-            entry.fingerprint,
-            json.dumps(entry.branches),
             json.dumps(entry.references),
         )
-
-    def delete_path(self, path: str) -> None:
-        """Forget an imported path."""
-        self._db.write("DELETE FROM imported_path WHERE path = ?", path)
 
     def list_parts(self) -> list[ImportedPart]:
         """Return all published parts, oldest first."""
