@@ -18,7 +18,7 @@ from peer.core.clock import ClockReading, read_clock
 from peer.core.encryption.keyring import find_cluster_key
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
-from peer.delivery import announced_tasks, insight_uses, remote_epochs, spending
+from peer.delivery import announced_tasks, remote_epochs, spending
 from peer.delivery.heartbeat_age import date_heartbeat, measure_heartbeat_age_ms
 from peer.delivery.pool_heartbeats import restrict_heartbeat, unwrap_heartbeat_key
 from peer.delivery.store_pages import freeze_stream, record_fork
@@ -136,8 +136,6 @@ class _PrivateFieldWriter:
             store_remote_sessions(peer, name, heartbeat, previous)
         if heartbeat.tasks or name in self._with_tasks:
             announced_tasks.store_remote_tasks(peer, name, heartbeat)
-        if heartbeat.insight_uses:
-            insight_uses.store_remote_report(peer, name, heartbeat)
         if is_readable and (heartbeat.spending or name in self._with_spending):
             # A heartbeat that is read again may predate the last tick, like the first one seen.
             is_reread = previous is not None and _is_same_heartbeat(previous, heartbeat)

@@ -8,7 +8,7 @@ from typing import Any
 from peer.core import lock, version
 from peer.core.encryption.keyring import get_writing_key
 from peer.core.local_peer import LocalPeer, load_announced_interval_ms
-from peer.delivery import announced_tasks, cadence, insight_uses, key_state, pushes, spending
+from peer.delivery import announced_tasks, cadence, key_state, pushes, spending
 from peer.delivery.pool_heartbeats import encrypt_for_readers, restrict_heartbeat
 from peer.governance import refresh
 from peer.governance.admissions import expects_joiners
@@ -196,11 +196,11 @@ def publish_heartbeat(peer: LocalPeer, lifecycle: str, *, halted: bool = False) 
 def _add_announcements(
     peer: LocalPeer, heartbeat: Heartbeat, sessions: list[AnnouncedSession]
 ) -> tuple[Heartbeat, int]:
-    """Add as much spending and as many tasks, sessions, edits and uses of insights as fit.
+    """Add as much spending and as many tasks, sessions and edits as fit.
 
     Returns:
-        The heartbeat, and the room in bytes that was left for the uses. It is negative if even
-        the other fields do not fit.
+        The heartbeat, and the room in bytes that is left. It is negative if even the other fields
+        do not fit.
     """
     is_encrypted = peer.is_encrypted
     free_bytes = measure_free_bytes(heartbeat, is_encrypted=is_encrypted)
@@ -213,8 +213,6 @@ def _add_announcements(
     if fitting := announcements.fit_sessions(sessions, free_bytes - len(',"sessions":[]')):
         heartbeat = replace(heartbeat, sessions=fitting)
         free_bytes = measure_free_bytes(heartbeat, is_encrypted=is_encrypted)
-    if uses := insight_uses.build_own_report(peer, free_bytes - len(',"insight_uses":[]')):
-        heartbeat = replace(heartbeat, insight_uses=uses)
     return heartbeat, free_bytes
 
 

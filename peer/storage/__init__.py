@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from peer.storage.knowledge.relays import RelayStore
     from peer.storage.knowledge.shown_insights import ShownInsightStore
     from peer.storage.knowledge.triggers import TriggerStore
-    from peer.storage.knowledge.uses import InsightUseStore
     from peer.storage.knowledge.vectors import VectorStore
     from peer.storage.mail.attachments import AttachmentStore
     from peer.storage.mail.erasures import ErasureStore
@@ -123,7 +122,6 @@ class Home:
     lesson_cues: _LazyStore[LessonCueStore] = _LazyStore("knowledge.lesson_cues", "LessonCueStore")
     lessons: _LazyStore[LessonStore] = _LazyStore("tasks.lessons", "LessonStore")
     mail_index: _LazyStore[MailIndex] = _LazyStore("mail.index", "MailIndex")
-    insight_uses: _LazyStore[InsightUseStore] = _LazyStore("knowledge.uses", "InsightUseStore")
     message_events: _LazyStore[MessageEventStore] = _LazyStore(
         "mail.message_events", "MessageEventStore"
     )

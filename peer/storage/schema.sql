@@ -599,21 +599,6 @@ CREATE TABLE lesson_cue (
     UNIQUE (conversation, digest)
 );
 
--- How often the agents of each member, including the local peer, were shown an insight.
-CREATE TABLE insight_use (
-    peer       TEXT NOT NULL,
-    insight    TEXT NOT NULL,
-    program    TEXT NOT NULL,
-    repository TEXT NOT NULL,
-    reason     TEXT NOT NULL,
-    times      INTEGER NOT NULL,
-    last_at    INTEGER NOT NULL,
-    is_stale   INTEGER NOT NULL,
-    is_private INTEGER NOT NULL,
-    UNIQUE (peer, insight, program, repository, reason, is_private)
-);
-CREATE INDEX insight_use_by_time ON insight_use (peer, last_at);
-
 -- The Markdown files and directories that the user imported.
 CREATE TABLE imported_path (
     path             TEXT PRIMARY KEY,

@@ -1,4 +1,4 @@
-"""The dashboard's list and graph of insights, and the page that shows one with its path and use."""
+"""The dashboard's list and graph of insights, and the page that shows one with its path."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from peer.api.peer import Peer
 from peer.core.text import Row
 from peer.formatting.messages import OPINION_LABELS
 from peer.knowledge.beliefs import RATED_KINDS
-from peer.knowledge.curation.activity import describe_activity, list_learned, list_recently_used
+from peer.knowledge.curation.activity import describe_activity, list_learned
 from peer.knowledge.curation.similar import find_similar
 from peer.knowledge.models import KnowledgeItem
 from peer.knowledge.provenance import InsightExplanation
@@ -31,7 +31,6 @@ _INSIGHT_CHARS = 58
 _NAME_CHARS = 26
 _TONES = {"supports": "good", "refutes": "bad", "supersedes": "bad"}
 _RATING_LABELS = {"supports": "endorsed", "refutes": "disputed", "supersedes": "replaced"}
-_LISTS = {"learned": list_learned, "used": list_recently_used}
 
 
 def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
@@ -40,8 +39,8 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     author = request.query.get("by") or None
     view = request.query.get("view", "")
     hits: Sequence[KnowledgeItem]
-    if view in _LISTS and not (query or author):
-        hits = _LISTS[view](peer.local, MAX_LISTED)
+    if view == "learned" and not (query or author):
+        hits = list_learned(peer.local, MAX_LISTED)
     else:
         view = ""
         # Use full-text search only, because the embedding model takes seconds to load.
@@ -179,7 +178,7 @@ def trace_insight(peer: Peer, insight: InsightExplanation) -> tuple[list[Node], 
 
 
 def build_insight_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page that shows an insight with its path, uses, ratings and sources."""
+    """Build the page that shows an insight with its path, ratings and sources."""
     insight = peer.why(request.path["id"])
     links = dict(_link_items(peer, [*insight.sources, *insight.replaced_by, *insight.derived]))
     values = {

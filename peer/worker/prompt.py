@@ -22,7 +22,6 @@ from peer.governance.squads import is_pool_worker
 from peer.knowledge.selection.formatting import CONVENTIONS_HEADING, NOTES_HEADING
 from peer.knowledge.selection.selector import record_shown, select_insights
 from peer.knowledge.selection.situation import Situation, build_scope, identify_task_conversation
-from peer.knowledge.visibility import is_external
 from peer.storage.tasks.rows import AgentRun
 from peer.tasks.handoff.prompt import describe_conversation
 from peer.tasks.learning.feedback import LESSON_PREFIX, record_shown_insights
@@ -375,8 +374,6 @@ def build_task_situation(attempt: Attempt) -> Situation | None:
         is_task=True,
         rules=[rule.text for rule in attempt.equipment.rules],
         history=open_task_history(peer, task),
-        is_private=any(is_external(peer, reader) for reader in readers)
-        or any(relative.options.private for relative in peer.home.tasks.list_ancestry(task)),
     )
 
 

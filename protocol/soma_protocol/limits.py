@@ -100,7 +100,6 @@ pending_recipients_max = 500
 sessions_max = 64  # Agent sessions in a heartbeat.
 session_edits_max = 64  # Edited files of each of them.
 announced_tasks_max = 32  # Tasks in a heartbeat.
-insight_uses_max = 64  # Totals of shown insights in a heartbeat.
 spending_groups_max = 48  # Combinations of model, project and labels in a heartbeat.
 spending_entries_max = 256  # Totals of usage in a heartbeat.
 usage_max = 10_000_000_000  # Each amount in such a total, so that sums fit into JSON integers.

@@ -367,28 +367,6 @@ class AnnouncedSession:
 
 
 @record(kw_only=True)
-class InsightUse:
-    """A heartbeat's total of the times that its author's agents were shown an insight.
-
-    Attributes:
-        id: The insight's id.
-        program: The agent program, such as `claude`.
-        repository: The name of the repository in which it ran.
-        trigger: `start`, `prompt`, `path` or `error`. Newer versions may use other words.
-        at: The start of the hour of the last use.
-        stale: True if the insight cited a removed path then.
-    """
-
-    id: ItemId
-    program: Line | None = None
-    repository: RepositoryName | None = None
-    trigger: Word
-    times: Count
-    at: Millis
-    stale: bool | None = None
-
-
-@record(kw_only=True)
 class AnnouncedTask:
     """A heartbeat's description of a task that its author has submitted or is running.
 
@@ -475,7 +453,6 @@ class Heartbeat:
         sessions: The peer's live agent sessions.
         tasks: The peer's current and recently completed tasks.
         spending: The recent usage of the peer's agents.
-        insight_uses: The insights that the peer's agents were recently shown.
         summaries: The summaries of other clusters that the peer publishes as a bridge.
         encrypted: On an encrypted network, the private fields (`soma_protocol.encrypted_fields`).
         wrapped_keys: From a pool worker, each reader's name with the key of `encrypted`.
@@ -504,7 +481,6 @@ class Heartbeat:
     sessions: Annotated[tuple[AnnouncedSession, ...], AtMost(limits.sessions_max)] | None = None
     tasks: Annotated[tuple[AnnouncedTask, ...], AtMost(limits.announced_tasks_max)] | None = None
     spending: Spending | None = None
-    insight_uses: Annotated[tuple[InsightUse, ...], AtMost(limits.insight_uses_max)] | None = None
     summaries: BundleHead | None = None
     encrypted: Ciphertext | None = None
     wrapped_keys: (

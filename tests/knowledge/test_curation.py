@@ -8,18 +8,13 @@ from typing import Any
 import pytest
 
 from peer.core.caller import Caller
-from peer.delivery import insight_uses
-from peer.delivery.write_heartbeat import has_urgent_presence
 from peer.knowledge.curation import activity, editing
 from peer.knowledge.curation.comparison import texts_conflict
 from peer.knowledge.feedback import send_feedback
 from peer.knowledge.learning.privacy import mask_home_directory
-from peer.storage.knowledge.uses import MAX_ROWS_PER_PEER, UseRecord
-from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Insight, InsightSource, InsightTriggers, Retraction
 from soma_protocol.records import replace
-from tests.support import homes
 from tests.support.insights import SHOP, network, note, publish, select
 from tests.support.network import Network
 
@@ -118,7 +113,6 @@ def test_only_a_user_makes_a_lesson_standing(network: Network) -> None:
     old = publish(
         network, "ann/claude", replace(LESSON, source=InsightSource(is_agent_memory=True))
     )
-    select(network, error=ERROR)
     ann.caller = Caller(program="claude")
     with pytest.raises(HumanNeededError):
         editing.make_standing(ann, old)
@@ -126,7 +120,6 @@ def test_only_a_user_makes_a_lesson_standing(network: Network) -> None:
     [new] = editing.make_standing(ann, old).ids
     [entry] = select(network, "second", is_start=True).entries
     assert (entry.insight.id, entry.is_convention) == (new, True)
-    assert describe(network, "ann", new).shown_count == 2
 
 
 def test_repeated_lesson_keeps_its_error_and_its_masked_text(network: Network) -> None:
@@ -146,38 +139,10 @@ def test_imported_rule_cannot_be_edited(network: Network) -> None:
         editing.edit_insight(network.peers["ann"], rule, NEW_PORT)
 
 
-def test_author_learns_of_uses_and_feedback_on_another_machine(network: Network) -> None:
-    """USE-2."""
+def test_author_learns_of_feedback_from_another_machine(network: Network) -> None:
     lesson = publish(network, "ben/claude", LESSON)
     publish(network, "ben", note('The field "agent":"x" is optional.'))
-    for conversation in ("first", "first", "second"):
-        select(network, conversation, error=ERROR, program="codex")
-    assert not has_urgent_presence(network.peers["ann"])
     send_feedback(network.peers["ann"], lesson, "helped")
     network.run_rounds(3, hours=0)
-    report = describe(network, "ben", lesson)
-    assert [use[:6] for use in report.uses] == [("ann", lesson, "codex", "shop", "error", 2)]
-    assert report.helped == ("ann",)
-    for list_insights in (activity.list_learned, activity.list_recently_used):
-        assert [item.id for item in list_insights(network.peers["ben"], 10)] == [lesson]
-
-
-def test_private_use_stays_on_its_machine(network: Network) -> None:
-    """USE-1."""
-    lesson = publish(network, "ben/claude", LESSON)
-    select(network, error=ERROR, is_private=True)
-    network.run_rounds(2, hours=0)
-    assert [describe(network, name, lesson).shown_count for name in ("ann", "ben")] == [1, 0]
-
-
-def test_uses_are_bounded_and_those_of_an_untrusted_member_are_hidden(network: Network) -> None:
-    lesson = publish(network, "ben/claude", LESSON)
-    eve = network.peers["eve"]
-    use = UseRecord("eve", lesson, "codex", "", "error", 1, eve.clock.wall_ms())
-    names = map(str, range(MAX_ROWS_PER_PEER + 5))
-    homes.add_insight_uses(eve, [use._replace(repository=name) for name in names])
-    assert describe(network, "eve", lesson).shown_count == MAX_ROWS_PER_PEER
-    report = insight_uses.build_own_report(eve, 500)
-    assert 300 < len(canonical.encode(list(map(wire.dump, report)))) <= 500
-    network.run_rounds(2, hours=0)
-    assert describe(network, "ben", lesson).uses == ()
+    assert describe(network, "ben", lesson).helped == ("ann",)
+    assert [item.id for item in activity.list_learned(network.peers["ben"], 10)] == [lesson]

@@ -117,3 +117,5 @@ def test_heartbeat_of_version_0_4_is_read_as_that_of_no_agent() -> None:
     tally = {"worker": AUTHOR, "accepted": 1}
     heartbeat = verify_with(work={"free_slots": 1, "answers_questions": True, "results": [tally]})
     assert (heartbeat.agent, heartbeat.work) == (None, Capacity(free_slots=1))
+    use = {"id": "a" * 26, "trigger": "start", "times": 1, "at": 0}
+    assert verify_with(insight_uses=[use]) == verify_with()

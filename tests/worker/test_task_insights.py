@@ -9,7 +9,6 @@ import pytest
 
 from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer
-from peer.knowledge.curation.activity import describe_activity
 from peer.mail.replies import retract_item
 from peer.mail.send import build_insight, send_items
 from peer.tick.phases import run_tick
@@ -52,16 +51,14 @@ def test_local_task_gets_the_insights_of_its_repository_whatever_its_words(
     assert not any("ELSEWHERE" in prompt for prompt in prompts)
 
 
-def test_private_task_is_warned_of_a_renamed_file_and_reports_no_use(shop: RepositoryPeer) -> None:
-    """CURATE-1, USE-1."""
-    insight_id = share(shop.peer, "price.txt", repository=run_git(shop.repo, "rev-parse", "HEAD"))
+def test_task_is_warned_of_a_renamed_file(shop: RepositoryPeer) -> None:
+    """CURATE-1."""
+    share(shop.peer, "price.txt", repository=run_git(shop.repo, "rev-parse", "HEAD"))
     run_git(shop.repo, "mv", "price.txt", "cost.txt")
     run_git(shop.repo, "commit", "-m", "rename")
-    shop.add_task(TASK, private=True)
+    shop.add_task(TASK)
     shop.run_until_idle(FINISH)
     assert "cost.txt" in shop.list_prompts()[0]
-    [use] = describe_activity(shop.peer, [insight_id])[insight_id].uses
-    assert (use.is_stale, use.is_private) == (True, True)
 
 
 def test_remote_worker_adds_only_insights_that_the_readers_of_the_result_may_see(

@@ -359,7 +359,7 @@ class SessionSettings:
     """The `[sessions]` settings for publishing and waking the open sessions of agent programs."""
 
     publish: str = _define_switch(
-        "yes", "no keeps sessions, repositories, edited paths and uses of insights from other peers"
+        "yes", "no keeps sessions, repositories and edited paths from other peers"
     )
     wake: str = _define_switch("yes", "no stops messages from starting or continuing a turn")
     wake_unattended: str = _define_switch(

@@ -1,11 +1,10 @@
-"""Report how insights arose, where agents were shown them, and whether they helped."""
+"""Report how insights arose, and whether they helped."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 
 from peer.core.local_peer import LocalPeer
-from peer.governance.authorization import get_authorization
 from peer.governance.muting import list_muted
 from peer.knowledge.curation.editing import is_editable
 from peer.knowledge.models import KnowledgeItem, build_item_fields
@@ -14,14 +13,13 @@ from peer.knowledge.visibility import build_owner_beliefs, is_external
 from peer.reputation.scores import ReputationScorer
 from peer.storage.knowledge.graph import KnowledgeNode
 from peer.storage.knowledge.index import NodeFilter
-from peer.storage.knowledge.uses import UseRecord
 from soma_protocol.messages import Insight
 from soma_protocol.records import record
 
 
 @record
 class InsightActivity:
-    """An insight's origin, standing and use.
+    """An insight's origin, standing and feedback.
 
     Attributes:
         body: The insight, which is untrusted data.
@@ -32,7 +30,6 @@ class InsightActivity:
         is_discredited: Whether its author has been wrong so often that agents are not shown it.
         is_trustworthy: Whether it may enter the local peer's sessions and tasks unasked.
         is_approved: Whether a trusted person stands behind it.
-        uses: The uses that this peer and its trusted members report, newest first.
         helped: The trusted peers whose agents reported that it helped.
         wrong: Those whose agents reported it as wrong.
     """
@@ -45,19 +42,8 @@ class InsightActivity:
     is_discredited: bool
     is_trustworthy: bool
     is_approved: bool
-    uses: tuple[UseRecord, ...]
     helped: tuple[str, ...]
     wrong: tuple[str, ...]
-
-    @property
-    def shown_count(self) -> int:
-        """The number of times that it was added to a prompt."""
-        return sum(use.times for use in self.uses)
-
-    @property
-    def is_stale(self) -> bool:
-        """Whether it cited a removed path when it was last shown."""
-        return bool(self.uses and self.uses[0].is_stale)
 
     @property
     def is_standing(self) -> bool:
@@ -72,7 +58,6 @@ def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, Insigh
     nodes = knowledge.get_many(ids).values()
     trustworthy = filter_trustworthy(peer, nodes)
     approved_ids = list_approved_ids(peer, trustworthy)
-    reporters = _list_reporters(peer)
     activities = {}
     for node in nodes:
         if not isinstance(body := node.item.body, Insight):
@@ -96,7 +81,6 @@ def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, Insigh
             is_discredited=scorer.is_discredited(node.author),
             is_trustworthy=node in trustworthy,
             is_approved=node.id in approved_ids,
-            uses=tuple(peer.home.insight_uses.list_for(same_ids, reporters)),
             helped=tuple(name for name, has_helped in verdicts.items() if has_helped),
             wrong=tuple(name for name, has_helped in verdicts.items() if not has_helped),
         )
@@ -104,37 +88,16 @@ def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, Insigh
 
 
 def list_learned(peer: LocalPeer, limit: int) -> list[KnowledgeItem]:
-    """Return the newest insights from agents' sessions, tasks and memory files."""
-    node_filter = _build_filter(peer)
-    node_filter.restrict_to_learned()
-    return _load_items(peer, peer.home.knowledge_index.list_newest(node_filter, limit))
-
-
-def list_recently_used(peer: LocalPeer, limit: int) -> list[KnowledgeItem]:
-    """Return the insights that agents were shown most recently."""
-    row_ids = peer.home.insight_uses.list_used_row_ids(_list_reporters(peer))
-    allowed = set(peer.home.knowledge_index.filter_row_ids(row_ids, _build_filter(peer)))
-    return _load_items(peer, [row_id for row_id in row_ids if row_id in allowed][:limit])
-
-
-def _build_filter(peer: LocalPeer) -> NodeFilter:
+    """Return the newest insights from agents' sessions and tasks."""
     node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=list_muted(peer.home))
     node_filter.exclude_withdrawn()
-    return node_filter
-
-
-def _load_items(peer: LocalPeer, row_ids: list[int]) -> list[KnowledgeItem]:
+    node_filter.restrict_to_learned()
+    row_ids = peer.home.knowledge_index.list_newest(node_filter, limit)
     view = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
     stored = peer.home.knowledge.get_by_row_ids(row_ids)
     nodes = view.select_visible(stored[row_id] for row_id in row_ids if row_id in stored)
     beliefs = view.compute_beliefs(nodes)
     return [KnowledgeItem(**build_item_fields(view, node, beliefs[node.id], ())) for node in nodes]
-
-
-def _list_reporters(peer: LocalPeer) -> set[str]:
-    credible = ReputationScorer(peer.home, peer.address).list_credible_others()
-    members = get_authorization(peer).active_members
-    return {peer.name, *members.intersection(map(peer.short_name, credible))}
 
 
 def _describe_origin(node: KnowledgeNode, body: Insight) -> str:

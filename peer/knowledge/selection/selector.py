@@ -15,7 +15,7 @@ from peer.core.local_peer import LocalPeer
 from peer.knowledge.beliefs import ID_CHARS
 from peer.knowledge.relevance import MAX_TEXT_CHARS, RelevantInsight
 from peer.knowledge.selection import formatting, repetition
-from peer.knowledge.selection.annotation import Annotator, record_uses
+from peer.knowledge.selection.annotation import Annotator
 from peer.knowledge.selection.candidates import CandidateFinder, PathMatches
 from peer.knowledge.selection.repetition import digest_text
 from peer.knowledge.selection.rules import is_marked_always, is_rule, score_rule
@@ -74,7 +74,6 @@ def record_shown(peer: LocalPeer, situation: Situation, selection: Selection) ->
         store.add(situation.conversation, keys, now_ms)
         for entry in (*selection.entries, *selection.omitted):
             store.charge(situation.conversation, entry.keys[0], entry.budget, entry.size)
-        record_uses(peer, situation, selection.entries)
 
 
 def _add_opening(
@@ -158,7 +157,7 @@ class _SelectionBuilder:
         queue = deque(insights)
         while queue:
             insight = queue.popleft()
-            entries = self._build_entries(insight, trigger, limit - self.spent[budget])
+            entries = self._build_entries(insight, limit - self.spent[budget])
             if entries is None or (entries and not self._append(entries, budget, limit)):
                 omitted.append(insight.correction or insight)
             elif insight.correction:  # It is still unseen if it is only an agent's proposal.
@@ -176,9 +175,7 @@ class _SelectionBuilder:
             key = digest_text(f"title {formatting.extract_title(insight) or insight.id}")
             line = formatting.format_title(insight)
             budget = f"{trigger} titles"
-            title = PromptEntry(
-                insight, trigger, False, line, (key,), budget, len(line.encode()) + 1
-            )
+            title = PromptEntry(insight, False, line, (key,), budget, len(line.encode()) + 1)
             if (
                 self.spent[budget] + title.size <= TITLE_BYTES
                 and self._seen.isdisjoint([key, digest_text(insight.text)])
@@ -229,9 +226,7 @@ class _SelectionBuilder:
     def _measure(self, entries: Sequence[PromptEntry], titles: Sequence[PromptEntry] = ()) -> int:
         return len(self._format(entries, titles).encode())
 
-    def _build_entries(
-        self, insight: RelevantInsight, trigger: Trigger, max_bytes: int
-    ) -> list[PromptEntry] | None:
+    def _build_entries(self, insight: RelevantInsight, max_bytes: int) -> list[PromptEntry] | None:
         """Return the unseen entries that must be shown together, or None if they cannot fit."""
         correction = insight.correction
         if self._has_seen(insight) and (correction is None or self._has_seen(correction)):
@@ -239,21 +234,21 @@ class _SelectionBuilder:
         if len(insight.text.strip()) > max_bytes:
             return None
         if correction is None:
-            return [self._build_entry(insight, trigger)]
+            return [self._build_entry(insight)]
         correction_id = correction.id[:ID_CHARS]
         if insight.is_approved and not correction.is_approved:
             # An agent's correction neither takes the rule's place nor keeps it from being shown.
             mark = f"for which {correction_id} proposes an unreviewed correction"
-            return [] if self._has_seen(insight) else [self._build_entry(insight, trigger, mark)]
+            return [] if self._has_seen(insight) else [self._build_entry(insight, mark)]
         if self._has_seen(correction):
             return []
-        replaced = self._build_entry(insight, trigger, f"corrected by {correction_id} above")
+        replaced = self._build_entry(insight, f"corrected by {correction_id} above")
         return [
-            self._build_entry(correction, trigger, f"which corrects {insight.id[:ID_CHARS]}"),
+            self._build_entry(correction, f"which corrects {insight.id[:ID_CHARS]}"),
             replace(replaced, is_convention=False),
         ]
 
-    def _build_entry(self, insight: RelevantInsight, trigger: Trigger, *marks: str) -> PromptEntry:
+    def _build_entry(self, insight: RelevantInsight, *marks: str) -> PromptEntry:
         situation = self._situation
         keys = repetition.list_keys(insight)
         if digest_text(insight.text) in self._seen and not marks:
@@ -261,7 +256,7 @@ class _SelectionBuilder:
         else:
             unseen = insight.text if marks else repetition.omit_seen_passages(insight, self._seen)
             text = formatting.format_insight(insight, unseen, situation.scope.repository, marks)
-        return PromptEntry(insight, trigger, insight.is_approved, text, keys)
+        return PromptEntry(insight, insight.is_approved, text, keys)
 
     def _has_seen(self, insight: RelevantInsight) -> bool:
         return repetition.has_seen(insight, self._seen)

@@ -38,7 +38,6 @@ class Situation:
             model may be used, because no user waits.
         rules: The texts of the rule files that a task has been given.
         history: For a task, the files of its base commit, read from outside its checkout.
-        is_private: Whether other members must not learn which insights were shown.
         closing: An instruction to put after the insights.
         max_bytes: The limit for the whole text, in UTF-8.
     """
@@ -57,7 +56,6 @@ class Situation:
     is_task: bool = False
     rules: Sequence[str] = ()
     history: FileHistory | None = None
-    is_private: bool = False
     closing: str = ""
     max_bytes: int = MAX_HOOK_BYTES
 
@@ -68,7 +66,6 @@ class PromptEntry:
 
     Attributes:
         insight: The insight.
-        trigger: The reason for showing it.
         is_convention: Whether it is presented as the team's convention, without the warning.
         text: Its origin and quotation, or its line in the list of omitted insights.
         keys: The keys that record it as shown.
@@ -78,7 +75,6 @@ class PromptEntry:
     """
 
     insight: RelevantInsight
-    trigger: Trigger
     is_convention: bool
     text: str
     keys: tuple[str, ...]

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.core.local_peer import LocalPeer
 from peer.storage.governance.approvals import ApprovalRecord
 from peer.storage.governance.documents import StoredDocument
 from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from peer.storage.knowledge.index import NodeFilter
-from peer.storage.knowledge.uses import UseRecord
 from peer.storage.neighbours import Neighbour
 from soma_protocol.governance.documents import DocumentHead
 from soma_protocol.governance.verify import StewardDocument
@@ -170,9 +168,3 @@ def list_documents(owner: HomeOwner, type_: str) -> list[StoredDocument]:
 def get_signing_keys(owner: HomeOwner, ids: Sequence[str]) -> dict[str, str]:
     """Return the key that vouches for each received item, by id."""
     return _get_home(owner).knowledge.get_signing_keys(ids)
-
-
-def add_insight_uses(peer: LocalPeer, uses: list[UseRecord]) -> None:
-    """Record that a peer's own agents were shown insights."""
-    with peer.home.transaction():
-        peer.home.insight_uses.add(peer.name, uses)
