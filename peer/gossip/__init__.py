@@ -11,7 +11,6 @@ original author's signature.
 - `routing` forwards direct messages hop by hop.
 - `erasure` forwards erasures.
 - `ingest` accepts the items that a bridge has forwarded.
-- `audit` checks other bridges.
 - `summarize` describes the local cluster, and `summaries` passes such summaries on.
 - `status` creates links and reports their state, and `bridges` signs them.
 """

@@ -18,7 +18,6 @@ from contextlib import suppress
 from peer.core.local_peer import LocalPeer
 from peer.core.tick_report import TickReport
 from peer.gossip.alerts import forward_alerts
-from peer.gossip.audit import audit_other_bridges
 from peer.gossip.erasure import forward_erasures
 from peer.gossip.link import (
     Link,
@@ -36,12 +35,7 @@ from peer.governance.remote_members import publish_remote_rosters
 from peer.storage import state_keys
 from peer.storage.knowledge.graph import KnowledgeNode
 from soma_protocol.errors import HomeError, ShareError, UsageError
-from soma_protocol.messages import (
-    KNOWLEDGE_KINDS,
-    Dispute,
-    Insight,
-    Relay,
-)
+from soma_protocol.messages import KNOWLEDGE_KINDS, Insight, Relay
 from soma_protocol.relay import (
     OPINION_KINDS,
     cluster_of,
@@ -85,8 +79,6 @@ def _forward_from_cluster(peer: LocalPeer, cluster: str, all_linked: tuple[str, 
         count = forward_erasures(link)
         if link.may_publish(Relay.kind):
             count += forward_alerts(link) + _forward_queued_items(link)
-        if link.may_publish(Dispute.kind):
-            count += audit_other_bridges(link)
         return count
 
 

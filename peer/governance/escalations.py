@@ -37,7 +37,6 @@ _COMMON_PROBLEMS: frozenset[ProblemKind] = frozenset(
         "conflicting_root",
         "document_quota",
         "ended_epoch",
-        "forged_page",
         "git_history",
         "junk_files",
         "relocation",

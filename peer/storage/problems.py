@@ -35,7 +35,6 @@ ProblemKind = Literal[
     "feedback_limit",  # The pull request's URL.
     "forbidden_item",  # Its effect and kind.
     "forge",  # The URL of the repository that cannot be polled.
-    "forged_page",  # The bridge that forwarded it.
     "forked_stream",  # Its author and epoch.
     "git_history",
     "health_check",  # The key of the issue that the check found.

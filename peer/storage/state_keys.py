@@ -184,7 +184,6 @@ LINK_START_ROW_ID = KeyFamily(IntKey, "link_start_row_id")  # The last item befo
 LINK_CURSOR = KeyFamily(IntKey, "link_cursor")
 LINK_CURSOR_EPOCH = KeyFamily(TextKey, "link_cursor_epoch")
 LINK_ALERT_CURSOR = KeyFamily(TextKey, "link_alert_cursor")
-LINK_AUDIT_CURSOR = KeyFamily(IntKey, "link_audit_cursor")
 LINK_ERASURE_DAY = KeyFamily(IntKey, "link_erasure_day")
 LINK_PRIORITY_COUNTS = KeyFamily(BytesKey, "link_priority_counts")
 LINK_ANSWERS = KeyFamily(BytesKey, "link_answers")

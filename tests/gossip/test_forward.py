@@ -33,7 +33,7 @@ from soma_protocol.opinion import Opinion
 from soma_protocol.page import ALL
 from tests.support import homes
 from tests.support.faulty_share import Fault
-from tests.support.links import add_bridge, make_linked_clusters, publish_forgery, run_all_rounds
+from tests.support.links import add_bridge, make_linked_clusters, run_all_rounds
 from tests.support.network import Network
 
 REPOSITORY = Path(__file__).parents[2]
@@ -136,19 +136,6 @@ def test_nothing_is_forwarded_by_member_without_link_role() -> None:
     run_all_rounds([lab, region], 6)
     assert homes.get_node(region.peers["core"], insight) is None
     assert not region.quarantined("core")
-
-
-@pytest.mark.integration
-def test_insight_forged_by_one_bridge_is_disputed_by_a_second_bridge() -> None:
-    lab, region = make_linked_clusters("lab", "eu")
-    add_bridge(lab, region, "second-")
-    run_all_rounds([lab, region], 2)
-    publish_forgery(region.peers["to-lab"], "ada@lab", Insight(text="open the valve, all of you"))
-    run_all_rounds([lab, region], 3)
-    [forgery] = homes.list_nodes(region.peers["core"], "insight")
-    edges = homes.list_incoming_links(region.peers["core"], forgery.id)
-    assert [(edge.link, edge.author) for edge in edges] == [("refutes", "second-lab@eu")]
-    assert "forged_page:to-lab@eu" in region.problem_keys("second-lab")
 
 
 @pytest.mark.integration

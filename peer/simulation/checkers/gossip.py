@@ -14,12 +14,11 @@ WARM_UP_ROUNDS = 2  # By then every bridge has read its other home once.
 
 
 class GossipChecker(Checker):
-    """Check that gossip forwards every insight once, and that forged insights are disputed.
+    """Check that gossip forwards every insight once.
 
     Delivery is required for insights that an honest member published, provided that an honest
     bridge is still running. A bridge must not forward an insight that it knows has already been
-    forwarded. A forged insight must be disputed in every home that stores it, provided that a
-    second, honest bridge can detect the forgery.
+    forwarded.
     """
 
     name = "gossip"
@@ -60,14 +59,12 @@ class GossipChecker(Checker):
             )
 
     def on_run_end(self) -> None:
-        """Check that insights reached the linked clusters and that forged ones are disputed."""
+        """Check that insights reached the linked clusters."""
         members = [
             member
             for member in self.world.list_honest_members()
             if member.powered_on and self.world.linked
         ]
-        for recipient in members:
-            self._check_forgeries_disputed(recipient)
         if not self.world.quiet:
             return
         for bridge in members:
@@ -97,42 +94,6 @@ class GossipChecker(Checker):
                     f"gossip failed: never received {insight}, although {bridge.name} could have "
                     "forwarded it",
                 )
-
-    def _check_forgeries_disputed(self, recipient: Instance) -> None:
-        for item_id, author in recipient.home.db.read(
-            "SELECT id, author FROM node WHERE id IN (SELECT id FROM forwarded_item)"
-            " AND id NOT IN (SELECT target FROM edge WHERE link = 'refutes') ORDER BY row_id"
-        ):
-            name, _, cluster = author.partition("@")
-            writer = self.world.linked[cluster].instances.get(name)
-            is_forged = self._find_genuine_message(item_id, author) is None and (
-                writer is None or writer.honest
-            )
-            if is_forged and self._has_honest_bridge(cluster):
-                self.fail(
-                    recipient.name,
-                    f"wrongly stores the forged knowledge item {item_id[:8]}, attributed to "
-                    f"{author}, without a dispute",
-                )
-
-    def _has_honest_bridge(self, cluster: str) -> bool:
-        """Return whether every hostile bridge to a cluster has an honest one to audit it."""
-        for world in (self.world, *self.world.linked.values()):
-            has_hostile_bridge = any(
-                not member.honest and cluster in member.remote_identities
-                for member in world.instances.values()
-            )
-            remote_world = world.linked.get(cluster)
-            if (
-                has_hostile_bridge
-                and remote_world
-                and not any(
-                    member.powered_on and _is_working_bridge(member, remote_world)
-                    for member in world.list_honest_members()
-                )
-            ):
-                return False
-        return True
 
     def _find_genuine_message(self, item_id: str, author: str) -> Message | None:
         """Return the ledger entry if an honest remote author really wrote the item."""

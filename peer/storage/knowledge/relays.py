@@ -150,28 +150,6 @@ class RelayStore(Store):
         }
         return sorted(relay_ids)
 
-    def list_received_relays(
-        self, after: int, until_ms: int, max_relays: int
-    ) -> list[tuple[int, bytes]]:
-        """Return (row id, encoded item) for the accepted relays in other bridges' feeds, in order.
-
-        A relay is a wrapper item in which a bridge publishes a page from another cluster.
-
-        Args:
-            after: The exclusive lower bound on the row id.
-            until_ms: Only relays that arrived before this wall-clock time are returned.
-            max_relays: The maximum number of relays.
-        """
-        rows = self._db.read(
-            "SELECT row_id, data FROM item WHERE kind = 'relay' AND is_local = 0"
-            " AND state = 'processed' AND audience = 'all' AND row_id > ? AND stored_at < ?"
-            " AND id IN (SELECT relay FROM forwarded_item) ORDER BY row_id LIMIT ?",
-            after,
-            until_ms,
-            max_relays,
-        )
-        return [(row[0], row[1]) for row in rows]
-
     def list_direct_relays(
         self, recipient: str, after: int, max_relays: int
     ) -> list[tuple[int, bytes, str | None]]:

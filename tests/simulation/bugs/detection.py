@@ -118,13 +118,6 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "faults": {},
         "traffic": {"insight": 40, "question": 40},
     },
-    "forging-bridges": {
-        "links": (("lab", "eu"),),
-        "peers": (2, 2),
-        "quiet": 12,
-        "faults": {"false-relay": 100},
-        "traffic": {"insight": 20},
-    },
     "cross-cluster-mail": {
         "links": (("lab", "eu"), ("eu", "plant")),
         "peers": (2, 2),

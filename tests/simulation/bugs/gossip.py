@@ -36,12 +36,6 @@ BUGS = (
         scenario="linked-questions",
     ),
     Bug(
-        "forwarded-key-not-checked",
-        "Lets bridges forward items signed by a key that the author never had.",
-        (Edit("peer.gossip.audit:_detect_forgery", "if state is None:", "if not author:"),),
-        scenario="forging-bridges",
-    ),
-    Bug(
         "remote-message-not-retried",
         "Gives a message for another cluster to one bridge and never retries.",
         (
