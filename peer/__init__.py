@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from peer.api.peer import Peer as Peer
     from peer.api.turn import Turn as Turn
     from peer.core.tick_report import TickReport as TickReport
-    from peer.knowledge.digest import Digest as Digest
     from peer.mail.cancel import Cancelled as Cancelled
     from peer.mail.erase import Erased as Erased
     from peer.mail.message import Message as Message
@@ -66,7 +65,6 @@ _MODULES = {
     "peer.views.activity": ("ActivityEntry",),
     "peer.mail.cancel": ("Cancelled",),
     "peer.mail.erase": ("Erased",),
-    "peer.knowledge.digest": ("Digest",),
     "peer.mail.message": ("Message",),
     "peer.views.briefing": ("Briefing",),
     "peer.views.clusters": ("ClusterReport",),

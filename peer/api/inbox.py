@@ -14,13 +14,11 @@ from soma_protocol.errors import (
     HumanNeededError,
     ShareError,
     SomaError,
-    UsageError,
     WrongShareError,
 )
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.knowledge.digest import Digest
     from peer.mail.mailbox import Mailbox
     from peer.mail.message import Message
     from peer.mail.save_attachments import Saved
@@ -283,31 +281,6 @@ class InboxApi(PeerBase):
         from peer.voting.proposals import list_agreed_values
 
         return {row["key"]: row["value"] for row in list_agreed_values(self.local)}
-
-    def digest(self, topics: Iterable[str] = (), *, days: int = 7) -> Digest:
-        """Return a summary of the knowledge that other peers recently published, by topic.
-
-        The digest lists new insights (best supported first), contested and withdrawn insights,
-        questions and contributors. Its texts were written by other peers and are untrusted.
-
-        Args:
-            topics: The topics to include. Defaults to the most active ones.
-            days: The number of days to cover. Changes to the wall clock do not affect the count.
-
-        Raises:
-            UsageError: A topic is invalid, or `days` is less than 1.
-        """
-        from peer.core.clock import SystemClock
-        from peer.core.validation import validate_topics
-        from peer.knowledge.digest import build_digest
-        from peer.knowledge.visibility import build_owner_beliefs
-
-        if days < 1:
-            raise UsageError(f"a digest must cover at least 1 day, not {days}")
-        beliefs = build_owner_beliefs(
-            self.home, self.identity, SystemClock().wall_ms(), self._agent_peer
-        )
-        return build_digest(beliefs, validate_topics(topics), beliefs.day - days + 1)
 
     def outbox(self) -> list[Message]:
         """Return the sent messages that have not been acknowledged, oldest first.

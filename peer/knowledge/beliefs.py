@@ -32,7 +32,7 @@ from soma_protocol.records import record
 from soma_protocol.reputation import Reputation
 
 RATED_KINDS = (Insight.kind, Answer.kind)
-ID_CHARS = 8  # The part of an insight's id that prompts and digests show.
+ID_CHARS = 8  # The part of an insight's id that prompts show.
 MAX_NODES_PER_TOPIC = 500  # Only the newest items on a topic are considered.
 RECENT_DAYS = 7
 DEFAULT_TRUST = 0.5  # Trust in an unknown peer.

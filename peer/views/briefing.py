@@ -69,7 +69,7 @@ SECTIONS: tuple[SectionSpec, ...] = (
     (
         "challenged",
         "Insights that you rely on and that have been challenged",
-        "peer knowledge digest",
+        "peer knowledge feed",
     ),
     ("announcements", "You are working on", "peer knowledge feed NAME"),
     ("votes", "Open for your vote", "peer charter vote list"),
@@ -79,7 +79,7 @@ SECTIONS: tuple[SectionSpec, ...] = (
     ("members", "Membership changes", "peer member list"),
     ("sent", "Your last messages", "peer message outbox"),
     ("own_insights", "Your latest insights", "peer knowledge feed NAME"),
-    ("new_insights", "New insights from other peers", "peer knowledge digest"),
+    ("new_insights", "New insights from other peers", "peer knowledge search --kind insight"),
 )
 
 

@@ -15,13 +15,15 @@ from peer.knowledge.curation.activity import describe_activity, list_learned
 from peer.knowledge.curation.similar import find_similar
 from peer.knowledge.models import KnowledgeItem
 from peer.knowledge.provenance import InsightExplanation
+from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.scope import describe_repository
 from peer.reputation.scores import ReputationScorer
 from peer.web import filters
 from peer.web.graphs import Drawing, Edge, Node, draw_graph
 from peer.web.models import Page, PageRequest
-from soma_protocol import canonical
+from soma_protocol import canonical, limits
 from soma_protocol.errors import NotFoundError
+from soma_protocol.page import ALL
 
 MAX_HITS = 30
 MAX_LISTED = 100
@@ -50,16 +52,7 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     values: Row = {"query": query, "author": author, "hits": hits, "topics": {}, "open": []}
     values |= {"view": view, "activities": describe_activity(peer.local, [hit.id for hit in hits])}
     if not (query or author or view):
-        questions = {
-            question.id: question
-            for topic in peer.digest().topics
-            for question in topic.open.entries
-        }
-        unanswered = [
-            question
-            for question_id, question in questions.items()
-            if peer.message(question_id).to == "all"
-        ]
+        unanswered = _list_open_questions(peer)
         values |= {"open": unanswered, "topics": dict(list(peer.topics().items())[:MAX_TOPICS])}
     title = "Knowledge"
     if query:
@@ -67,6 +60,16 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     elif author:
         title = f"Insights by {author}"
     return Page("knowledge.html", "Knowledge", title, values)
+
+
+def _list_open_questions(peer: Peer) -> list[KnowledgeItem]:
+    """Return the published questions that still wait for an answer."""
+    since = f"{limits.question_open_days}d"
+    hits = peer.recall(kinds=("question",), since=since, limit=MAX_LISTED, hybrid=False).hits
+    nodes = peer.home.knowledge.get_many([hit.id for hit in hits])
+    published = {node.id: node for node in nodes.values() if node.audience == ALL}
+    open_ids = published.keys() - find_closed_ids(peer.local, published.values())
+    return [hit for hit in hits if hit.id in open_ids]
 
 
 def build_graph_page(peer: Peer, request: PageRequest) -> Page:

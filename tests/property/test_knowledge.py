@@ -12,7 +12,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.digest import build_digest
 from peer.knowledge.graph import build_graph
 from peer.knowledge.provenance import Provenance
 from peer.storage import Home, create_home
@@ -273,13 +272,11 @@ def test_search_still_ranks_well_supported_insight_first_despite_a_flood_of_lies
 
 
 def test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages() -> None:
-    """RESTART-4."""
     junk = tuple(f"junk{n}" for n in range(8))
     items = [make_item("l0@lab", n, Insight(text=f"x {n}", topics=junk)) for n in range(21)]
     items += [make_item(f"h{n}@lab", 99, Insight(text="y", topics=("metal",))) for n in range(2)]
     home = make_home(items)
     assert home.knowledge.count_by_topic()[0] == ("metal", 2)
-    assert build_digest(Beliefs(home, ME, NOW)).topics[0].topic == "metal"
 
 
 @pytest.mark.parametrize("topics", [("metal",), ()])

@@ -53,7 +53,6 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
         "knowledge search setup --keywords-only",
         "knowledge search setup --keywords-only --json",
         "knowledge graph",
-        "knowledge digest",
         "inbox",
         "status",
         f"message show {forged}",

@@ -118,7 +118,6 @@ def test_no_command_shows_an_agent_the_text_of_a_guest(
         "message search billing",
         "knowledge search billing",
         "knowledge feed",
-        "knowledge digest",
         f"knowledge show {insight_id}",
         "agent sessions",
         "agent briefing",

@@ -13,8 +13,6 @@ from peer.api.turn import run_turn_in_process
 from peer.core.agent_config import AgentConfig, save_agent_config
 from peer.core.local_peer import LocalPeer
 from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
-from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.digest import build_digest
 from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.questions.history import QuestionLog, is_equivalent
 from peer.mail.replies import resolve_opinion_target
@@ -345,19 +343,6 @@ def test_bystander_sees_a_researched_question_as_answered() -> None:
     team.run()
     assert homes.get_message(bystander, question_id).read_at is not None
     assert not team.is_open("abe", question_id)
-    beliefs = Beliefs(bystander.home, bystander.address, bystander.clock.wall_ms())
-    (topic,) = build_digest(beliefs).topics
-    assert [entry.id for entry in topic.answered.entries] == [question_id]
-
-
-def test_digest_lists_a_repeated_lesson_once_and_has_no_topic_local() -> None:
-    team = Team()
-    for name in ("ann", "abe"):
-        team.network.send(name, "all", Insight(text=RUST, topics=("local", "valves")))
-    team.run(1)
-    peer = team.network.peers["abe"]
-    (topic,) = build_digest(Beliefs(peer.home, peer.address, peer.clock.wall_ms())).topics
-    assert (topic.topic, len(topic.new.entries)) == ("valves", 1)
 
 
 def put_in_squad(team: Team, *names: str) -> None:

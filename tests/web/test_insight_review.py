@@ -58,3 +58,15 @@ def test_user_edits_promotes_and_retracts_an_agents_lesson(cli: PeerCli) -> None
         client.post(f"{path}/{action}", form=form, text="Ask the proxy for the port.")
     assert (hit["text"], hit["agent"]) == ("Ask the proxy for the port.", None)
     assert list_current(cli) == []
+
+
+def test_dashboard_lists_a_published_question_until_it_is_retracted(cli: PeerCli) -> None:
+    cli("send", "core", "Which tea?", "--kind", "question", "--as", "scout")
+    [question] = cli("knowledge", "ask", "Which port?", "--as", "scout", "--json").json["ids"]
+    cli.tick_all(2)
+    client = WebClient(cli, "core").log_in()
+    page = client.get("/knowledge")
+    assert (f"/messages/{question}" in page, "Which tea?" in page) == (True, False)
+    cli("knowledge", "retract", question, "--as", "scout")
+    cli.tick_all(2)
+    assert f"/messages/{question}" not in client.get("/knowledge")

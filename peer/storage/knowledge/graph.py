@@ -638,14 +638,6 @@ class KnowledgeStore(Store):
         ]
         return sorted(edges, key=lambda edge: (-edge.source, edge.link, edge.target))
 
-    def get_last_row_id_before(self, day: int) -> int:
-        """Return the row id of the last node received before the home was `day` days old, or 0."""
-        # Days never decrease with the row id, so the scan stops at the first match.
-        row = self._db.read_one(
-            "SELECT row_id FROM node WHERE received_day < ? ORDER BY row_id DESC LIMIT 1", day
-        )
-        return 0 if row is None else int(row[0])
-
     def list_range(self, after: int, up_to: int, max_nodes: int) -> list[KnowledgeNode]:
         """Return the nodes in a range of row ids, newest first.
 

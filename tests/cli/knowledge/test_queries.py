@@ -167,7 +167,6 @@ def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_sh
         ("knowledge", "graph", "metal"),
         ("knowledge", "search", "copper"),
         ("agent", "briefing"),
-        ("knowledge", "digest"),
     ):
         assert "not this alloy" not in peer(*args, "--as", "librarian").stdout
 

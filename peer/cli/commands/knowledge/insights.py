@@ -1,4 +1,4 @@
-"""`peer knowledge`: list, evaluate and summarize insights."""
+"""`peer knowledge`: list and evaluate insights."""
 
 from __future__ import annotations
 
@@ -12,20 +12,18 @@ from peer.cli.arguments import (
     number_option,
     reason_option,
     require_text,
-    topic_option,
 )
 from peer.cli.commands.knowledge import group
 from peer.cli.invocation import Invocation
 from peer.cli.options import allow_secret_option
 from peer.core.text import format_count
-from peer.core.validation import parse_duration_ms, validate_topics
+from peer.core.validation import validate_topics
 from peer.formatting import output
 from peer.formatting.messages import format_insight, print_muted_hint
 from peer.knowledge.graph import render_dot
 from peer.knowledge.provenance import RatedInsight
 from peer.mail.cancel import Cancelled
 from peer.views.reputation import Expert
-from soma_protocol import DAY_MS
 
 PREVIEW_LINES = 4
 
@@ -176,28 +174,6 @@ def print_graph(invocation: Invocation, topics: tuple[str, ...], limit: int) -> 
         return
 
     click.echo(render_dot(graph))
-
-
-@group.command(
-    "digest",
-    examples=[
-        "peer knowledge digest",
-        "peer knowledge digest --topic metal --since 30d",
-        "peer knowledge digest --json",
-    ],
-)
-@topic_option
-@click.option("--since", metavar="TIME", default="7d", help="How far back, in days  [default: 7d]")
-def print_digest(invocation: Invocation, topics: tuple[str, ...], since: str) -> None:
-    """Summarize recent knowledge.
-
-    The digest shows new insights, contested and outdated insights, questions and contributors. Only
-    days on which this peer was running are counted. Without --topic, it covers the busiest topics.
-    """
-    valid_topics = validate_topics(topics)
-    days = -(-parse_duration_ms(since, "--since") // DAY_MS)
-    digest = invocation.open_peer().digest(valid_topics, days=days)
-    output.print_result(invocation, digest, lambda: map(output.sanitize_text, digest.lines()))
 
 
 @group.command(

@@ -25,7 +25,7 @@ from soma_protocol.errors import NotFoundError, UsageError
 def command(invocation: Invocation, subject: str | None, *, remove: bool) -> None:
     """Hide knowledge from a topic, a peer or a cluster; without an argument, list what is muted.
 
-    Muted items are hidden from searches, lists and digests, and your peer does not forward
+    Muted items are hidden from searches and lists, and your peer does not forward
     them to other clusters. Messages still arrive. If the argument is a member's name, it means that
     peer.
     """
