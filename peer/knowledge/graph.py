@@ -1,19 +1,15 @@
 """Export a home's knowledge as a graph of insights, authors and topics.
 
 An opinion is an edge from the peer that holds it, so a drawing shows which peers support each
-insight. `render_dot` writes the Graphviz DOT language (graphviz.org/doc/info/lang.html).
+insight.
 """
 
 from __future__ import annotations
-
-from collections.abc import Iterator
 
 from peer.core.text import Row, one_line
 from peer.knowledge.provenance import Provenance
 
 MAX_LABEL_CHARS = 80
-_SHAPES = {"insight": "box", "question": "note", "peer": "ellipse", "topic": "hexagon"}
-_COLOURS = {"supports": "darkgreen", "refutes": "firebrick", "supersedes": "darkorange"}
 
 
 def build_graph(provenance: Provenance, topics: tuple[str, ...], max_insights: int) -> Row:
@@ -82,35 +78,3 @@ def _add_topic_node(nodes: dict[str, Row], topic: str) -> str:
 
 def _format_label(text: str) -> str:
     return one_line(text, MAX_LABEL_CHARS)
-
-
-def render_dot(graph: Row) -> str:
-    """Render a graph from `build_graph` in Graphviz DOT format, escaping untrusted text."""
-    return "\n".join(["digraph knowledge {", "  rankdir=LR;", *_render_statements(graph), "}"])
-
-
-def _render_statements(graph: Row) -> Iterator[str]:
-    for node in graph["nodes"]:
-        label = node["label"]
-        if node["kind"] == "insight":
-            label += f" ({node['certainty']:.2f}{_format_state_suffix(node)})"
-        shape = _SHAPES[node["kind"]]
-        node_id = _quote_dot_string(node["id"])
-        yield f"  {node_id} [label={_quote_dot_string(label)}, shape={shape}];"
-    for edge in graph["edges"]:
-        colour = _COLOURS.get(edge["link"], "gray40")
-        yield (
-            f"  {_quote_dot_string(edge['from'])} -> {_quote_dot_string(edge['to'])}"
-            f" [label={_quote_dot_string(edge['link'])}, color={colour}];"
-        )
-
-
-def _format_state_suffix(node: Row) -> str:
-    state = "" if node["state"] == "current" else f", {node['state']}"
-    return f"{state}, direct message" if node["private"] else state
-
-
-def _quote_dot_string(text: str) -> str:
-    """Quote a string for DOT, escaping double quotes and backslashes."""
-    printable = "".join(char if char.isprintable() else " " for char in text)
-    return '"' + printable.replace("\\", "\\\\").replace('"', '\\"') + '"'

@@ -52,7 +52,6 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
     commands = [
         "knowledge search setup --keywords-only",
         "knowledge search setup --keywords-only --json",
-        "knowledge graph",
         "inbox",
         "status",
         f"message show {forged}",

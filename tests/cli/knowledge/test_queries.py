@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
-import shutil
-import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from peer import Peer
 from tests.support.peer_cli import PeerCli, make_network
 
 NASTY = 'x"] ; "evil" [label="\x1b[2J </svg><script>alert(1)</script> & \\" ]'
@@ -17,6 +16,11 @@ NASTY = 'x"] ; "evil" [label="\x1b[2J </svg><script>alert(1)</script> & \\" ]'
 @pytest.fixture
 def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
+
+
+def read_graph(cli: PeerCli) -> dict[str, Any]:
+    with Peer.open(home=str(cli.home), name="core") as core:
+        return core.graph("metal")
 
 
 @pytest.fixture
@@ -164,7 +168,6 @@ def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_sh
     ]
     assert "disputed by scout" in peer("knowledge", "show", insight, "--as", "librarian").stdout
     for args in (
-        ("knowledge", "graph", "metal"),
         ("knowledge", "search", "copper"),
         ("agent", "briefing"),
     ):
@@ -179,20 +182,17 @@ def test_knowledge_graph_marks_answer_from_direct_message_as_private(peer: PeerC
     peer.tick_all(2)
     peer("message", "reply", "--as", "scout", question_id, "copper, between us")
     peer.tick_all(2)
-    graph = peer("knowledge", "graph", "metal", "--as", "core", "--json").json
+    graph = read_graph(peer)
     (answer,) = [element for element in graph["nodes"] if element["kind"] == "insight"]
     assert answer["private"]
     assert "answers" in {element["link"] for element in graph["edges"]}
-    assert "direct message" in peer("knowledge", "graph", "metal", "--as", "core").stdout
 
 
 @pytest.mark.integration
-def test_knowledge_graph_is_exported_as_json_or_as_dot_with_escaped_text(
+def test_knowledge_graph_links_an_insight_to_its_author_topics_and_opinions(
     peer: PeerCli, insight: str
 ) -> None:
-    peer("knowledge", "add", "--as", "scout", NASTY, "--topic", "metal")
-    peer.tick_all(2)
-    graph = peer("knowledge", "graph", "metal", "--as", "core", "--json").json
+    graph = read_graph(peer)
     links = {(edge["from"], edge["to"], edge["link"]) for edge in graph["edges"]}
     assert {
         (insight, "peer:librarian", "authored-by"),
@@ -200,14 +200,6 @@ def test_knowledge_graph_is_exported_as_json_or_as_dot_with_escaped_text(
         ("peer:core", insight, "supports"),
         ("peer:scout", insight, "refutes"),
     } <= links
-    dot = peer("knowledge", "graph", "--as", "core").stdout
-    assert "copper conducts" in dot
-    assert "\x1b" not in dot
-    if shutil.which("dot"):
-        subprocess.run(["dot", "-Tjson"], input=dot.encode(), check=True, capture_output=True)
-    unescaped = dot.replace("\\\\", "").replace('\\"', "")
-    assert unescaped.count('"') % 2 == 0
-    assert not any(line.strip().startswith('"evil"') for line in unescaped.splitlines())
 
 
 @pytest.mark.parametrize(
@@ -242,5 +234,5 @@ def test_share_citing_unknown_insight_fails_and_publishes_nothing(peer: PeerCli)
 
 def test_empty_home_reports_no_knowledge_and_an_empty_graph(peer: PeerCli) -> None:
     assert peer("knowledge", "--as", "core", "--json").json == []
-    graph = json.loads(peer("knowledge", "graph", "--as", "core", "--json").stdout)
+    graph = read_graph(peer)
     assert graph == {"nodes": [], "edges": []}

@@ -20,7 +20,6 @@ from peer.core.text import format_count
 from peer.core.validation import validate_topics
 from peer.formatting import output
 from peer.formatting.messages import format_insight, print_muted_hint
-from peer.knowledge.graph import render_dot
 from peer.knowledge.provenance import RatedInsight
 from peer.mail.cancel import Cancelled
 from peer.views.reputation import Expert
@@ -151,29 +150,6 @@ def retract_insight(invocation: Invocation, id: str, reason: str) -> None:
         output.print_cancelled(invocation, result)
     else:
         output.print_sent(invocation, result)
-
-
-@group.command(
-    "graph",
-    examples=[
-        "peer knowledge graph metal | dot -Tsvg > metal.svg",
-        "peer knowledge graph metal --json",
-    ],
-)
-@click.argument("topics", nargs=-1)
-@number_option("--limit", 1, 10_000, default=200, help="Maximum number of insights")
-def print_graph(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
-    """Print the knowledge graph in Graphviz format.
-
-    The nodes are insights, peers and topics. The edges show authorship, endorsements, disputes,
-    topics, sources and replacements.
-    """
-    graph = invocation.open_peer().graph(validate_topics(topics), limit=limit)
-    if invocation.json:
-        output.print_json(graph)
-        return
-
-    click.echo(render_dot(graph))
 
 
 @group.command(
