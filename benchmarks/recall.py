@@ -115,7 +115,7 @@ def _compare_searches(path: str, rounds: int) -> None:
 
 def _search(home: Home, text: str, *, semantic: bool = False) -> RecallResult:
     query = Query(text=text, semantic=semantic)
-    return KnowledgeSearch(home, LOCAL_PEER, NOW).run(query, ignore_progress, lambda answer: 0)
+    return KnowledgeSearch(home, LOCAL_PEER, NOW).run(query, ignore_progress)
 
 
 def _compare_ingestion(rounds: int) -> None:

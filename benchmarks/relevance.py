@@ -150,7 +150,7 @@ def _measure_fired(reader: LocalPeer, semantic: bool) -> float:
 def search_texts(reader: LocalPeer, question: str, semantic: bool) -> list[str]:
     search = KnowledgeSearch(reader.home, reader.address, reader.clock.wall_ms())
     query = Query(text=question, kinds=(Insight.kind,), limit=10, semantic=semantic)
-    return [hit.text for hit in search.run(query, ignore_progress, lambda result: 0).hits]
+    return [hit.text for hit in search.run(query, ignore_progress).hits]
 
 
 def find_answer(reader: LocalPeer, question: str, semantic: bool) -> str | None:

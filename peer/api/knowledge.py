@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from peer.knowledge.markdown.exporting import ExportResult
     from peer.knowledge.markdown.importing import ImportResult
     from peer.knowledge.provenance import InsightExplanation, Provenance, RatedInsight
-    from peer.knowledge.recall import RecallResult, SizeFunction
+    from peer.knowledge.recall import RecallResult
     from peer.storage.tasks.private_records import PrivateRecord
 
 _MAX_SUMMARIES = 10  # Of each agent, in one search.
@@ -37,17 +37,12 @@ class KnowledgeApi(PeerBase):
         topic: str | None = None,
         author: str | None = None,
         since: str | None = None,
-        until: str | None = None,
         kinds: Iterable[str] = (),
-        cluster: str | None = None,
         limit: int = 20,
-        max_tokens: int | None = None,
         hybrid: bool | None = None,
-        embed_all: bool = False,
         private: bool = True,
         all_squads: bool = False,
         progress: Callable[[int, int, str], None] = lambda done, total, label: None,
-        size: SizeFunction | None = None,
     ) -> RecallResult:
         """Search the stored knowledge, best match first.
 
@@ -57,23 +52,18 @@ class KnowledgeApi(PeerBase):
             author: Return only items by this peer, given as a name or an address.
             since: A time such as `7d`, or the cursor of an earlier result. With a cursor and no
                 query, the items after the cursor are returned in order.
-            until: Return only items up to this time.
             kinds: The item kinds to search: insight, answer, question or announcement, or the
                 private records result, failure, decision or turn. Defaults to all.
-            cluster: Return only items from this cluster.
             limit: The maximum number of hits.
-            max_tokens: The maximum size of the whole result, in tokens of 3 UTF-8 bytes.
             hybrid: Add semantic search, which needs the `embed` extra. None uses it if it is
                 installed, and falls back to full-text search with a logged warning if the model
                 fails.
-            embed_all: Compute all missing embeddings before searching.
             private: Also search the results and failures of tasks, which are never shown to a
                 session that another peer has woken, and the summaries of turns. The user finds
                 those of the agents on this machine, and an agent only its own.
             all_squads: Also search the items of squads that this peer is not in. Do not set it
                 for an agent.
             progress: Called during long work with the completed count, the total and a label.
-            size: Measures a result in bytes for `max_tokens`. Defaults to the size of its JSON.
 
         Raises:
             UsageError: An argument is invalid.
@@ -97,13 +87,9 @@ class KnowledgeApi(PeerBase):
             topic=topic,
             author=author,
             since=since,
-            until=until,
             kinds=(kinds,) if isinstance(kinds, str) else tuple(kinds),
-            cluster=cluster,
             limit=limit,
-            max_tokens=max_tokens,
             semantic=hybrid,
-            embed_all=embed_all,
             private=private and not (session and session.wake_depth),
         )
         has_squad_items = self.home.knowledge.has_squad_items()
@@ -121,7 +107,7 @@ class KnowledgeApi(PeerBase):
             history=self._open_file_history(),
             summaries=self._search_summaries,
         )
-        return search.run(request, progress, size or _measure_json_bytes)
+        return search.run(request, progress)
 
     def _search_summaries(self, words: Sequence[str]) -> list[PrivateRecord]:
         """Return the caller's readable summaries of turns that have all words, newest first."""
@@ -324,9 +310,3 @@ class KnowledgeApi(PeerBase):
         return Provenance(
             build_owner_beliefs(self.home, self.identity, SystemClock().wall_ms(), self._agent_peer)
         )
-
-
-def _measure_json_bytes(result: RecallResult) -> int:
-    import orjson
-
-    return len(orjson.dumps(result.to_json()))

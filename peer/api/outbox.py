@@ -187,7 +187,6 @@ class OutboxApi(PeerBase):
         topics: Iterable[str] = (),
         confidence: float = 0.5,
         evidence: Iterable[str] = (),
-        valid_from_ms: int | None = None,
         valid_until_ms: int | None = None,
         supersedes: Iterable[str] = (),
         derived_from: Iterable[str] = (),
@@ -202,7 +201,6 @@ class OutboxApi(PeerBase):
             topics: Its topics.
             confidence: The probability that it is true, from 0 to 1.
             evidence: Lines of text that support it.
-            valid_from_ms: When it starts to apply, in Unix milliseconds.
             valid_until_ms: When it expires, in Unix milliseconds.
             supersedes: Ids or id prefixes of the insights that it replaces.
             derived_from: Ids or id prefixes of the insights that it was concluded from.
@@ -234,7 +232,6 @@ class OutboxApi(PeerBase):
             topics,
             confidence,
             evidence=evidence,
-            valid_from_ms=valid_from_ms,
             valid_until_ms=valid_until_ms,
             supersedes=superseded_ids,
             derived_from=source_ids,

@@ -38,9 +38,7 @@ class RecordFilter:
     kinds: Sequence[str]
     topic: str | None
     author: str | None
-    cluster: str | None
     since_ms: int | None
-    until_ms: int | None
 
     def accepts(self, entry: PrivateRecord, address: str) -> bool:
         """Return whether a record meets all conditions. `address` is that of the local peer."""
@@ -49,9 +47,7 @@ class RecordFilter:
             entry.kind in self.kinds
             and self.topic in (None, *json.loads(entry.labels_json))
             and self.author in (None, author)
-            and self.cluster in (None, author.partition("@")[2])
             and (self.since_ms is None or entry.at >= self.since_ms)
-            and (self.until_ms is None or entry.at < self.until_ms)
         )
 
 

@@ -1,4 +1,4 @@
-"""Search a home's knowledge by full text and by embedding, within a token budget.
+"""Search a home's knowledge by full text and by embedding.
 
 A query is plain words, without operators. Items that are erased or awaiting approval are
 not indexed and are never found. Every hit shows its author, time and certainty, and outdated
@@ -45,12 +45,8 @@ from soma_protocol.words import split_query
 MAX_HITS = 1_000
 MAX_COMPARED_HITS = 10  # The best matches are checked for conflicts with each other.
 MIN_RANKED_CANDIDATES = 30  # More are ranked if the query asks for more hits.
-MAX_EMBEDDINGS_PER_SEARCH = 500  # About ten seconds of work; `embed_all` lifts the limit.
-BYTES_PER_TOKEN = 3  # Tokens are rarely shorter in UTF-8, so this estimate keeps within the budget.
-MIN_BUDGET_TOKENS = 400
+MAX_EMBEDDINGS_PER_SEARCH = 500  # About ten seconds of work.
 _HALF_RELEVANCE_POSITION = 60  # In a list of the newest items.
-_TRUNCATION_MARKER = " …"
-_MIN_TRUNCATED_CHARS = 80  # A shorter excerpt is omitted, unless it is the first hit.
 
 Progress = Callable[[int, int, str], None]
 
@@ -64,7 +60,7 @@ class RecallHit(models.KnowledgeItem):
         re: The id of the item that this one replies to.
         words: The query words that occur in the item.
         similarity: The cosine similarity to the query, or None if semantic search did not find it.
-        truncated: Whether the text was truncated to fit the budget.
+        truncated: Whether the text is only an excerpt of a private record.
         authors: All peers that published this text, the sender first.
         repository: The repository that it applies to, or None for all.
         squad: The squad that it applies to, or None for all.
@@ -97,7 +93,7 @@ class RecallResult(JsonModel):
     Attributes:
         hits: The matches, best first.
         cursor: Pass it as `since` to search only the items that arrive later.
-        omitted: The number of ranked matches that exceeded the limit or the budget.
+        omitted: The number of ranked matches that exceeded the limit.
         unembedded: The number of items that are not in the local vector index yet.
         method: `full-text`, or `hybrid` if semantic search also ran.
     """
@@ -107,9 +103,6 @@ class RecallResult(JsonModel):
     omitted: int
     unembedded: int
     method: str
-
-
-SizeFunction = Callable[[RecallResult], int]  # Returns the serialized size in bytes.
 
 
 def ignore_progress(done: int, total: int, label: str) -> None:
@@ -124,35 +117,24 @@ class Query:
         text: The words to search for.
         author: A short name in the local cluster, or a full address.
         since: A duration such as `7d`, or a cursor. Times are those that the authors state.
-        until: A duration; items newer than this are excluded.
         limit: The maximum number of hits.
-        max_tokens: The maximum size of the whole result, in model tokens.
         semantic: Whether to use semantic search as well. None uses it if it is installed.
-        embed_all: Whether to embed all pending items first, however long it takes.
         private: Whether to search the private records too. Never set it for another peer's agent.
     """
 
     text: str = ""
     topic: str | None = None
     author: str | None = None
-    cluster: str | None = None
     kinds: Sequence[str] = ()
     since: str | None = None
-    until: str | None = None
     limit: int = 20
-    max_tokens: int | None = None
     semantic: bool | None = None
-    embed_all: bool = False
     private: bool = False
 
     def __post_init__(self) -> None:
         """Raise `UsageError` if the query is invalid."""
-        for label, text in (
-            ("the query", self.text),
-            ("the author", self.author),
-            ("the cluster", self.cluster),
-        ):
-            check_utf8(text or "", label)
+        check_utf8(self.text, "the query")
+        check_utf8(self.author or "", "the author")
         known_kinds = (*SEARCHABLE_KINDS, *private_search.KINDS)
         if unknown := [kind for kind in self.kinds if kind not in known_kinds]:
             raise UsageError(
@@ -163,8 +145,6 @@ class Query:
             raise UsageError(
                 f"the number of hits must be between 1 and {MAX_HITS}, not {self.limit}"
             )
-        if self.max_tokens is not None and self.max_tokens < MIN_BUDGET_TOKENS:
-            raise UsageError(f"the token budget must be at least {MIN_BUDGET_TOKENS} tokens")
         if len(self.text) > MAX_QUERY_CHARS:
             raise UsageError(f"the query is too long; give at most {MAX_QUERY_CHARS} characters")
         if self.text.strip() and not self.words:
@@ -242,13 +222,12 @@ class KnowledgeSearch:
         self._now_ms = now_ms
         self._beliefs = Beliefs(home, address, now_ms, select, is_owner=squads is not None)
 
-    def run(self, query: Query, progress: Progress, measure_bytes: SizeFunction) -> RecallResult:
-        """Run a search and return the hits that fit the query's limit and token budget.
+    def run(self, query: Query, progress: Progress) -> RecallResult:
+        """Run a search and return the hits that fit the query's limit.
 
         Args:
             query: The search query.
             progress: Receives (done, total, label) while the indexes are updated.
-            measure_bytes: Returns the size of a result as the caller will present it.
         """
         matches = self._find(query, progress)
         with self._home.db.pin_data_version():
@@ -257,20 +236,17 @@ class KnowledgeSearch:
             word_count = len(query.words)
             hits = private_search.merge_hits(hits, private_hits, word_count)[: query.limit]
             matches = replace(matches, total=matches.total + len(private_hits))
-        result = RecallResult(
-            hits=(),
-            cursor=encode_cursor(self._home, matches.newest_row_id),
-            omitted=matches.total,
+        omitted = matches.total - len(hits)
+        last_row_id = matches.newest_row_id
+        if matches.in_arrival_order and hits and omitted > 0:
+            last_row_id = matches.hits[len(hits) - 1].node.row_id
+        return RecallResult(
+            hits=tuple(hits),
+            cursor=encode_cursor(self._home, last_row_id),
+            omitted=omitted,
             unembedded=matches.unembedded,
             method="full-text" if matches.cosines is None else "hybrid",
         )
-        if query.max_tokens is not None:
-            hits = fit_to_budget(result, hits, query.max_tokens * BYTES_PER_TOKEN, measure_bytes)
-        omitted = matches.total - len(hits)
-        if matches.in_arrival_order and hits and omitted > 0:
-            last_row_id = matches.hits[len(hits) - 1].node.row_id
-            result = replace(result, cursor=encode_cursor(self._home, last_row_id))
-        return replace(result, hits=tuple(hits), omitted=omitted)
 
     def _find(self, query: Query, progress: Progress) -> _Matches:
         # Read the position first, so that items that arrive during the search count as new.
@@ -317,9 +293,7 @@ class KnowledgeSearch:
             kinds=query.kinds or private_search.KINDS,
             topic=query.topic,
             author=query.author and to_full_address(query.author, self._cluster),
-            cluster=query.cluster,
             since_ms=self._subtract_age(query.since, "--since (a duration or a cursor)"),
-            until_ms=self._subtract_age(query.until, "--until"),
         )
         hits = list[RecallHit]()
         for entry, words in chain(
@@ -341,8 +315,6 @@ class KnowledgeSearch:
         self, query: Query, search_filter: NodeFilter, newest_row_id: int
     ) -> _Matches:
         """List the items after the cursor in order of arrival, or without one the newest items."""
-        if query.embed_all and search_filter.is_empty:
-            return _Matches([], 0, newest_row_id)  # The caller asked only for embedding.
         index = self._home.knowledge_index
         total = index.count(search_filter)
         if query.cursor is None:
@@ -376,9 +348,7 @@ class KnowledgeSearch:
                 if index is None:
                     return None, 0
                 with closing(index):
-                    unembedded = index.embed_pending(
-                        10**9 if query.embed_all else MAX_EMBEDDINGS_PER_SEARCH, progress
-                    )
+                    unembedded = index.embed_pending(MAX_EMBEDDINGS_PER_SEARCH, progress)
                     cosines = None
                     if query.text.strip():
                         cosines = index.search(
@@ -390,7 +360,7 @@ class KnowledgeSearch:
                     )
                 return cosines, unembedded
         except embedding.ModelError as error:
-            if query.semantic or query.embed_all:
+            if query.semantic:
                 raise
 
             logging.getLogger(__name__).warning(
@@ -399,15 +369,10 @@ class KnowledgeSearch:
             return None, 0
 
     def _open_semantic_index(self, query: Query) -> SemanticIndex | None:
-        is_required = query.semantic or query.embed_all
-        if query.semantic is False or (not is_required and embedding.list_missing_requirements()):
-            return None
-        # Without words there is nothing to compare.
-        return (
-            SemanticIndex(self._home, shared=self._shared)
-            if query.text.strip() or is_required
-            else None
-        )
+        is_used = query.semantic
+        if is_used is None:  # Without words there is nothing to compare.
+            is_used = bool(query.text.strip()) and not embedding.list_missing_requirements()
+        return SemanticIndex(self._home, shared=self._shared) if is_used else None
 
     def _build_filter(self, query: Query) -> NodeFilter:
         author = query.author
@@ -419,14 +384,11 @@ class KnowledgeSearch:
             after_row_id = decode_cursor(self._home, query.cursor)
         else:
             since_ms = self._subtract_age(query.since, "--since (a duration or a cursor)")
-        until_ms = self._subtract_age(query.until, "--until")
         return NodeFilter(
             kinds=query.kinds,
             topic=query.topic,
             author=author,
-            cluster=query.cluster,
             since_ms=since_ms,
-            until_ms=until_ms,
             above=after_row_id,
             muted=list_muted(self._home),
             public=self._beliefs.is_restricted,
@@ -474,72 +436,3 @@ def _score_by_recency(newest_first: Sequence[int]) -> dict[int, float]:
         row_id: _HALF_RELEVANCE_POSITION / (_HALF_RELEVANCE_POSITION + position)
         for position, row_id in enumerate(newest_first)
     }
-
-
-def fit_to_budget(
-    empty_result: RecallResult,
-    hits: Sequence[RecallHit],
-    max_bytes: int,
-    measure_bytes: SizeFunction,
-) -> list[RecallHit]:
-    """Return the leading search hits that fit a size limit, truncating the last one if needed.
-
-    The first hit is always included.
-
-    Args:
-        empty_result: The result without hits, whose size counts against the limit.
-        hits: The candidates, best first.
-        max_bytes: The size limit for the whole result.
-        measure_bytes: Returns the size of a result.
-    """
-    empty_bytes = measure_bytes(empty_result)
-    used_bytes = empty_bytes
-    selected = list[RecallHit]()
-
-    def measure_hit(hit: RecallHit) -> int:
-        # Two bytes separate one hit from the next.
-        return measure_bytes(replace(empty_result, hits=(hit,))) - empty_bytes + 2
-
-    for hit in hits:
-        free_bytes = max_bytes - used_bytes
-        hit_bytes = measure_hit(hit)
-        if hit_bytes > free_bytes:
-            truncated = _truncate_hit(
-                hit, free_bytes, measure_hit, min_chars=_MIN_TRUNCATED_CHARS if selected else 0
-            )
-            selected += [] if truncated is None else [truncated]
-            break
-        selected.append(hit)
-        used_bytes += hit_bytes
-    return selected
-
-
-def _truncate_hit(
-    hit: RecallHit, max_bytes: int, measure_hit: Callable[[RecallHit], int], min_chars: int
-) -> RecallHit | None:
-    """Truncate a hit's text to fit `max_bytes`, or return None if under `min_chars` remain."""
-
-    def truncate_to(chars: int) -> RecallHit:
-        return replace(hit, text=hit.text[:chars] + _TRUNCATION_MARKER, truncated=True)
-
-    if measure_hit(truncate_to(0)) > max_bytes:
-        if min_chars:
-            return None
-        # The first hit is always returned, so drop its optional fields instead.
-        hit = replace(hit, topics=(), words=(), authors=hit.authors[:1], corrects=())
-        hit = replace(hit, paths=hit.paths[:1])
-        hit = replace(hit, caveats=tuple(replace(entry, detail="") for entry in hit.caveats[:1]))
-        hit = replace(hit, successor=hit.successor and replace(hit.successor, text=""))
-        hit = replace(hit, corrections=tuple(replace(fix, text="") for fix in hit.corrections[:1]))
-    if measure_hit(truncate_to(0)) > max_bytes:
-        hit = replace(hit, repository=hit.repository and _TRUNCATION_MARKER.strip())
-        hit = replace(hit, paths=hit.paths and (_TRUNCATION_MARKER.strip(),))
-    low = 0
-    high = len(hit.text)
-    while low < high:
-        middle = (low + high + 1) // 2
-        if measure_hit(truncate_to(middle)) <= max_bytes:
-            low = middle
-        else:
-            high = middle - 1
-    return truncate_to(low) if low >= min_chars else None

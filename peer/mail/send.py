@@ -129,7 +129,6 @@ def build_insight(
     confidence: float,
     *,
     evidence: Iterable[str] = (),
-    valid_from_ms: int | None = None,
     valid_until_ms: int | None = None,
     supersedes: tuple[str, ...] = (),
     derived_from: tuple[str, ...] = (),
@@ -144,7 +143,6 @@ def build_insight(
         topics: Its topics.
         confidence: The author's confidence, from 0 to 1.
         evidence: References that support it, one line each.
-        valid_from_ms: When it becomes valid.
         valid_until_ms: When it expires.
         supersedes: The full ids of the insights that it replaces.
         derived_from: The full ids of the items that it is derived from.
@@ -159,10 +157,6 @@ def build_insight(
     if squad is not None:
         valid_topics = add_local_topic(valid_topics)
     permille = to_permille(confidence)
-    if valid_from_ms is not None and valid_until_ms is not None and valid_until_ms <= valid_from_ms:
-        raise UsageError(
-            "the insight's validity would end before it starts; change the start or end time"
-        )
     evidence_lines = validate_evidence(evidence)
     if max(len(supersedes), len(derived_from)) > limits.cited_insights_max:
         raise UsageError(
@@ -173,7 +167,6 @@ def build_insight(
         topics=valid_topics,
         confidence=permille,
         evidence=evidence_lines,
-        valid_from=valid_from_ms,
         valid_until=valid_until_ms,
         supersedes=supersedes,
         derived_from=derived_from,

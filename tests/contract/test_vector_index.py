@@ -56,7 +56,7 @@ class Team:
             reader.home, reader.address, reader.clock.wall_ms(), visible, shared=self.reader_index
         )
         query = Query(text=QUERY, semantic=True, **options)
-        return search.run(query, ignore_progress, lambda result: 0).hits
+        return search.run(query, ignore_progress).hits
 
     def search_texts(self, **options: Any) -> list[str]:
         return [hit.text for hit in self.search(**options)]
@@ -106,7 +106,6 @@ def test_note_published_after_a_search_is_found(team: Team) -> None:
 def test_filters_restrict_the_hits(team: Team) -> None:
     team.publish(make_insight(DISK, "disks"), make_insight(MEMORY, "servers"))
     assert team.search_texts(topic="servers") == [MEMORY]
-    assert team.search_texts(cluster="elsewhere") == []
     assert team.search_texts(kinds=["question"]) == []
 
 
@@ -116,7 +115,7 @@ def test_match_is_found_behind_nearer_notes_that_fail_the_filter(
     monkeypatch.setattr(vector_source, "_SEARCH_LIMITS", (1, 2_000))
     team.publish(make_insight(QUERY))
     search = KnowledgeSearch(team.reader.home, team.reader.address, 0)
-    cursor = search.run(Query(semantic=False), ignore_progress, lambda result: 0).cursor
+    cursor = search.run(Query(semantic=False), ignore_progress).cursor
     team.publish(make_insight(MEMORY))
     assert team.search_texts(since=cursor) == [MEMORY]
 
@@ -147,7 +146,7 @@ def test_local_note_is_hidden_from_a_reader_in_another_cluster(team: Team) -> No
 
 def test_direct_message_is_found_only_by_its_recipient(team: Team) -> None:
     team.publish(make_insight(DISK), to="reader")
-    assert team.search_texts(embed_all=True) == [DISK]
+    assert team.search_texts() == [DISK]
     assert team.search_texts(for_peer=team.author.address) == []
 
 

@@ -117,17 +117,15 @@ def test_search_filters_return_exactly_the_matching_items(
     filters = [
         (NodeFilter(topic="roof"), lambda row_id: "roof" in topics[row_id]),
         (NodeFilter(author=SMITH), lambda row_id: nodes[row_id].author == SMITH),
-        (NodeFilter(cluster="lab.us"), lambda row_id: nodes[row_id].author == REMOTE_AUTHOR),
         (NodeFilter(kinds=("question",)), lambda row_id: nodes[row_id].kind == "question"),
         (NodeFilter(since_ms=50_000), lambda row_id: nodes[row_id].at >= 50_000),
-        (NodeFilter(until_ms=50_000), lambda row_id: nodes[row_id].at < 50_000),
         (NodeFilter(above=190), lambda row_id: row_id > 190),
         (NodeFilter(public=True), lambda row_id: nodes[row_id].audience == "all"),
         (
-            NodeFilter(kinds=SEARCHABLE_KINDS, topic="metal", until_ms=90_000, author=SCOUT),
+            NodeFilter(kinds=SEARCHABLE_KINDS, topic="metal", since_ms=10_000, author=SCOUT),
             lambda row_id: (
                 "metal" in topics[row_id]
-                and nodes[row_id].at < 90_000
+                and nodes[row_id].at >= 10_000
                 and nodes[row_id].author == SCOUT
             ),
         ),

@@ -36,7 +36,7 @@ def recall(network: Network, text: str, **options: Any) -> tuple[RecallHit, ...]
     trustworthy = partial(filter_trustworthy, peer)
     search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms(), trustworthy=trustworthy)
     query = Query(text=text, semantic=False, **options)
-    return search.run(query, ignore_progress, lambda result: 0).hits
+    return search.run(query, ignore_progress).hits
 
 
 @pytest.mark.integration

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import pytest
@@ -12,7 +11,7 @@ from hypothesis import strategies as st
 from peer.core.local_peer import LocalPeer
 from peer.knowledge import embedding
 from peer.knowledge import recall as recall_module
-from peer.knowledge.recall import KnowledgeSearch, Query, RecallResult, ignore_progress
+from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
 from peer.mail.cancel import cancel_message
 from peer.mail.erase import erase_item
 from peer.storage import Home, create_home
@@ -39,24 +38,16 @@ LOCAL_ADDRESS = "core@lab.eu"
 UNAVAILABLE = Fault(name="unavailable", times=-1)
 
 
-def measure_json_bytes(result: RecallResult) -> int:
-    return len(json.dumps(result.to_json()).encode())
-
-
 def search_home(home: Home, text: str = "", **options: Any) -> dict[str, Any]:
     search = KnowledgeSearch(home, LOCAL_ADDRESS, 1_790_000_000_000)
-    result = search.run(
-        Query(text=text, **{"semantic": False} | options), ignore_progress, measure_json_bytes
-    )
+    result = search.run(Query(text=text, **{"semantic": False} | options), ignore_progress)
     return result.to_json()
 
 
 def recall_texts(peer: LocalPeer, text: str, **options: Any) -> list[str]:
     """Return the texts of the hits for a peer's query."""
     search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
-    result = search.run(
-        Query(text=text, **{"semantic": False} | options), ignore_progress, measure_json_bytes
-    )
+    result = search.run(Query(text=text, **{"semantic": False} | options), ignore_progress)
     return [hit.text for hit in result.hits]
 
 
@@ -193,40 +184,6 @@ class TestHits:
         assert hit_ids.index(answer_id) < hit_ids.index(question_id)
 
 
-class TestBudget:
-    @pytest.mark.integration
-    @given(
-        texts=st.lists(st.text(min_size=1, max_size=700), min_size=1, max_size=8),
-        tokens=st.integers(400, 1_500),
-    )
-    def test_search_result_fits_token_budget_and_has_at_least_one_hit(
-        self, texts: list[str], tokens: int
-    ) -> None:
-        """RECALL-4."""
-        home = make_home()
-        for number, text in enumerate(texts):
-            topics = tuple(f"{'t' * 50}-{number}-{index}" for index in range(number))
-            add_item(home, number, Insight(text=f"copper {number} {text}", topics=topics))
-        result = search_home(home, "copper", max_tokens=tokens)
-        assert len(json.dumps(result).encode()) <= tokens * recall_module.BYTES_PER_TOKEN
-        assert result["hits"]
-        assert len(result["hits"]) + result["omitted"] == len(texts)
-        unlimited = search_home(home, "copper")["hits"]
-        assert [row["id"] for row in result["hits"]] == [hit["id"] for hit in unlimited][
-            : len(result["hits"])
-        ]
-        for row, full in zip(result["hits"], unlimited, strict=False):
-            if row["truncated"]:
-                assert row["text"].endswith(" …")
-                assert full["text"].startswith(row["text"][:-2])
-            else:
-                assert row == full
-
-    def test_search_with_token_budget_below_minimum_is_rejected(self) -> None:
-        with pytest.raises(UsageError, match="400"):
-            Query(max_tokens=399)
-
-
 class TestCursor:
     @pytest.mark.integration
     @given(st.lists(st.integers(0, 3), max_size=25), st.integers(1, 4))
@@ -248,20 +205,6 @@ class TestCursor:
                 returned += [row["id"] for row in result["hits"]]
                 cursor = result["cursor"]
                 assert result["omitted"] == len(added) - len(returned)
-        assert returned == added
-
-    def test_paging_by_cursor_with_token_budget_skips_no_item(self) -> None:
-        """RECALL-5."""
-        home = make_home()
-        returned = list[str]()
-        cursor = search_home(home)["cursor"]
-        added = [
-            add_item(home, number, Insight(text=f"number {number} " * 60)) for number in range(9)
-        ]
-        for _ in range(9):
-            result = search_home(home, since=cursor, max_tokens=600)
-            returned += [row["id"] for row in result["hits"]]
-            cursor = result["cursor"]
         assert returned == added
 
     def test_search_cursor_stays_valid_after_newest_item_is_erased(self) -> None:
@@ -311,10 +254,9 @@ def test_query_with_invalid_kind_limit_or_text_raises_usage_error(fields: dict[s
         Query(**fields)
 
 
-def test_invalid_since_or_until_duration_raises_usage_error() -> None:
-    for options in ({"since": "yesterday"}, {"until": "1"}):
-        with pytest.raises(UsageError, match="30d"):
-            search_home(make_home(), "copper", **options)
+def test_invalid_since_duration_raises_usage_error() -> None:
+    with pytest.raises(UsageError, match="30d"):
+        search_home(make_home(), "copper", since="yesterday")
 
 
 class TestSemanticSearch:
@@ -375,6 +317,6 @@ class TestSemanticSearch:
         result = search_home(home, "the drive is full", semantic=True)
         assert result["unembedded"] == 1
         assert "the storage has no room" in [row["text"] for row in result["hits"]]
-        assert search_home(home, embed_all=True, semantic=None)["unembedded"] == 0
+        assert search_home(home, "drive", semantic=True)["unembedded"] == 0
         only = search_home(home, "the drive is full", semantic=True, author="smith")["hits"]
         assert [row["from"] for row in only] == ["smith"]

@@ -271,7 +271,7 @@ class AttemptTools:
         )
         semantic = None if peer.local.settings.memory.semantic == "auto" else False
         request = Query(text=query, limit=MAX_HITS, semantic=semantic)
-        hits = search.run(request, ignore_progress, lambda answer: 0).hits
+        hits = search.run(request, ignore_progress).hits
         feedback.record_shown_insights(peer.local, self.task, _list_quoted_ids(hits))
         yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
         for hit in hits:

@@ -60,9 +60,7 @@ class NodeFilter:
         kinds: Sequence[str] = (),
         topic: str | None = None,
         author: str | None = None,
-        cluster: str | None = None,
         since_ms: int | None = None,
-        until_ms: int | None = None,
         above: int | None = None,
         public: bool = False,
         muted: Sequence[str] = (),
@@ -73,9 +71,7 @@ class NodeFilter:
             kinds: The item kinds to include.
             topic: A topic that the node must have.
             author: The author's full address.
-            cluster: The author's cluster.
             since_ms: The earliest time of writing, by the author's clock.
-            until_ms: The exclusive latest time of writing.
             above: The exclusive lower bound on the row id.
             public: Keeps direct messages from filling the candidate pool. Access is decided by
                 `peer.knowledge.visibility`, not by this.
@@ -90,12 +86,8 @@ class NodeFilter:
             self._add("node.row_id IN (SELECT node_row_id FROM node_topic WHERE topic = ?)", topic)
         if author is not None:
             self._add("node.author = ?", author)
-        if cluster is not None:
-            self._add("substr(node.author, instr(node.author, '@') + 1) = ?", cluster)
         if since_ms is not None:
             self._add("node.at >= ?", since_ms)
-        if until_ms is not None:
-            self._add("node.at < ?", until_ms)
         if above is not None:
             self._add("node.row_id > ?", above)
         if public:
@@ -147,11 +139,6 @@ class NodeFilter:
     def _add(self, condition: str, *values: object) -> None:
         self._conditions.append(condition)
         self.values += values
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether the filter matches every searchable node."""
-        return not self._conditions
 
     @property
     def sql(self) -> str:

@@ -206,7 +206,6 @@ def test_knowledge_graph_links_an_insight_to_its_author_topics_and_opinions(
     "args",
     [
         ("knowledge", "add", "x", "--valid-until", "tomorrow"),
-        ("knowledge", "add", "x", "--valid-from", "2031-01-01", "--valid-until", "2030-01-01"),
         ("knowledge", "add", "x", "--evidence", ""),
         ("knowledge", "add", "x", "--evidence", "two\nlines"),
         ("knowledge", "add", "x", *(f"--evidence={n}" for n in range(17))),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import pytest
@@ -48,7 +47,7 @@ def test_recall_hits_show_author_kind_and_trust_and_can_be_filtered(peer: PeerCl
             "--from",
             "scout",
         ),
-        *("--topic", "roof", "--kind", "insight", "--cluster", "lab.eu", "--since", "7d"),
+        *("--topic", "roof", "--kind", "insight", "--since", "7d"),
     )
     assert [hit["from"] for hit in narrowed.json["hits"]] in (["scout"], [])
 
@@ -72,7 +71,6 @@ def test_recall_without_matches_reports_an_empty_result(peer: PeerCli) -> None:
     [
         (b"knowledge", b"search", b"ab\xff"),
         (b"knowledge", b"search", b"--from", b"\xff"),
-        (b"knowledge", b"search", b"--cluster", b"\xff"),
         (b"member", b"reputation", b"\xff"),
         (b"knowledge", b"add", b"t", b"--supersedes", b"abcd\xff"),
         (b"knowledge", b"add", b"t", b"--derived-from", b"abcd\xff"),
@@ -101,33 +99,10 @@ def test_recall_since_cursor_returns_only_newer_items(peer: PeerCli) -> None:
 
 
 @pytest.mark.integration
-def test_recall_output_fits_token_budget_as_text_and_json(peer: PeerCli) -> None:
-    """RECALL-4."""
-    for index in range(4):
-        peer("knowledge", "add", "--as", "core", f"copper {index} " + "\n\u0301é\u2028 long " * 200)
-    for form in ((), ("--json",)):
-        result = peer(
-            "knowledge",
-            "search",
-            "--as",
-            "core",
-            "copper",
-            "--keywords-only",
-            "--max-tokens",
-            "500",
-            *form,
-        )
-        assert len(result.stdout.encode()) <= 1500
-        assert "copper" in result.stdout
-    assert json.loads(result.stdout)["omitted"] > 0
-
-
-@pytest.mark.integration
 def test_invalid_recall_options_exit_with_usage_error(peer: PeerCli) -> None:
     for args in (
         ("--kind", "note"),
         ("--since", "then"),
-        ("--budget", "10"),
         ("--topic", "No Topic"),
         ("--keywords-only", "--hybrid"),
     ):
@@ -175,8 +150,6 @@ def test_semantic_search_finds_paraphrase_with_no_shared_words(peer: PeerCli) ->
     ).json
     assert answer["hits"][0]["text"] == "copper conducts heat"
     assert answer["unembedded"] == 0
-    answer = peer("knowledge", "search", "--as", "core", "--embed-all", "--json").json
-    assert (answer["hits"], answer["unembedded"]) == ([], 0)
 
 
 @pytest.mark.integration

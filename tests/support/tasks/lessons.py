@@ -23,4 +23,4 @@ def recall(peer: LocalPeer, text: str, **fields: Any) -> tuple[RecallHit, ...]:
     """Return the hits of the owner's full-text search."""
     search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
     query = Query(text=text, semantic=False, private=True, **fields)
-    return search.run(query, ignore_progress, lambda result: 0).hits
+    return search.run(query, ignore_progress).hits

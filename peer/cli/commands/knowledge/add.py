@@ -49,9 +49,6 @@ from peer.knowledge.scope import describe_scope
     help="ID of an insight that this one replaces; repeatable",
 )
 @click.option(
-    "--valid-from", metavar="DATE", help="When the insight becomes valid, such as 2026-11-30"
-)
-@click.option(
     "--valid-until",
     metavar="DATE",
     help="When the insight expires: a date, or a duration such as 30d",
@@ -70,7 +67,6 @@ def command(
     evidence: tuple[str, ...],
     derived_from: tuple[str, ...],
     supersedes: tuple[str, ...],
-    valid_from: str | None,
     valid_until: str | None,
     everywhere: bool,
     squad: str | None,
@@ -85,7 +81,6 @@ def command(
     insight = require_text(text)
     valid_topics = validate_topics(topics)
     to_permille(confidence)  # Validate before opening the peer.
-    valid_from_ms = None if valid_from is None else parse_timestamp_ms(valid_from, "--valid-from")
     valid_until_ms = (
         None if valid_until is None else parse_timestamp_ms(valid_until, "--valid-until")
     )
@@ -95,7 +90,6 @@ def command(
         topics=valid_topics,
         confidence=confidence,
         evidence=evidence,
-        valid_from_ms=valid_from_ms,
         valid_until_ms=valid_until_ms,
         supersedes=supersedes,
         derived_from=derived_from,

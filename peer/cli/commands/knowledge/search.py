@@ -15,7 +15,6 @@ from peer.cli.progress import Progress
 from peer.core.task_environment import is_called_by_agent
 from peer.core.text import format_count
 from peer.formatting import output
-from peer.formatting.hints import complete_hints
 from peer.formatting.messages import format_search_hit, print_muted_hint
 from peer.knowledge.recall import RecallResult
 
@@ -26,7 +25,6 @@ from peer.knowledge.recall import RecallResult
     examples=[
         "peer knowledge search which metal conducts best",
         "peer knowledge search battery fire --topic power --from scout --since 30d",
-        "peer knowledge search copper --max-tokens 2000 --json",
         "peer knowledge search --since k3vab2c7.1532",
     ],
 )
@@ -38,7 +36,6 @@ from peer.knowledge.recall import RecallResult
     metavar="TIME|CURSOR",
     help="Only items newer than an age such as 7d, or than an earlier search's cursor",
 )
-@click.option("--until", metavar="TIME", help="Only items older than an age such as 7d")
 @click.option(
     "--kind",
     "kinds",
@@ -49,24 +46,15 @@ from peer.knowledge.recall import RecallResult
         " the summary of an agent's turn; repeatable"
     ),
 )
-@click.option("--cluster", metavar="C", help="Only items from this cluster")
 @number_option("--limit", 1, 1_000, default=20, help="Maximum number of results")
-@click.option(
-    "--max-tokens",
-    type=click.IntRange(400),
-    metavar="N",
-    help="Limit the output to this many tokens, at 3 bytes per token",
-)
 @click.option("--keywords-only", is_flag=True, help="Use only full-text search")
 @click.option("--hybrid", is_flag=True, help="Also use semantic search; fail if it is unavailable")
-@click.option("--embed-all", is_flag=True, help="First compute embeddings for all new items")
 def command(
     invocation: Invocation,
     /,
     query: tuple[str, ...],
     keywords_only: bool,
     hybrid: bool,
-    embed_all: bool,
     **filters: Any,
 ) -> None:
     """Search the stored knowledge; not every word has to match, and the best hit comes first.
@@ -75,19 +63,17 @@ def command(
     a cursor: --since CURSOR without a QUERY lists newer items.
     After `peer knowledge index`, semantic search is used as well.
     """
-    if keywords_only and (hybrid or embed_all):
-        raise click.UsageError("--keywords-only cannot be combined with --hybrid or --embed-all")
+    if keywords_only and hybrid:
+        raise click.UsageError("--keywords-only cannot be combined with --hybrid")
     peer = invocation.open_peer()
     with Progress() as progress:
         results = peer.recall(
             " ".join(query),
             **filters,
             hybrid=False if keywords_only else hybrid or None,
-            embed_all=embed_all,
             private=not os.environ.get("PEER_TASK"),  # Other peers may read the task's result.
             all_squads=not is_called_by_agent(),
             progress=lambda done, total, unit: progress.update(f"{done} of {total} {unit}"),
-            size=output.measure_json_bytes if invocation.json else _measure_text_bytes,
         )
     output.print_result(invocation, results, lambda: _format_results(results))
     if not results.hits:
@@ -109,11 +95,4 @@ def _format_results(results: RecallResult) -> Iterator[str]:
     omitted = f"{results.omitted} more; " if results.omitted else ""
     yield output.dim(
         f"{omitted}to list newer items later: peer knowledge search --since {results.cursor}"
-    )
-
-
-def _measure_text_bytes(results: RecallResult) -> int:
-    """Return the size of the text output, for `--max-tokens`."""
-    return sum(
-        len(click.unstyle(complete_hints(text)).encode()) + 1 for text in _format_results(results)
     )
