@@ -1,4 +1,4 @@
-"""Verifying a roster of 1,000 members and a chain of 50 roots, each signed by 3 of 5 keys."""
+"""Verifying a roster of 1,000 members and a chain of 50 roots with five stewards each."""
 
 from __future__ import annotations
 
@@ -26,7 +26,6 @@ ROUNDS = 100  # With 25 rounds, the ratio varies by 10% between runs.
 MEMBERS = 1_000
 ROOTS = 50
 KEYS = 5
-THRESHOLD = 3
 FACTOR = 1.5
 SCANS = 5
 SIGNATURES_ONLY = "signature checks only"
@@ -157,14 +156,12 @@ def _build_documents() -> SignedDocuments:
     for index in range(ROOTS):
         root_signers = signers[index : index + KEYS]
         body = _build_root(index + 1, network_id, prev, root_signers)
-        data = sign_document(body, network_id, *root_signers[:THRESHOLD])
+        data = sign_document(body, network_id, root_signers[0])
         prev = canonical.decode(data)["head"]["signed"]["hash"]
         network_id = network_id or prev
         roots.append(data)
     roster = Roster(network=network_id, cluster="lab.eu", version=1, at=0, members=_build_members())
-    return SignedDocuments(
-        tuple(roots), sign_document(roster, network_id, *root_signers[:THRESHOLD])
-    )
+    return SignedDocuments(tuple(roots), sign_document(roster, network_id, root_signers[0]))
 
 
 def _build_root(version: int, network_id: str, prev: str | None, signers: list[Signer]) -> Root:
@@ -175,7 +172,7 @@ def _build_root(version: int, network_id: str, prev: str | None, signers: list[S
         prev=prev,
         at=0,
         stewards=tuple(Steward(name=f"s{index}", key=key) for index, key in enumerate(keys)),
-        roles=tuple(Role(role=role, keys=keys, threshold=THRESHOLD) for role in ROLES),
+        roles=tuple(Role(role=role, keys=keys) for role in ROLES),
     )
 
 

@@ -8,7 +8,6 @@ document is signed.
 
 from __future__ import annotations
 
-import re
 import sys
 from contextlib import suppress
 from functools import partial
@@ -24,13 +23,11 @@ from peer.core import keychain, keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.local_peer import open_peer
 from peer.core.shared_folder import open_share, start_watchdog
-from peer.core.text import format_count
 from peer.formatting import output
 from peer.governance.goals import load_effective_charters
 from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
 from peer.stewards.charters import list_charters, read_charters
-from peer.stewards.cosigning import can_cosign, list_pending_documents
 from peer.stewards.describe import WarningLine
 from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.halts import resolve_scope
@@ -94,14 +91,6 @@ def new_passphrase_options(command: Any) -> Any:
         "--no-passphrase", is_flag=True, help="Store the key unencrypted; only for tests"
     )
     return no_passphrase_option(file_option(descriptor_option(command)))
-
-
-def parse_threshold(text: str) -> tuple[str, int]:
-    """Parse `N` or `ROLE=N` into a role, "*" for all roles, and a threshold."""
-    role, equals, number = text.rpartition("=")
-    if not re.fullmatch("[1-9][0-9]{0,3}", number) or bool(role) != bool(equals):
-        raise UsageError(f"invalid threshold {text[:40]!r}; use a form such as 2 or charter=2")
-    return role or "*", int(number)
 
 
 def parse_scope(text: str) -> str:
@@ -253,16 +242,6 @@ def _warn_about_unreached_folders(signing: SigningSession) -> None:
             "see the order; list them with `peer network show`, and repeat the command once the "
             "folder is writable"
         )
-
-
-def format_pending_signatures(signing: SigningSession) -> list[str]:
-    """Return a one-line reminder if any documents need this steward's signature, else `[]`."""
-    count = sum(
-        can_cosign(signing, document)
-        for document in list_pending_documents(signing.load_catalog(), signing.clock.wall_ms())
-    )
-    documents = format_count(count, "document needs", "documents need")
-    return [f"{documents} your signature; review with `peer charter pending`"] if count else []
 
 
 def print_signing_preview(lines: list[str], heading: str = "signing:") -> None:

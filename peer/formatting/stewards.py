@@ -15,11 +15,11 @@ def format_stewards(summary: dict[str, Any]) -> Iterator[str]:
 
 
 def _format_signing_rules(rows: list[dict[str, Any]]) -> Iterator[str]:
-    """Yield the delegated roles and the thresholds above one; the default is not shown."""
+    """Yield the delegated roles."""
     roles_by_rule: dict[tuple[str, ...], list[str]] = {}
     for row in rows:
-        if row["delegated"] or row["threshold"] > 1:
-            signers = _format_signers(row["stewards"], row["threshold"])
+        if row["delegated"]:
+            signers = _format_signers(row["stewards"])
             scope = "" if row["scope"] == "*" else f" for {row['scope']}"
             expiry = f", until {row['until'][:10]}" if row["until"] else ""
             roles_by_rule.setdefault((signers, scope, expiry), []).append(row["role"])
@@ -27,11 +27,6 @@ def _format_signing_rules(rows: list[dict[str, Any]]) -> Iterator[str]:
         yield f"  rights   {signers}{scope}: {', '.join(roles)}{expiry}"
 
 
-def _format_signers(names: list[str], threshold: int) -> str:
-    """Describe how many of the named stewards must sign."""
-    if len(names) < threshold:  # The other stewards were revoked.
-        return f"too few signers remain ({', '.join(names) or 'none'})"
-    if len(names) == 1:
-        return f"{names[0]} signs"
-    required = "any one" if threshold == 1 else str(threshold)
-    return f"{required} of {', '.join(names)} sign{'s' if threshold == 1 else ''}"
+def _format_signers(names: list[str]) -> str:
+    """Name the stewards who may sign; there are none if all were revoked."""
+    return f"{' or '.join(names) or 'no steward'} signs"

@@ -32,7 +32,6 @@ def admit_bridge(signing: SigningSession, code: LinkCode, *, endorsement: bool |
         HumanNeededError: The code is mistyped, the bridge's key or the local root is another, or
             the roster pins another root for its source.
         NotFoundError: The bridge's request to join has not arrived in the shared folder.
-        WaitingError: Other stewards must also sign.
     """
     try:
         key = fetch_applicant_card(signing, code.bridge).key
@@ -74,7 +73,6 @@ def set_endorsement(signing: SigningSession, cluster: str, *, is_required: bool)
 
     Raises:
         NotFoundError: The roster has no such link.
-        WaitingError: Other stewards must also sign.
     """
 
     def attempt() -> tuple[None, bool]:

@@ -55,7 +55,7 @@ from soma_protocol.governance.effective import (
 )
 from soma_protocol.governance.trust import (
     BODY_TYPES,
-    SIGNING_RULES,
+    SIGNING_ROLES,
     Trust,
 )
 from soma_protocol.records import record, replace
@@ -427,7 +427,7 @@ def is_binding_withheld_order(withheld: StoredDocument, address: str, trust: Tru
     signers = get_head_signers(withheld.data)
     return any(
         not grant.depth
-        and grant.role == SIGNING_RULES["halt"].role
+        and grant.role == SIGNING_ROLES["halt"]
         and scope_contains(grant.scope, address)
         and signers & grant.keys
         for grant in trust.grants

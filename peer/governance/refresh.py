@@ -457,7 +457,7 @@ def _reconcile_shared_copy(peer: LocalPeer, path: str, stored: StoredDocument) -
 def _adopt_shared_copy(peer: LocalPeer, path: str, stored: StoredDocument, data: bytes) -> bool:
     """Store a differing shared copy if it is better, and return whether to leave the file alone.
 
-    Of two valid copies, every peer prefers the one with more signatures, then the lower bytes.
+    Of two valid copies, every peer prefers the one whose bytes sort first (AUTH-21).
     """
     from peer.governance.verify_documents import (
         has_same_signed_content,
@@ -474,7 +474,7 @@ def _adopt_shared_copy(peer: LocalPeer, path: str, stored: StoredDocument, data:
         return not is_local_valid and has_same_signed_content(data, stored.data)
     if shared.hash != stored.hash:
         return False
-    if is_local_valid and (-len(stored.keys.split()), stored.data) < (-len(shared.keys), data):
+    if is_local_valid and stored.data < data:
         return False
     with peer.home.transaction():
         peer.home.documents.save(shared, peer.clock.wall_ms())

@@ -226,7 +226,6 @@ def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) 
     Raises:
         UsageError: The directory has become unusable.
         ShareError: The shared folder cannot be written.
-        WaitingError: Other stewards must also sign the admission.
     """
     created_files = []
     with lock.wait_for_lock(os.path.dirname(plan.folder), _AGENTS_LOCK, lambda: None):
@@ -389,7 +388,6 @@ def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
 
     Raises:
         ShareError: The shared folder cannot be written.
-        WaitingError: Other stewards must also sign the revocation.
     """
     if signing is not None:
         revoke_keys(signing, removal.member_keys, host.identity.cluster, "the agent was removed")

@@ -187,7 +187,7 @@ class SimulatedSteward:
     def invite(self, name: str, admitter: str, ttl_ms: int) -> InvitationCode | None:
         """Sign a ticket on which a member decides, and return its code, or None on failure."""
         with suppress(*_EXPECTED_FAILURES):
-            return create_invitation(self.signing, name, ttl_ms, admitter=admitter)[0]
+            return create_invitation(self.signing, name, ttl_ms, admitter=admitter)
         return None
 
     def revoke(self, key: str) -> bool:

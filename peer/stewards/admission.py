@@ -144,7 +144,6 @@ def admit_peer(
         HumanNeededError: The fingerprint does not match or was not confirmed, or the card names a
             host that has not vouched for it.
         UsageError: The change is not allowed, or no steward has the mailbox's name.
-        WaitingError: Other stewards must also sign.
     """
     # This rejects a shared folder of another network before the card is read.
     catalog = signing.load_catalog()
@@ -186,9 +185,6 @@ def admit_peer(
         linked = add_linked_root(draft, *link)
     if (updated, linked) == (member, draft.linked):
         signing.restore_missing()
-        effective = catalog.apply_admissions(current.body)
-        if (get_valid_member(catalog, effective, name), effective.linked) != (updated, linked):
-            raise signing.make_waiting_error(draft)
         return draft, False
     changes = {name: updated} | _end_exposed_agents(draft, member, updated)
     return sign_member_changes(signing, current, replace(draft, linked=linked), changes), True
@@ -317,8 +313,6 @@ def change_roles(
         sign_next_roster(signing, current, updated, linked=links or None, unlinked=removed or None)
     else:
         signing.restore_missing()
-        if _apply_role_change(catalog.apply_admissions(current.body), change)[1]:
-            raise signing.make_waiting_error(draft)
     return changed, bool(changed)
 
 
@@ -369,11 +363,7 @@ def sign_member_changes(
 
 
 def absorb_admissions(signing: SigningSession) -> None:
-    """Sign a roster that lists the peers that have joined by invitation, if there are any.
-
-    Raises:
-        WaitingError: Other stewards must also sign.
-    """
+    """Sign a roster that lists the peers that have joined by invitation, if there are any."""
 
     def attempt() -> tuple[None, bool]:
         catalog = signing.load_catalog()
@@ -391,11 +381,7 @@ def absorb_admissions(signing: SigningSession) -> None:
 def sign_next_roster(
     signing: SigningSession, current: StewardDocument, draft: Roster, **changes: Any
 ) -> Roster:
-    """Sign and return the result of `build_next_roster`, which describes the arguments.
-
-    Raises:
-        WaitingError: Other stewards must also sign.
-    """
+    """Sign and return the result of `build_next_roster`, which describes the arguments."""
     body = build_next_roster(signing, current, draft, **changes)
     signing.sign(body)
     return body

@@ -1,26 +1,20 @@
-"""Build a steward's view of all valid documents and of those that still need signatures.
+"""Build a steward's view of all valid documents.
 
 Every file in the steward's archive and the shared folder is read, one at a time and in bounded
 memory (`document_cache`), so that a flood from one steward cannot keep others from signing.
 Documents that change trust are evaluated first, until no more become valid.
-
-A *part* is a copy of a document with only some of the required signatures. Each delegated steward's
-parts are subject to a quota (`peer.governance.quotas`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import field
 from functools import partial
-from typing import NamedTuple
 
-from peer.governance.quotas import StewardQuota
 from peer.stewards.document_cache import CachedFile, DocumentCache, VerifiedDocuments
 from peer.stewards.known_admissions import KnownAdmissions
 from soma_protocol import limits
-from soma_protocol.errors import RuleError, ShareError, ShareUnavailableError
+from soma_protocol.errors import HumanNeededError, RuleError, ShareError
 from soma_protocol.governance.documents import (
     DECISION,
     DELEGATION,
@@ -47,21 +41,11 @@ from soma_protocol.governance.trust import (
 )
 from soma_protocol.governance.verify import (
     StewardDocument,
-    merge_partial_documents,
     verify_document,
-    verify_next_root,
-    verify_partial_document,
 )
 from soma_protocol.records import record
 from soma_registry import steward_documents
 from soma_registry.interface import Share
-
-
-class _MergedParts(NamedTuple):
-    """Merged parts, split into those that lack signatures and those ready to be published."""
-
-    incomplete: list[StewardDocument]
-    ready: list[StewardDocument]
 
 
 @record
@@ -71,7 +55,7 @@ class DocumentCatalog:
     Attributes:
         documents: The verified documents, by digest.
         effective: The documents that are effective now.
-        files: Every readable file, including partially signed documents.
+        files: Every readable file, including invalid documents.
         cache: The bytes of those files.
         admissions: The admissions for the rosters' tickets.
         unconfirmed_halts: The digests of halts and pauses whose signers are no longer authorized,
@@ -85,26 +69,11 @@ class DocumentCatalog:
     cache: DocumentCache
     admissions: KnownAdmissions
     unconfirmed_halts: frozenset[str] = frozenset()
-    _merged: list[_MergedParts] = field(init=False, default_factory=list, compare=False)
 
     @property
     def trust(self) -> Trust:
         """The stewards' current signing permissions."""
         return self.effective.trust
-
-    @property
-    def incomplete(self) -> list[StewardDocument]:
-        """The documents that still need more signatures, each with those collected so far.
-
-        A new root is listed only if a steward of the previous root has signed it, because anyone
-        with write access can put any key into a root.
-        """
-        return self._get_merged_parts().incomplete
-
-    @property
-    def ready(self) -> list[StewardDocument]:
-        """The documents whose separately signed copies hold enough signatures to be merged."""
-        return self._get_merged_parts().ready
 
     def list_former_trusts(self) -> list[Trust]:
         """Return the signing permissions that verify the whole history, including void parts."""
@@ -134,79 +103,17 @@ class DocumentCatalog:
             if scope_contains(summary.scope, cluster)
         )
 
-    def _get_merged_parts(self) -> _MergedParts:
-        """Return the merged parts, computing them on first use."""
-        if not self._merged:
-            self._merged.append(_classify_parts(self, self.trust))
-        return self._merged[0]
-
-
-def _classify_parts(catalog: DocumentCatalog, trust: Trust) -> _MergedParts:
-    """Merge all parts and sort the relevant ones into incomplete and ready documents."""
-    merged = _MergedParts([], [])
-    quota = StewardQuota(trust)
-    keys_by_digest = {summary.hash: summary.keys for summary in catalog.documents.list_summaries()}
-    for part in _merge_parts(catalog, trust):
-        is_incomplete = not _is_complete(part, trust)
-        if is_incomplete:
-            is_relevant = part.type != ROOT or any(
-                trust.may_sign("root", "*", key) for key in part.keys
-            )
-        else:
-            is_relevant = part.hash not in trust.kept and part.keys != keys_by_digest.get(part.hash)
-        if is_relevant and quota.try_charge(part.keys, len(part.data)):
-            (merged.incomplete if is_incomplete else merged.ready).append(
-                catalog.cache.decrypt(part)
-            )
-    merged.incomplete.sort(key=signing_order_key)
-    merged.ready.sort(key=signing_order_key)
-    return merged
-
-
-def _merge_parts(catalog: DocumentCatalog, trust: Trust) -> Iterator[StewardDocument]:
-    """Yield each document with all its authorized signatures, even those from earlier roots."""
-    verified_files = catalog.documents.get_files_verified_under(trust)
-    by_digest: dict[str, dict[bytes, None]] = {}
-    for file in catalog.files:
-        if (
-            file.key not in verified_files
-            and (part := _try_verify_part(catalog, file.key, trust)) is not None
-        ):
-            by_digest.setdefault(part.hash, {})[file.key] = None
-    for file in catalog.files:
-        if file.key in verified_files and file.hash in by_digest:
-            by_digest[file.hash][file.key] = None
-    for files in by_digest.values():
-        parts = [
-            part for key in files if (part := _try_verify_part(catalog, key, trust)) is not None
-        ]
-        if len(parts) == 1:
-            yield parts[0]
-        elif parts:
-            yield verify_partial_document(merge_partial_documents(parts), trust)
-
-
-def _try_verify_part(
-    catalog: DocumentCatalog, file_key: bytes, trust: Trust
-) -> StewardDocument | None:
-    """Verify a cached file as a part, or return None if it is invalid or gone."""
-    try:
-        return verify_partial_document(catalog.cache.read(file_key), trust)
-    except (RuleError, ShareUnavailableError):  # Parts are deleted once their document is complete.
-        return None
-
 
 def build_catalog(
     archived: Iterable[bytes],
     share: Share | None,
     first_root: StewardDocument,
     now_ms: int,
-    files: Iterable[bytes] = (),
     *,
     previous: DocumentCache | None = None,
     home: str = "",
 ) -> DocumentCatalog:
-    """Verify all steward documents in an archive, the shared folder and extra files.
+    """Verify all steward documents in an archive and the shared folder.
 
     Args:
         archived: The steward's own copies. They were verified when they were stored, so they are
@@ -214,7 +121,6 @@ def build_catalog(
         share: The shared folder, or None if it is unavailable.
         first_root: Version 1 of the network's root.
         now_ms: The wall-clock time.
-        files: Documents that arrived by other means, such as a USB stick.
         previous: An earlier catalog's cache, so that unchanged rosters are not verified again.
         home: A `PEER_HOME` whose peers may know admissions that the shared folder lacks.
     """
@@ -223,10 +129,7 @@ def build_catalog(
     root_file = cache.add(first_root.data)
     assert root_file is not None
     archived_files = {file.key: file for data in archived if (file := cache.add(data)) is not None}
-    shared_files = {
-        file.key: file
-        for file in (*_cache_shared_files(share, paths, cache), *_cache_files(files, cache))
-    }
+    shared_files = {file.key: file for file in _cache_shared_files(share, paths, cache)}
     documents = VerifiedDocuments(cache)
     documents.put(
         first_root,
@@ -272,9 +175,7 @@ def build_catalog(
         if file.is_halt:  # Peers that saw a halt obey it even after its signer lost authority.
             add_if_formerly_valid(documents, file, former_trusts)
     effective = _compute_effective(documents, first_root.hash, now_ms)
-    part_paths = () if share is None else steward_documents.iter_partial_document_paths(share)
-    part_files = _cache_shared_files(share, part_paths, cache)
-    all_files = (*shared_files.values(), *archived_files.values(), *part_files)
+    all_files = (*shared_files.values(), *archived_files.values())
     admissions, unconfirmed = KnownAdmissions(share, home), frozenset(documents.keys() - confirmed)
     return DocumentCatalog(documents, effective, all_files, cache, admissions, unconfirmed)
 
@@ -295,11 +196,6 @@ def _cache_shared_files(
             file = cache.add(reload(), reload)
             if file is not None:
                 yield file
-
-
-def _cache_files(files: Iterable[bytes], cache: DocumentCache) -> Iterator[CachedFile]:
-    """Add the given files to the cache, skipping those of no known document type."""
-    return (file for data in files if (file := cache.add(data)) is not None)
 
 
 def _compute_effective(
@@ -328,7 +224,14 @@ def _add_next_trust_documents(
             break
         try:
             document = documents.cache.verify(file.key, trust)
-        except RuleError:
+        except RuleError as error:
+            if error.rule == "AUTH-16" and file.type == ROOT:
+                # Signing under the previous root would bypass the threshold.
+                raise HumanNeededError(
+                    f"version {file.version} of the root requires several signatures, which is no "
+                    "longer supported",
+                    "create a new network with `peer network create DIR`",
+                ) from error
             continue  # Peers quarantine and report invalid files; a steward only skips them.
         rank = file.rank
         valid[file.key] = file
@@ -345,13 +248,13 @@ def _add_next_trust_documents(
 
 
 def _add_if_valid(documents: VerifiedDocuments, file: CachedFile, trust: Trust) -> bool:
-    """Return whether a file verifies, and add it unless a copy has at least as many signatures."""
+    """Return whether a file verifies, and add it unless another copy is present."""
     try:
         document = documents.cache.verify(file.key, trust)
     except RuleError:
         return False
     existing = documents.get_entry(document.hash) if document.hash in documents else None
-    if existing is None or len(document.keys) > len(existing.summary.keys) or file == existing.file:
+    if existing is None or file == existing.file:
         documents.put(document, file, trust)
     return True
 
@@ -373,18 +276,6 @@ def add_if_formerly_valid(
             document = documents.cache.verify(file.key, trust)
             documents.put(document, file, trust)
             return
-
-
-def _is_complete(part: StewardDocument, trust: Trust) -> bool:
-    """Return whether a merged document has all the signatures that it needs."""
-    try:
-        if part.type == ROOT:
-            verify_next_root(part.data, trust)
-        else:
-            verify_document(part.data, trust)
-    except RuleError:
-        return False
-    return True
 
 
 def signing_order_key(document: StewardDocument) -> tuple[int, str, int, str]:

@@ -6,7 +6,7 @@ goal id is never reused for a different goal, because announcements refer to goa
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -14,7 +14,7 @@ from peer.governance.goals import parse_value
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.charter_toml import CharterDraft
 from peer.stewards.describe import describe_document
-from peer.stewards.signing import SigningSession, get_pending_draft
+from peer.stewards.signing import SigningSession
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import (
@@ -83,8 +83,6 @@ def get_base_charter(
 ) -> StewardDocument | None:
     """Return the charter on which the next version of a scope is based, or None if it has none.
 
-    Its body includes this steward's earlier changes that still await other signatures.
-
     Args:
         signing: The steward's session.
         scope: The scope that the charter applies to.
@@ -107,7 +105,7 @@ def get_base_charter(
             "wait until a bridge has synced, or replace them all with `peer charter sign FILE` and "
             "a file without `replaces`",
         )
-    return replace(base, body=get_pending_draft(signing, catalog, base))
+    return base
 
 
 def sign_draft(signing: SigningSession, scope: str, draft: CharterDraft) -> tuple[Charter, bool]:
@@ -120,36 +118,21 @@ def sign_draft(signing: SigningSession, scope: str, draft: CharterDraft) -> tupl
 
     Returns:
         The effective charter, and whether it changed.
-
-    Raises:
-        WaitingError: Other stewards must also sign.
     """
     base = get_base_charter(signing, scope, is_replaced=draft.replaces is None)
-    return _sign_if_changed(signing, scope, draft, base, lambda charter: False)
+    return _sign_if_changed(signing, scope, draft, base)
 
 
 def _sign_if_changed(
-    signing: SigningSession,
-    scope: str,
-    draft: CharterDraft,
-    base: StewardDocument | None,
-    is_satisfied_by: Callable[[Charter], bool],
+    signing: SigningSession, scope: str, draft: CharterDraft, base: StewardDocument | None
 ) -> tuple[Charter, bool]:
-    """Sign a draft if it differs from `base`; return the effective charter and whether it changed.
-
-    `is_satisfied_by` tells whether a charter has the requested change, even if it lacks other
-    pending changes in the draft.
-    """
+    """Sign a draft if it differs from `base`; return the charter and whether it changed."""
     body = build_charter_from_draft(signing, scope, draft, base)
     if body is None:
         signing.restore_missing()
         assert base is not None
-        effective = signing.load_catalog().documents[base.hash].body
         assert isinstance(base.body, Charter)
-        assert isinstance(effective, Charter)
-        if effective != base.body and not is_satisfied_by(effective):
-            raise signing.make_waiting_error(base.body)
-        return effective, False
+        return base.body, False
     signing.sign(body)
     return body, True
 
@@ -253,7 +236,7 @@ def add_goal(signing: SigningSession, scope: str, goal_id: str, text: str) -> tu
         )
     goal = Goal(id=goal_id, text=text)
     changed = tuple(goal if other.id == goal_id else other for other in goals)
-    return _sign_goals(signing, scope, base, changed if existing else (*goals, goal), goal)
+    return _sign_goals(signing, scope, base, changed if existing else (*goals, goal))
 
 
 def retire_goal(
@@ -284,7 +267,7 @@ def retire_goal(
         )
     retired = replace(existing, state="retired", reason=reason or existing.reason)
     changed = tuple(retired if other.id == goal_id else other for other in goals)
-    return _sign_goals(signing, scope, base, changed, retired)
+    return _sign_goals(signing, scope, base, changed)
 
 
 def set_value(
@@ -322,11 +305,8 @@ def set_value(
             "remove one with `peer charter value retire ID`",
         )
 
-    def is_satisfied_by(charter: Charter) -> bool:
-        return [line for line in charter.values if parse_value(line)[0] == value_id] == wanted
-
     draft = CharterDraft(**(sections | {"values": tuple(values)}))
-    return _sign_if_changed(signing, scope, draft, base, is_satisfied_by)
+    return _sign_if_changed(signing, scope, draft, base)
 
 
 def require_value(signing: SigningSession, scope: str, value_id: str) -> None:
@@ -349,19 +329,14 @@ def sign_skills(
         signing: The steward's session.
         base: The result of `get_base_charter` for that cluster.
         skills: The skills of all of its squads.
-
-    Raises:
-        WaitingError: Other stewards must also sign.
     """
     scope = signing.identity.cluster
     ordered = tuple(sorted(skills, key=lambda skill: (skill.squad, skill.name))) or None
     if base is None and ordered is None:
         return False
     if base is not None and isinstance(base.body, Charter) and base.body.skills == ordered:
-        draft = CharterDraft(**_get_sections(base))
-        return _sign_if_changed(
-            signing, scope, draft, base, lambda charter: charter.skills == ordered
-        )[1]
+        signing.restore_missing()
+        return False
     sections = (_get_sections(base) if base else {}) | {"skills": ordered}
     signing.sign(build_next_charter(signing, scope, sections, base))
     return True
@@ -376,12 +351,8 @@ def _get_goals(base: StewardDocument | None) -> tuple[Goal, ...]:
 
 
 def _sign_goals(
-    signing: SigningSession,
-    scope: str,
-    base: StewardDocument | None,
-    goals: tuple[Goal, ...],
-    goal: Goal,
+    signing: SigningSession, scope: str, base: StewardDocument | None, goals: tuple[Goal, ...]
 ) -> tuple[Charter, bool]:
-    """Sign a charter with these goals, of which `goal` is the one being changed."""
+    """Sign a charter with these goals."""
     draft = CharterDraft(**((_get_sections(base) if base else {}) | {"goals": goals}))
-    return _sign_if_changed(signing, scope, draft, base, lambda charter: goal in charter.goals)
+    return _sign_if_changed(signing, scope, draft, base)

@@ -29,7 +29,7 @@ from peer.storage.paths import (
     save_identity,
 )
 from soma_protocol import limits, names
-from soma_protocol.errors import HumanNeededError, MissingError, RuleError, ShareError, UsageError
+from soma_protocol.errors import MissingError, RuleError, ShareError, UsageError
 from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
@@ -139,7 +139,7 @@ def create_cluster(
 
     Raises:
         UsageError: The name is invalid or in use, or the folder is not empty.
-        HumanNeededError: This steward cannot sign the cluster's roster alone.
+        HumanNeededError: This steward may not sign the cluster's roster.
     """
     steward = signing.identity.name
     network = signing.identity.network
@@ -152,14 +152,7 @@ def create_cluster(
     body = Roster(network=network, cluster=cluster, version=1, at=now, members=members)
     signing.preview(body, catalog)
     body = attach_cluster_key(body, catalog, [signing.unlock()], signing.entropy)
-    parts = signing.sign_parts(body, catalog.trust, [signing.unlock()])
-    try:
-        roster = verify.verify_document(parts[0].data, catalog.trust)
-    except RuleError as error:
-        raise HumanNeededError(
-            f"{steward} cannot create {cluster} alone ({error.reason}); the stewards must first "
-            "delegate that cluster, see `peer steward delegate --help`"
-        ) from error
+    roster = signing.sign_and_verify(body, catalog.trust, [signing.unlock()])
     _, share = _create_empty_share(signing.home, share_path, steward, signing.entropy)
     _store_peer_key(signing.home, f"{steward}@{cluster}", network, mailbox_seed)
     with get_batching(share).batch():
@@ -169,7 +162,7 @@ def create_cluster(
         text_keys = TextKeys(catalog, signing.home, signing.share, [signing.unlock()])
         text_keys.publish_key_files(catalog.iter_cluster_documents(cluster), body, share)
     share.write(layout.MARKER, build_marker(cluster, catalog.documents[network].data))
-    signing.publish(parts, catalog)
+    signing.publish(roster, catalog)
 
 
 def prepare_new_location(signing: SigningSession, path: str) -> None:

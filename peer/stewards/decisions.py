@@ -19,7 +19,6 @@ from soma_protocol.errors import NotFoundError, RuleError, SomaError, UsageError
 from soma_protocol.file_encryption import decrypted_parts_size
 from soma_protocol.governance.documents import DECISION, Decision, scope_contains
 from soma_protocol.governance.request import ParsedRequest
-from soma_protocol.governance.trust import EXPIRY_GRACE_MS
 from soma_protocol.messages import Item, Request, TaskRequest
 from soma_protocol.records import record
 
@@ -218,7 +217,6 @@ def sign_decision(
     Raises:
         UsageError: The subject is a proposal, which cannot be approved.
         SomaError: The request was withdrawn, or already denied, which is final.
-        WaitingError: Other stewards must also sign.
     """
     if approve and subject.is_proposal:
         raise UsageError(
@@ -241,10 +239,8 @@ def sign_decision(
         signing.restore_missing()
         return DecisionResult(subject, verdict, existing[verdict], already_signed=True)
     now = signing.clock.wall_ms()
-    pending = _find_pending_decision(signing, subject, verdict)
     document = signing.sign(
-        pending
-        or Decision(
+        Decision(
             network=signing.identity.network,
             decision="approve" if approve else "deny",
             scope=subject.scope,
@@ -261,29 +257,6 @@ def sign_decision(
             peer.home.messages.mark_read([subject.message_row_id], now)
     decrypt_with_own_keys(peer)
     return DecisionResult(subject, verdict, document.hash, already_signed=False)
-
-
-def _find_pending_decision(
-    signing: SigningSession, subject: DecisionSubject, verdict: str
-) -> Decision | None:
-    """Return another steward's partially signed decision that this steward can co-sign.
-
-    It must have the same verdict, name exactly the requester and not last longer than usual.
-    """
-    now = signing.clock.wall_ms()
-    max_ttl_ms = APPROVAL_TTL_DAYS * DAY_MS + EXPIRY_GRACE_MS
-    bodies = [
-        part.body for part in signing.load_catalog().incomplete if isinstance(part.body, Decision)
-    ]
-    return next(
-        (
-            body
-            for body in bodies
-            if (body.subject, body.decision, body.scope) == (subject.hash, verdict, subject.scope)
-            and (verdict == "deny" or now < (body.until or 0) <= now + max_ttl_ms)
-        ),
-        None,
-    )
 
 
 def _find_existing_decisions(signing: SigningSession, subject: DecisionSubject) -> dict[str, str]:

@@ -14,13 +14,12 @@ from peer.stewards import keep_list
 from peer.stewards.admission import absorb_admissions
 from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.key_rotation import (
-    draft_rotation_if_pending,
     share_with_new_stewards,
     update_cluster_keys,
 )
 from peer.stewards.signing import SigningSession, load_admitted_roster
 from soma_protocol import limits
-from soma_protocol.errors import NotFoundError, SomaError, UsageError, WaitingError
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.governance.documents import (
     DELEGATION,
     REVOCATION,
@@ -35,7 +34,7 @@ from soma_protocol.governance.documents import (
     Steward,
     scope_contains,
 )
-from soma_protocol.governance.trust import ROLES, Trust
+from soma_protocol.governance.trust import ROLES, Trust, build_root_trust
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.names import describe_scope
 from soma_protocol.records import record
@@ -52,7 +51,6 @@ class RootChange:
     Attributes:
         add: The key of each new steward, by name. An existing name gets a new key.
         remove: The names of the stewards to remove.
-        thresholds: The number of signatures required, by role. `*` stands for all roles.
         until: The expiry in milliseconds since the Unix epoch, 0 for never, or None to keep it.
         locations: The new shared folder of each cluster that moves.
         keep_delegation: Decides whether a delegation that a removed key signed stays in effect.
@@ -60,7 +58,6 @@ class RootChange:
 
     add: Mapping[str, str] = field(default_factory=dict)
     remove: Collection[str] = ()
-    thresholds: Mapping[str, int] = field(default_factory=dict)
     until: int | None = None
     locations: Mapping[str, str] = field(default_factory=dict)
     keep_delegation: Callable[[StewardDocument], bool] | None = None
@@ -79,21 +76,16 @@ def build_next_root(
         now_ms: The time of signing.
 
     Raises:
-        UsageError: The change names an unknown steward or role, or the new root would be invalid.
+        UsageError: The change names an unknown steward, or the new root would be invalid.
     """
     stewards = {steward.name: steward.key for steward in current.stewards}
     if unknown := sorted(set(change.remove) - stewards.keys()):
         raise UsageError(
             f"{unknown[0]} is not a steward of the root; list the stewards with `peer network show`"
         )
-    if unknown_roles := sorted(set(change.thresholds) - {*ROLES, "*"}):
-        raise UsageError(f"unknown role {unknown_roles[0]}; choose from {', '.join(ROLES)}")
     remaining = {name: key for name, key in stewards.items() if name not in change.remove}
     next_stewards = remaining | dict(change.add)
-    roles = tuple(
-        _update_role(role, stewards, next_stewards, change.thresholds)
-        for role in _list_all_roles(current)
-    )
+    roles = tuple(_update_role(role, stewards, next_stewards) for role in _list_all_roles(current))
     locations = {entry.cluster: entry.share for entry in current.locations or ()}
     locations.update(change.locations)
     body = replace(
@@ -120,14 +112,11 @@ def _list_all_roles(root: Root) -> list[Role]:
     return [*root.roles, *(replace(root_role, role=name) for name in ROLES if name not in existing)]
 
 
-def _update_role(
-    role: Role, before: Mapping[str, str], after: Mapping[str, str], thresholds: Mapping[str, int]
-) -> Role:
+def _update_role(role: Role, before: Mapping[str, str], after: Mapping[str, str]) -> Role:
     """Return a role for the next stewards, given the keys of the old and new ones by name.
 
-    A steward with an offline key has two keys, which must never both count towards a threshold.
+    A steward with an offline key holds the `root` role only through that key.
     """
-    threshold = thresholds.get(role.role, thresholds.get("*", role.threshold))
     holders = {
         name
         for name, key in after.items()
@@ -135,14 +124,9 @@ def _update_role(
         or before.get(name) in role.keys
         or (role.scope == "*" and before.get(name) != key)
     }
-    for name in after:
-        offline_name = get_offline_name(name)
-        if offline_name != name and offline_name in after:
-            if role.role == "root":
-                holders.discard(name)
-            elif threshold > 1:
-                holders.discard(offline_name)
-    return replace(role, keys=tuple(sorted({after[name] for name in holders})), threshold=threshold)
+    if role.role == "root":
+        holders -= {name for name in after if get_offline_name(name) in after.keys() - {name}}
+    return replace(role, keys=tuple(sorted({after[name] for name in holders})))
 
 
 def get_offline_name(steward: str) -> str:
@@ -186,19 +170,22 @@ def sign_next_root(
         new_signer: The key that this steward is changing to, if any.
 
     Raises:
-        WaitingError: Other stewards must also sign.
         UsageError: The change is invalid.
     """
     catalog = signing.load_catalog()
     signing.require_root_role(catalog.trust, "change the stewards")
     signing.archive_effective(catalog)
     trust = catalog.trust
-    share_with_new_stewards(
-        signing, build_next_root(trust.root, trust.hash, trust.network, change, 0)
-    )
+    proposed = build_next_root(trust.root, trust.hash, trust.network, change, 0)
+    own_keys = frozenset([signing.root_key, *([new_signer.key] if new_signer else [])])
+    if not build_root_trust(trust.network, proposed, "").find_grant("root", "*", own_keys):
+        raise UsageError(
+            "you cannot remove your own root key, because a key of the new root must sign it",
+            "ask another steward to do that, or replace your key with --new-key",
+        )
+    share_with_new_stewards(signing, proposed)
     body = draft_next_root(signing, signing.load_catalog(), change)
-    with draft_rotation_if_pending(signing, body):
-        signing.sign_all([body], new_signer)
+    signing.sign_all([body], new_signer)
     if new_signer is not None:
         identity = replace(signing.identity, key=new_signer.key)
         signing = replace(signing, identity=identity, unlock=lambda: new_signer)
@@ -223,7 +210,6 @@ def delegate_roles(
     stewards: Mapping[str, str],
     roles: Collection[str],
     *,
-    threshold: int = 1,
     members_max: int | None = None,
     until: int | None = None,
 ) -> StewardDocument:
@@ -234,14 +220,12 @@ def delegate_roles(
         scope: The cluster or region that the roles cover.
         stewards: The key of each steward, by name. If empty, the current delegates are kept.
         roles: The roles to delegate. If empty, the delegation is withdrawn.
-        threshold: The number of delegates who must sign.
         members_max: The most active members per cluster. Defaults to the signer's own limit.
         until: The expiry in milliseconds since the Unix epoch, or None for never.
 
     Raises:
         UsageError: A role cannot be delegated, or the delegation would be invalid.
         NotFoundError: There is no delegation to withdraw.
-        WaitingError: Other stewards must also sign.
     """
     catalog = signing.load_catalog()
     if invalid := sorted(set(roles) - set(ROLES) | {"root"} & set(roles)):
@@ -260,7 +244,6 @@ def delegate_roles(
         stewards=tuple(Steward(name=name, key=key) for name, key in stewards.items())
         or (current_body.stewards if current_body else ()),
         roles=tuple(role for role in ROLES if role in roles),
-        threshold=threshold,
         members_max=_get_member_limit(catalog.trust, scope, signing.identity.key)
         if members_max is None
         else members_max,
@@ -277,9 +260,8 @@ def delegate_roles(
     if root is not None:
         action = "keep the documents that the former delegates signed"
         signing.require_root_role(catalog.trust, action)
-    with draft_rotation_if_pending(signing, body):
-        # The root goes first, so that those documents are never invalid.
-        document = signing.sign_all([body] if root is None else [root, body])[-1]
+    # The root goes first, so that those documents are never invalid.
+    document = signing.sign_all([body] if root is None else [root, body])[-1]
     update_cluster_keys(signing, scope)
     return document
 
@@ -324,15 +306,13 @@ def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> St
     )
     _keep_admitted_members(signing, catalog, key)
     # The revocation goes first, so that the key's holder gains no time.
-    with draft_rotation_if_pending(signing, body):
-        document = signing.sign(body)
+    document = signing.sign(body)
     trust = catalog.trust
     is_steward = any(key in grant.keys for grant in trust.grants)
     if is_steward and trust.may_sign("root", "*", signing.root_key):
         root = _draft_keeping_root(signing, catalog, body)
         if root is not None:
-            with suppress(WaitingError):
-                signing.sign(root)
+            signing.sign(root)
     update_cluster_keys(signing, scope)
     return document
 
@@ -347,26 +327,14 @@ def revoke_keys(
     """Apply `revoke_key`, which describes the arguments, to each key; return the digests.
 
     The keys of `agents` are then revoked in the steward's cluster (HOSTED-3).
-
-    Raises:
-        WaitingError: Other stewards must also sign. Every revocation has still been drafted.
     """
-    digests = []
-    waiting_errors = []
     scopes = dict.fromkeys(keys, scope) | {
         entry.key: signing.identity.cluster
         for agent in agents
         for entry in agent.keys
         if entry.state != "compromised"
     }
-    for key, key_scope in scopes.items():
-        try:
-            digests.append(revoke_key(signing, key, key_scope, reason).hash)
-        except WaitingError as error:
-            waiting_errors.append(error)
-    if waiting_errors:
-        raise waiting_errors[0]
-    return digests
+    return [revoke_key(signing, key, key_scope, reason).hash for key, key_scope in scopes.items()]
 
 
 def list_hosted_agents(signing: SigningSession, keys: Collection[str], scope: str) -> list[Member]:

@@ -67,8 +67,8 @@ _ROLES: Final = {
     "roster": "change the members",
     "delegation": "appoint stewards for part of the network",
     "revocation": "revoke keys",
-    "order": "lift a halt (any one of them can halt)",
-    "approval": "approve agents' requests (any one of them can deny)",
+    "order": "halt and resume peers",
+    "approval": "approve and deny agents' requests",
 }
 _VERDICTS: Final = {
     "allowed": "allowed",
@@ -95,15 +95,14 @@ class Statement(NamedTuple):
         key: Identifies the same fact in another version.
         label: The subject of the fact.
         text: Its value.
-        allows: How much it permits: a number or a set that grows with the permission, or a
-            signature threshold and the keys that count towards it.
+        allows: How much it permits: a number or a set that grows with the permission.
         detail: Extra text that is shown only if it is new or has changed.
     """
 
     key: tuple[object, ...]
     label: str
     text: str = ""
-    allows: float | frozenset[object] | tuple[int, frozenset[str]] = 0
+    allows: float | frozenset[object] = 0
     detail: str = ""
 
     def __str__(self) -> str:
@@ -348,9 +347,6 @@ def _allows_more(statement: Statement, previous: Statement | None) -> bool:
     """Return whether a statement permits more than before."""
     old: Any = None if previous is None else previous.allows
     match statement.allows:
-        case (threshold, keys):
-            # Check whether a group that was below the threshold before can now reach it.
-            return old is None or threshold - len(keys - old[1]) < old[0]
         case frozenset() as new:
             return not new <= (old or frozenset())
         case number:
@@ -405,11 +401,8 @@ def _iter_steward_statements(body: Root | Delegation) -> Iterator[Statement]:
         action = _ROLES.get(role.role, f"use the unknown role {role.role}")
         scope_suffix = "" if role.scope == "*" else f" for {role.scope}"
         signers = ", ".join(sorted(names.get(key, key[:8]) for key in role.keys))
-        requirement = f"{role.threshold} of {signers} must sign"
-        quorum = (role.threshold, frozenset(role.keys))
-        yield Statement(
-            ("role", role.role, role.scope), f"to {action}{scope_suffix}", requirement, quorum
-        )
+        label = f"may {action}{scope_suffix}"
+        yield Statement(("role", role.role, role.scope), label, signers, frozenset(role.keys))
     if isinstance(body, Delegation):
         member_limit = body.members_max
         yield Statement(
@@ -439,7 +432,7 @@ def _iter_reset_statements(root: Root) -> Iterator[Statement]:
 def _list_delegated_roles(body: Delegation) -> list[Role]:
     """Return a delegation's roles in the form that a root uses."""
     keys = tuple(steward.key for steward in body.stewards)
-    return [Role(role=role, keys=keys, threshold=body.threshold) for role in body.roles]
+    return [Role(role=role, keys=keys) for role in body.roles]
 
 
 def _iter_ticket_statements(ticket: Ticket, roster: Roster) -> Iterator[Statement]:

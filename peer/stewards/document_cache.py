@@ -225,14 +225,6 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
         }
         return selected
 
-    def get_files_verified_under(self, trust: Trust) -> set[bytes]:
-        """Return the SHA-256 of each file verified under exactly these signing permissions."""
-        trust_by_id = {id(entry.trust): entry.trust for entry in self._entries.values()}
-        matching_ids = {key for key, other in trust_by_id.items() if other == trust}
-        return {
-            entry.file.key for entry in self._entries.values() if id(entry.trust) in matching_ids
-        }
-
     def iter_by_type(self, *types: str) -> Iterator[StewardDocument]:
         """Iterate over the documents of the given types, parsing one at a time."""
         return (self[summary.hash] for summary in self.list_summaries() if summary.type in types)

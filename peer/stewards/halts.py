@@ -102,7 +102,6 @@ def sign_resume(signing: SigningSession, scope: str) -> list[StewardDocument]:
 
     Raises:
         NotFoundError: Nothing within the scope is halted.
-        WaitingError: Other stewards must also sign.
     """
     halts = signing.load_catalog().effective.halts
     lifts = sorted(digest for digest, halt in halts.items() if scope_contains(scope, halt.scope))

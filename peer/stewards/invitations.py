@@ -36,7 +36,6 @@ from soma_protocol import canonical, limits, names
 from soma_protocol.errors import (
     RuleError,
     UsageError,
-    WaitingError,
 )
 from soma_protocol.governance.documents import Member, Roster, Ticket
 from soma_protocol.records import record, replace
@@ -144,7 +143,7 @@ def create_invitation(
     *,
     mine: bool = False,
     admitter: str | None = None,
-) -> tuple[InvitationCode, WaitingError | None]:
+) -> InvitationCode:
     """Sign a roster with a ticket for a name, which replaces any earlier one.
 
     Args:
@@ -157,7 +156,7 @@ def create_invitation(
         admitter: The member that admits the joiner. The default is a peer in the steward's home.
 
     Returns:
-        The code, and a WaitingError if it becomes valid only once other stewards have signed.
+        The invitation code.
 
     Raises:
         UsageError: The name belongs to an active member, the squad's name is invalid, there is no
@@ -191,11 +190,8 @@ def create_invitation(
         sign_member_changes(signing, current, replace(draft, tickets=tuple(tickets)), members)
         return None, True
 
-    try:
-        signing.retry_on_conflict(attempt)
-    except WaitingError as error:
-        return code, error
-    return code, None
+    signing.retry_on_conflict(attempt)
+    return code
 
 
 def _check_can_invite(roster: Roster, name: str) -> None:
@@ -270,11 +266,7 @@ def _remove_ticket(roster: Roster, name: str) -> Roster:
 
 
 def cancel_invitation(signing: SigningSession, name: str) -> bool:
-    """Sign a roster without a name's unused ticket, and return whether there was one.
-
-    Raises:
-        WaitingError: Other stewards must also sign.
-    """
+    """Sign a roster without a name's unused ticket, and return whether there was one."""
 
     def attempt() -> tuple[None, bool]:
         catalog = signing.load_catalog()
@@ -282,8 +274,6 @@ def cancel_invitation(signing: SigningSession, name: str) -> bool:
         if draft.get_ticket(name) is not None:
             sign_next_roster(signing, current, _remove_ticket(draft, name))
             return None, True
-        if catalog.apply_admissions(current.body).get_ticket(name) is not None:
-            raise signing.make_waiting_error(draft)
         signing.restore_missing()
         return None, False
 

@@ -19,7 +19,6 @@ from peer.stewards.describe import (
     describe_new_version,
     format_warning,
 )
-from peer.stewards.roster_keys import list_holders
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import (
@@ -319,28 +318,14 @@ def describe_for_signing(body: StewardBody, catalog: DocumentCatalog) -> list[st
         assert isinstance(current.body, Roster)
         before = catalog.apply_admissions(current.body)
         after = catalog.apply_admissions(body)
-        is_pending = any(part.body == body for part in catalog.incomplete)
         return [
             *describe_document(after, before),
             *describe_admissions(current.body, before),
-            *(_describe_early_readers(after, before) if is_pending else ()),
         ]
     lines = describe_new_version(body, catalog.documents.values())
     if isinstance(body, Root):
         lines += _describe_keep_list(body, catalog)
     return lines
-
-
-def _describe_early_readers(draft: Roster, before: Roster) -> list[str]:
-    """Warn that the applicants in a partly signed roster can already open their boxes."""
-    new_keys = list_holders(draft) - {key.key for member in before.members for key in member.keys}
-    names = [member.name for member in draft.members if new_keys & {key.key for key in member.keys}]
-    if not names:
-        return []
-    return [
-        f"this draft already lets {', '.join(names)} read what the cluster publishes",
-        "to decline, a steward who has not signed runs `peer steward rotate --cluster-key`",
-    ]
 
 
 def _describe_keep_list(root: Root, catalog: DocumentCatalog) -> Iterator[str]:

@@ -8,14 +8,13 @@ box. The roster follows the document. If the command is killed in between, write
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import replace
 
 from peer.core.shared_folder import call_with_timeout, open_share
 from peer.platform.shell import quote_argument
 from peer.stewards.admission import build_next_roster
 from peer.stewards.catalog import DocumentCatalog
-from peer.stewards.keep_list import predict_trust
 from peer.stewards.roster_keys import (
     attach_cluster_key,
     derive_steward_keys,
@@ -24,9 +23,9 @@ from peer.stewards.roster_keys import (
     list_holders,
 )
 from peer.stewards.signing import SigningSession, get_roster_and_draft
-from soma_protocol.errors import HumanNeededError, SomaError, UsageError, WaitingError
-from soma_protocol.governance.cluster_keys import list_recipients, open_all_keys
-from soma_protocol.governance.documents import ROSTER, Delegation, Revocation, Root, Roster
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.governance.cluster_keys import open_all_keys
+from soma_protocol.governance.documents import ROSTER, Root, Roster
 from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES
 from soma_protocol.governance.remote_roster import scope_overlaps
 from soma_protocol.governance.trust import Trust, build_root_trust
@@ -39,7 +38,6 @@ def rotate_cluster_key(signing: SigningSession) -> Roster:
     Raises:
         UsageError: The network is not encrypted.
         HumanNeededError: The effective roster may be the work of a thief.
-        WaitingError: Other stewards must also sign.
     """
     return signing.retry_on_conflict(lambda: (_sign_fresh_key(signing), True))[0]
 
@@ -75,8 +73,6 @@ def update_cluster_keys(signing: SigningSession, scope: str = "*") -> None:
         try:
             if _update_key(session):
                 continue
-        except WaitingError as error:
-            remedy = f"the new key is {error}"
         except SomaError as error:
             remedy += f" ({error})"
         if has_removed_holder(catalog, cluster):
@@ -85,54 +81,17 @@ def update_cluster_keys(signing: SigningSession, scope: str = "*") -> None:
             )
 
 
-@contextmanager
-def draft_rotation_if_pending(
-    signing: SigningSession, change: Root | Delegation | Revocation
-) -> Iterator[None]:
-    """Draft the next roster if the block leaves a removal waiting for signatures.
-
-    The other stewards then sign both at once, and writers do not wait for a second round.
-    """
-    try:
-        yield
-    except WaitingError:
-        with suppress(SomaError):
-            _draft_rotation(signing, change)
-        raise
-
-
-def _draft_rotation(signing: SigningSession, change: Root | Delegation | Revocation) -> None:
-    catalog = signing.load_catalog()
-    if not is_encrypted(catalog) or _can_sign_alone(signing, catalog.trust):
-        return
-    change = replace(change, generation=catalog.trust.root.generation)
-    trust = predict_trust(catalog, [change], signing.clock.wall_ms())
-    _, draft = get_roster_and_draft(signing, catalog)
-    # The boxes of a draft can be opened at once, so it must not have any for proposed stewards.
-    if list_recipients(draft, trust).keys() < list_recipients(draft, catalog.trust).keys():
-        _update_key(signing, trust)
-
-
 def share_with_new_stewards(signing: SigningSession, root: Root) -> None:
-    """Give the cluster keys to the stewards that a root will add, if no other steward must agree.
+    """Give the cluster keys to the stewards that a root will add.
 
-    Afterwards this steward may no longer be able to sign alone, or to open a box.
+    Afterwards this steward may have a new key, which cannot open the current box.
     """
     for session, catalog in _iter_clusters(signing, "*"):
         trust = catalog.trust
-        if (
-            any(trust.root.get_steward_name(steward.key) is None for steward in root.stewards)
-            and trust.find_grant("root", "*", frozenset([signing.root_key]))
-            and _can_sign_alone(session, trust)
-        ):
+        if any(trust.root.get_steward_name(steward.key) is None for steward in root.stewards):
             grants = (*trust.grants, *build_root_trust(trust.network, root, "").grants)
             with suppress(SomaError):  # A problem with a roster must not block a new root.
                 _update_key(session, replace(trust, root=root, grants=grants))
-
-
-def _can_sign_alone(signing: SigningSession, trust: Trust) -> bool:
-    identity = signing.identity
-    return trust.find_grant("roster", identity.cluster, frozenset([identity.key])) is not None
 
 
 def _format_command(signing: SigningSession) -> str:
@@ -198,10 +157,6 @@ def _try_update_key(signing: SigningSession, trust: Trust | None) -> bool:
     current_holders = list_holders(catalog.apply_admissions(current.body))
     if holders == current_holders and before == open_all_keys([body], own_keys):
         return False
-    for part in catalog.incomplete:
-        is_rival = (part.type, part.scope, part.number) == (ROSTER, cluster, body.version)
-        if is_rival and isinstance(part.body, Roster) and list_holders(part.body) == holders:
-            raise WaitingError("waiting for signatures: `peer charter sign`")
     _sign_with_attached_key(signing, catalog, body)
     return True
 
@@ -210,4 +165,4 @@ def _sign_with_attached_key(
     signing: SigningSession, catalog: DocumentCatalog, body: Roster
 ) -> None:
     signing.preview(body, catalog)
-    signing.publish(signing.sign_parts(body, catalog.trust, [signing.unlock()]), catalog)
+    signing.publish(signing.sign_and_verify(body, catalog.trust, [signing.unlock()]), catalog)

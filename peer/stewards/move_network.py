@@ -44,7 +44,6 @@ def move_network(signing: SigningSession, destination: str) -> MoveResult:
         UsageError: The destination contains anything but this network, or is inside the current
             folder.
         HumanNeededError: This steward has no root key.
-        WaitingError: Other stewards must also sign.
     """
     if not destination.isprintable():
         raise UsageError(
@@ -78,8 +77,6 @@ def _sign_new_location(signing: SigningSession, destination: str) -> bool:
     is_in_roster = current.body.share == destination
     if destination == signing.identity.share and not (is_in_root or is_in_roster):
         return False
-    if draft.version > current.number and draft.share == destination:
-        raise signing.make_waiting_error(draft)
     bodies: list[Root | Roster] = []
     if not is_in_root:
         bodies.append(

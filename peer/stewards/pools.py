@@ -14,7 +14,7 @@ from peer.stewards.squads import (
     include_invited,
 )
 from soma_protocol import HOUR_MS, canonical, limits
-from soma_protocol.errors import RuleError, UsageError, WaitingError
+from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.governance.documents import STEWARD_ROLE, Member, Pool, Roster
 from soma_protocol.records import record, replace
 
@@ -68,7 +68,7 @@ def create_pool(
     ttl_ms: int,
     lease_ms: int = DEFAULT_LEASE_MS,
     squad: str | None = None,
-) -> tuple[WorkerToken, WaitingError | None]:
+) -> WorkerToken:
     """Sign a roster with a new pool.
 
     Args:
@@ -81,7 +81,7 @@ def create_pool(
             steward's mailbox joins it, and coordinates it if no other member does.
 
     Returns:
-        The token, and a WaitingError if it becomes valid only once other stewards have signed.
+        The token with which its workers join.
 
     Raises:
         UsageError: An argument is invalid, the name is taken, or no member can coordinate.
@@ -110,12 +110,8 @@ def create_pool(
         sign_member_changes(signing, current, replace(draft, pools=pools), changed)
         return None, True
 
-    token = WorkerToken(code, signing.identity.share)
-    try:
-        signing.retry_on_conflict(attempt)
-    except WaitingError as error:
-        return token, error
-    return token, None
+    signing.retry_on_conflict(attempt)
+    return WorkerToken(code, signing.identity.share)
 
 
 def _check_can_add(roster: Roster, pools: list[Pool], name: str) -> None:
@@ -153,11 +149,7 @@ def _enrol_mailbox(
 
 
 def cancel_pool(signing: SigningSession, name: str) -> bool:
-    """Sign a roster without a pool, which ends all its leases; return whether there was one.
-
-    Raises:
-        WaitingError: Other stewards must also sign.
-    """
+    """Sign a roster without a pool, which ends all its leases; return whether there was one."""
 
     def attempt() -> tuple[None, bool]:
         current, draft = get_roster_and_draft(signing, signing.load_catalog())
@@ -165,8 +157,6 @@ def cancel_pool(signing: SigningSession, name: str) -> bool:
             pools = tuple(pool for pool in draft.pools or () if pool.name != name)
             sign_next_roster(signing, current, draft, pools=pools or None)
             return None, True
-        if isinstance(current.body, Roster) and current.body.get_pool(name) is not None:
-            raise signing.make_waiting_error(draft)
         return None, False
 
     return signing.retry_on_conflict(attempt)[1]

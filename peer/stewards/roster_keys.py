@@ -2,8 +2,7 @@
 
 No command decides whether to rotate. Every roster passes through `attach_cluster_key`, which keeps
 the current key only if all of its known holders are still entitled to it. Rosters that lost a
-conflict and unfinished drafts count too, because their boxes were published. A draft can be
-deleted, so a change that needs several signatures always gets a fresh key.
+conflict count too, because their boxes were published.
 """
 
 from __future__ import annotations
@@ -135,7 +134,7 @@ def attach_cluster_key(
         catalog: The verified documents.
         signers: The steward's keys.
         entropy: The source of a fresh key.
-        trust: The signing authority once pending documents are in effect, if there are any.
+        trust: The signing authority under the root that is about to be signed, if any.
         rotate: Use a fresh key in any case.
         others: Rosters outside the catalog whose keys must stay readable.
     """
@@ -189,9 +188,8 @@ def _can_keep_key(
         return False
     names = {member.name for member in roster.members if member.active}
     names.update(ticket.name for ticket in roster.tickets or ())
-    drafts = (part.body for part in catalog.incomplete if part.scope == roster.cluster)
-    for other in chain([roster], drafts, _iter_rosters(catalog, roster.cluster)):
-        if not isinstance(other, Roster) or other.cluster_key is None:
+    for other in chain([roster], _iter_rosters(catalog, roster.cluster)):
+        if other.cluster_key is None:
             continue
         if other.cluster_key.id == format_key_id(key):
             if any(entry.key not in recipients for entry in other.cluster_key.boxes):

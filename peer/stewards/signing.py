@@ -1,8 +1,7 @@
 """Sign and publish documents with a steward's key.
 
 Once a network exists, a steward's key signs only here, and each document is described to the user
-first. A document that needs more signatures is published as parts; any steward's next command
-assembles them once there are enough. `peer.governance` decides whether a peer accepts a document.
+first. `peer.governance` decides whether a peer accepts a document.
 """
 
 from __future__ import annotations
@@ -40,10 +39,8 @@ from soma_protocol.errors import (
     ShareUnavailableError,
     SpecialFileError,
     UsageError,
-    WaitingError,
     WrongShareError,
 )
-from soma_protocol.governance import verify
 from soma_protocol.governance.documents import CHARTER, ORDER, ROOT, ROSTER, Root, Roster
 from soma_protocol.governance.remote_roster import scope_overlaps
 from soma_protocol.governance.texts import TextBody, has_texts, is_unreadable
@@ -51,9 +48,8 @@ from soma_protocol.governance.trust import StewardBody, Trust
 from soma_protocol.governance.verify import (
     StewardDocument,
     build_marker,
-    merge_partial_documents,
+    sign_document,
     verify_document,
-    verify_partial_document,
 )
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer
@@ -78,7 +74,6 @@ class SigningSession:
         unlock: Returns the steward's key, asking for the passphrase if necessary.
         entropy: The source of randomness.
         show: Called with a description of each document before it is signed.
-        files: Documents that arrived by other means than the shared folder.
         allow_offline: Sign orders even if the shared folder is unavailable. Peers on this machine
             obey them at once and publish them when the folder is back.
         first_seen: The record of when this steward first saw each document.
@@ -98,7 +93,6 @@ class SigningSession:
     unlock: Callable[[], Signer]
     entropy: Entropy
     show: Callable[[list[str]], None] | None = None
-    files: list[bytes] = field(default_factory=list)
     allow_offline: bool = False
     first_seen: FirstSeenLog = field(default_factory=FirstSeenLog)
     root_signer: Signer | None = None
@@ -109,7 +103,6 @@ class SigningSession:
     unreachable_locations: set[str] = field(default_factory=set, init=False)
     _last_catalog: DocumentCatalog | None = field(default=None, init=False, repr=False)
     _unlocked: list[Signer] = field(default_factory=list, init=False, repr=False)
-    _signed_digests: set[str] = field(default_factory=set, init=False, repr=False)
     # Current or new locations whose marker could not be verified.
     _unverified_locations: set[str] = field(default_factory=set, init=False, repr=False)
     # The last document published, and one signed concurrently with the same version.
@@ -121,7 +114,7 @@ class SigningSession:
     def load_catalog(self) -> DocumentCatalog:
         """Read and verify all steward documents, following the shared folder if it has moved.
 
-        If `files` or `allow_offline` is set, the archive is enough when the folder is unavailable.
+        If `allow_offline` is set, the archive is enough when the folder is unavailable.
 
         Raises:
             WrongShareError: The shared folder belongs to another network.
@@ -140,7 +133,6 @@ class SigningSession:
         catalog = self.load_catalog()
         newest = catalog.effective.newest.items()
         charters = [catalog.documents[digest] for (type_, _), digest in newest if type_ == CHARTER]
-        charters += [part for part in catalog.incomplete if part.type == CHARTER]
         if self._unlocked or not any(is_unreadable(charter.body) for charter in charters):
             return catalog
         self._unlocked = [self.unlock()]
@@ -164,9 +156,6 @@ class SigningSession:
             previous = self.identity
             (self.identity, self.share) = location
             self.announce_move(catalog)
-            for pending in catalog.incomplete:
-                for part in verify.split_by_signer(pending, catalog.trust):
-                    steward_documents.publish_partial_document(self.share, part)
             relocate_stewards(self.home, previous, self.identity.share)
         return location is not None
 
@@ -230,7 +219,7 @@ class SigningSession:
         return False
 
     def _read_catalog(self) -> DocumentCatalog:
-        """Build the catalog from the archive, extra files and, if possible, the shared folder."""
+        """Build the catalog from the archive and, if possible, the shared folder."""
         share: Share | None = self.share
         try:
             identity = self.identity
@@ -241,10 +230,9 @@ class SigningSession:
                 with get_batching(self.share).batch():
                     steward_documents.restore_folders(self.share)
         except ShareError as error:
-            is_wrong = isinstance(error, WrongShareError)
-            if not self.allow_offline and (is_wrong or not self.files):
+            if not self.allow_offline:
                 raise
-            if is_wrong:
+            if isinstance(error, WrongShareError):
                 self._unverified_locations.add(identity.share)
             share = None
             first_root = load_first_root(self.archive, self.identity.network)
@@ -254,7 +242,6 @@ class SigningSession:
             share,
             first_root,
             self.clock.wall_ms(),
-            self.files,
             home=self.home,
             previous=self._last_catalog.cache if self._last_catalog else None,
         )
@@ -394,7 +381,6 @@ class SigningSession:
         """Preview, sign and publish one steward document.
 
         Raises:
-            WaitingError: Other stewards must also sign. This steward's part has been published.
             HumanNeededError: This steward may not sign the document.
         """
         return self.sign_all([body])[0]
@@ -406,34 +392,20 @@ class SigningSession:
 
         Args:
             bodies: The documents to sign.
-            extra_signer: This steward's next key, which also signs if it is authorized.
-
-        Raises:
-            WaitingError: A document needs more signatures. All of them have still been signed.
+            extra_signer: This steward's next key, which also signs a root if it is authorized.
         """
         catalog = self.load_catalog()
         published = list[StewardDocument]()
-        waiting_errors = list[WaitingError]()
         for body in bodies:
             self.preview(body, catalog)
-            try:
-                signers = [self.get_signer(body)]
-                if extra_signer and may_sign(body, catalog.trust, extra_signer.key):
-                    signers.append(extra_signer)
-                complete = body
-                if isinstance(body, Roster):
-                    # An applicant may have opened its box in a draft, and then deleted that draft.
-                    keys = frozenset(signer.key for signer in signers)
-                    is_draft = not catalog.trust.find_grant("roster", body.cluster, keys)
-                    complete = attach_cluster_key(
-                        body, catalog, signers, self.entropy, rotate=is_draft
-                    )
-                parts = self.sign_parts(complete, catalog.trust, signers)
-                published.append(self.publish(parts, catalog))
-            except WaitingError as error:
-                waiting_errors.append(error)
-        if waiting_errors:
-            raise waiting_errors[0]
+            signers = [self.get_signer(body)]
+            if extra_signer and may_sign(body, catalog.trust, extra_signer.key):
+                signers.append(extra_signer)
+            complete = body
+            if isinstance(body, Roster):
+                complete = attach_cluster_key(body, catalog, signers, self.entropy)
+            document = self.sign_and_verify(complete, catalog.trust, signers)
+            published.append(self.publish(document, catalog))
         return published
 
     def preview(self, body: StewardBody, catalog: DocumentCatalog) -> None:
@@ -458,37 +430,31 @@ class SigningSession:
                 "ask a steward who has one, or pass your offline key with --root-key DIR",
             )
 
-    def sign_parts(
+    def sign_and_verify(
         self, body: StewardBody, trust: Trust, signers: Sequence[Signer]
-    ) -> list[StewardDocument]:
-        """Return one separately signed copy of a document per signer, without publishing any.
+    ) -> StewardDocument:
+        """Sign and verify a document, without publishing it.
 
         Args:
             body: The document to sign.
             trust: The signing permissions to check against.
-            signers: The keys to sign with.
+            signers: The steward's key, and for a root also the key that replaces it, if any.
 
         Raises:
-            HumanNeededError: A key may not sign this document.
+            HumanNeededError: Peers would reject the document, as when the key may not sign it.
         """
-        network = self.identity.network
         if not isinstance(body, Root):
             body = replace(body, generation=trust.root.generation)
             self._unlocked = list(signers)
         if isinstance(body, TextBody) and has_texts(body):
             body = self._encrypt_texts(body, signers)
         try:
-            parts = [
-                verify_partial_document(verify.sign_document(body, network, signer), trust)
-                for signer in signers
-            ]
+            return verify_document(sign_document(body, self.identity.network, *signers), trust)
         except RuleError as error:
             raise HumanNeededError(
                 f"{self.identity.name} is not authorized to sign this document ({error.reason}); "
                 "list the authorized stewards with `peer network show`"
             ) from error
-        self._signed_digests.update(part.hash for part in parts)
-        return parts
 
     def _encrypt_texts(self, body: TextBody, signers: Sequence[Signer]) -> TextBody:
         """Encrypt a body's goals, values, skills or reason, unless the network is unencrypted."""
@@ -500,41 +466,8 @@ class SigningSession:
             self.show(["without its reason, because you have no current key to encrypt it"])
         return encrypted
 
-    def publish(
-        self, own_parts: Sequence[StewardDocument], catalog: DocumentCatalog
-    ) -> StewardDocument:
-        """Merge this steward's signatures with those in the shared folder and publish the result.
-
-        Args:
-            own_parts: The copies of one document that this steward has signed.
-            catalog: The verified documents and pending parts.
-
-        Returns:
-            The complete document.
-
-        Raises:
-            WaitingError: Signatures are missing. The parts have been published instead.
-            HumanNeededError: Peers would reject the document.
-        """
-        trust = catalog.trust
-        digest = own_parts[0].hash
-        shared_parts = [part for part in catalog.incomplete if part.hash == digest]
-        merged = verify_partial_document(
-            merge_partial_documents([*shared_parts, *own_parts]), trust
-        )
-        missing = verify.find_missing_signatures(merged, trust)
-        if missing.needed:
-            for part in own_parts:
-                steward_documents.publish_partial_document(self.share, part)
-                self._withdraw_older_drafts(part, catalog)
-            raise WaitingError(
-                f"signed by {self.identity.name}; waiting for "
-                f"{_describe_missing_signers(missing)}: `peer charter sign`"
-            )
-        try:
-            document = verify_document(merged.data, catalog.trust)
-        except RuleError as error:
-            raise HumanNeededError(f"peers would reject this document: {error.reason}") from error
+    def publish(self, document: StewardDocument, catalog: DocumentCatalog) -> StewardDocument:
+        """Publish and archive a document that was signed under a catalog; return it decrypted."""
         # Publish before archiving, so that a document that never reached the shared folder counts
         # as unsigned.
         self.publish_if_reachable([document])
@@ -549,7 +482,7 @@ class SigningSession:
         return TextKeys(catalog, self.home, None, self._unlocked).decrypt(document)
 
     def publish_if_reachable(self, documents: Iterable[StewardDocument]) -> None:
-        """Write complete documents to the shared folder, or set `is_offline` if that is allowed."""
+        """Write documents to the shared folder, or set `is_offline` if that is allowed."""
         self.is_offline = bool(self._unverified_locations)
         try:
             if self.identity.share not in self._unverified_locations:
@@ -571,16 +504,13 @@ class SigningSession:
             self.is_offline = True
 
     def _archive_signed(self, document: StewardDocument, catalog: DocumentCatalog) -> None:
-        """Archive a newly signed document and remove its parts from the shared folder."""
-        # Assembling a document from parts in the shared folder does not vouch for it.
-        signed_here = document.hash in self._signed_digests
-        self.first_seen.record([document], self.clock.wall_ms(), signed_here=signed_here)
+        """Archive a newly signed document, and the effective ones."""
+        self.first_seen.record([document], self.clock.wall_ms(), signed_here=True)
         if self.is_offline:
             self.archive.store(document)  # Peers on this machine read it from the archive.
             return
         self._last_published = document
         steward_documents.remove_temporary_files(self.share, self.identity.name)
-        steward_documents.remove_partial_documents(self.share, document)
         try:
             if self._archived_catalog is not catalog:
                 self.archive_effective(catalog)
@@ -616,53 +546,6 @@ class SigningSession:
     def _get_archived_hashes(self) -> set[bytes]:
         """Return the SHA-256 of every archived document."""
         return {sha256(data).digest() for data in self.archive.read_all()}
-
-    def make_waiting_error(self, body: StewardBody) -> WaitingError:
-        """Build the error for a change that this steward has signed but other stewards have not."""
-        catalog = self.load_catalog()
-        missing = [
-            verify.find_missing_signatures(part, catalog.trust)
-            for part in catalog.incomplete
-            if part.body == body
-            or (part.type == ROSTER and catalog.apply_admissions(part.body) == body)
-        ]
-        signers = _describe_missing_signers(missing[0]) if missing else "other stewards"
-        return WaitingError(
-            f"{self.identity.name} has already signed this; waiting for {signers}: `peer charter "
-            "sign`"
-        )
-
-    def _withdraw_older_drafts(self, newer: StewardDocument, catalog: DocumentCatalog) -> None:
-        """Delete this steward's earlier incomplete drafts of the same version."""
-        for part in catalog.incomplete:
-            is_same_version = (part.type, part.scope, part.number) == (
-                newer.type,
-                newer.scope,
-                newer.number,
-            )
-            # A root may also carry the signature of the key that it introduces.
-            signers = {
-                key
-                for key in part.keys
-                if part.type != ROOT or catalog.trust.may_sign("root", "*", key)
-            }
-            if (
-                is_same_version
-                and part.number
-                and part.hash != newer.hash
-                and signers == newer.keys
-            ):
-                steward_documents.remove_partial_documents(self.share, part)
-
-
-def _describe_missing_signers(missing: verify.MissingSignatures) -> str:
-    """Describe the signatures that a document still needs."""
-    names = ", ".join(sorted(missing.names)) or "other stewards"
-    return (
-        f"{missing.needed} more signatures from {names}"
-        if missing.needed > 1
-        else f"one more signature from {names}"
-    )
 
 
 def load_current_roster(signing: SigningSession) -> StewardDocument:
@@ -701,33 +584,9 @@ def get_roster_and_draft(
 ) -> tuple[StewardDocument, Roster]:
     """Return the effective roster document and the roster on which to base the next version.
 
-    The latter is this steward's pending draft if there is one, so that other stewards co-sign
-    several admissions as one document. It includes the peers that have joined by invitation.
+    The latter includes the peers that have joined by invitation.
     """
     current = _get_current_roster(signing, catalog)
-    draft = get_pending_draft(signing, catalog, current)
-    assert isinstance(draft, Roster)
-    if draft.version == current.number:
-        # A location that a delegate wrote must not gain this steward's signature (PLACE-2).
-        draft = catalog.trust.resolve_location(draft)
-    return current, catalog.apply_admissions(draft)
-
-
-def get_pending_draft(
-    signing: SigningSession, catalog: DocumentCatalog, current: StewardDocument
-) -> StewardBody:
-    """Return this steward's partially signed next version of a document, or the current body.
-
-    Args:
-        signing: The steward's session.
-        catalog: The verified documents and pending parts.
-        current: The effective document.
-    """
-    drafts = [
-        part
-        for part in catalog.incomplete
-        if (part.type, part.scope, part.number) == (current.type, current.scope, current.number + 1)
-        and signing.identity.key in part.keys
-    ]
-    newest = max(drafts, key=lambda part: getattr(part.body, "at", 0), default=current)
-    return newest.body
+    assert isinstance(current.body, Roster)
+    # A location that a delegate wrote must not gain this steward's signature (PLACE-2).
+    return current, catalog.apply_admissions(catalog.trust.resolve_location(current.body))

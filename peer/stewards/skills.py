@@ -77,7 +77,6 @@ def approve_skill(signing: SigningSession, skill: SquadSkill) -> bool:
     Raises:
         NotFoundError: The squad does not exist.
         UsageError: The cluster has too many skills.
-        WaitingError: Other stewards must also sign.
     """
     if skill.squad not in describe_squads(load_draft_roster(signing)):
         raise NotFoundError(f"no squad named {skill.squad}; list the squads with `peer squad list`")
@@ -89,7 +88,6 @@ def withdraw_skill(signing: SigningSession, squad: str, name: str) -> None:
 
     Raises:
         NotFoundError: The squad has no such skill.
-        WaitingError: Other stewards must also sign.
     """
     if not _replace_skill(signing, squad, name, None):
         raise NotFoundError(

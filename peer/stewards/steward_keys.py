@@ -331,7 +331,7 @@ class StewardKeys:
         """Return the key that will replace a stolen one.
 
         The next key of an unfinished rotation was stolen with the home, so it is discarded. That of
-        an earlier draft of the reset is reused, because other stewards may still sign that draft.
+        an interrupted reset is reused, because that reset may have been published.
         """
         marker = os.path.join(self._folder, _RECOVERY_MARKER_FILE)
         if keys.has_next_key(self._folder) and os.path.exists(marker):
@@ -433,7 +433,7 @@ def rotate_root(
     Args:
         signing: The steward's session.
         ring: The steward's keys.
-        change: The changes to stewards, thresholds and expiry.
+        change: The changes to stewards and expiry.
         new_key: Whether to replace this steward's own key.
 
     Raises:
@@ -487,8 +487,6 @@ def move_root_key_offline(
 
     Raises:
         UsageError: The home has no root key, or the destination is unsuitable.
-        WaitingError: Other stewards must also sign. The next steward command after that deletes
-            the key from the home.
     """
     trust = signing.load_catalog().trust
     identity = signing.identity

@@ -103,15 +103,7 @@ class TextKeys:
             HumanNeededError: The body is a charter with texts, and there is no usable key.
         """
         catalog = self._catalog
-        if body.encrypted is not None:
-            signed = [
-                *catalog.incomplete,
-                *catalog.ready,
-                *catalog.documents.iter_by_type(body.type),
-            ]
-            if any(document.body == body for document in signed):
-                return body  # A co-signer must sign the same bytes.
-            body = replace(body, encrypted=None)
+        body = replace(body, encrypted=None)
         roster = catalog.get_effective(ROSTER, cluster)
         key = None
         if roster and isinstance(roster.body, Roster) and self._may_use_key(roster, body):
@@ -125,7 +117,7 @@ class TextKeys:
                 f"the charter cannot be encrypted, because you have no current key of {cluster}",
                 "a steward of that cluster must run `peer steward rotate --cluster-key`",
             )
-        # A steward who signs offline or in another cluster may lack the cluster key.
+        # A steward who signs in another cluster may lack the cluster key.
         trust = catalog.trust
         excluded = find_excluded_keys(catalog, cluster)
         stewards = dict.fromkeys(

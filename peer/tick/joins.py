@@ -32,7 +32,7 @@ def expect_joiner(home: str, steward: Identity, ticket: Ticket) -> None:
     Args:
         home: The `PEER_HOME` directory.
         steward: The steward that has signed the ticket.
-        ticket: The ticket, which may still need other stewards' signatures.
+        ticket: The ticket.
     """
     for folder, identity in list_identities(home, "peers", ticket.admitter, errors=[]):
         if (identity.network, identity.cluster) != (steward.network, steward.cluster):

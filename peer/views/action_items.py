@@ -26,7 +26,7 @@ from peer.mail.mailbox import POLL_TIMEOUT_S
 from peer.stewards.requests import list_approval_requests
 from peer.stewards.verify import list_signed_halts
 from peer.storage import state_keys
-from peer.storage.paths import Identity, diagnose_unwritable_disk, list_identities
+from peer.storage.paths import diagnose_unwritable_disk
 from peer.storage.problems import OUTAGE_REMEDY, Problem
 from peer.views.cluster_key import list_key_items
 from peer.views.forge import list_stale_poll_items
@@ -38,11 +38,10 @@ from peer.views.sessions import list_stuck_session_items
 from peer.views.skills import list_skill_items
 from peer.views.task_items import list_task_items
 from peer.voting.proposals import list_proposals
-from soma_protocol.errors import HomeError, ShareError
+from soma_protocol.errors import ShareError
 from soma_protocol.governance.effective import RUN_EFFECT
-from soma_protocol.messages import Escalation, Severity, load_stored_item
+from soma_protocol.messages import Escalation, load_stored_item
 from soma_protocol.records import replace
-from soma_registry import steward_documents
 
 if TYPE_CHECKING:
     from peer.stewards.applicants import Applicant
@@ -62,8 +61,6 @@ def list_action_items(
     if not offline:
         read_local_documents(peer)
         items += filter(None, [find_outage(peer)])
-        for folder, steward in _find_stewards(peer):
-            items += _list_signatures(peer, folder, steward)
         items += _list_admissions(peer)
     elif outage := peer.home.problems.get_outage():
         items.append(_convert_problem(peer, outage))
@@ -231,70 +228,6 @@ def _list_escalations(peer: LocalPeer) -> Iterator[ActionItem]:
                 id=message.id,
                 report_count=body.report_count,
             )
-
-
-def _find_stewards(peer: LocalPeer) -> list[tuple[str, Identity]]:
-    """Return the directory and identity of each steward's key of this network in the home."""
-    home = peer.home_root
-    return [
-        (folder, identity)
-        for folder, identity in (list_identities(home, "stewards", errors=[]) if home else ())
-        if identity.network == peer.identity.network
-    ]
-
-
-def _list_signatures(peer: LocalPeer, folder: str, steward: Identity) -> list[ActionItem]:
-    """Remind a steward of the documents that lack signatures, urgently if one is their own."""
-    share = peer.share
-    now_ms = peer.clock.wall_ms()
-    try:
-        if not call_with_timeout(
-            lambda: any(steward_documents.iter_partial_document_paths(share)),
-            POLL_TIMEOUT_S,
-            share=share,
-        ):
-            return []
-
-        from peer.stewards.catalog import build_catalog
-        from peer.stewards.cosigning import list_pending_documents
-        from peer.stewards.store import FolderArchive, load_first_root
-
-        archive = FolderArchive(folder)
-        archived = list(archive.read_all())
-        first_root = load_first_root(archive, steward.network)
-        pending = call_with_timeout(
-            lambda: list_pending_documents(
-                build_catalog(archived, share, first_root, now_ms), now_ms
-            ),
-            share=share,
-        )
-    except (ShareError, HomeError):
-        text = "could not check whether documents are waiting for signatures"
-        remedy = "run `peer charter pending` for details"
-        return [make_action_item(peer, "signature", steward.name, text, remedy, severity="warn")]
-    # Match by name too, because the home adopts a new key only at the steward's next command.
-    own_pending = [
-        document
-        for document in pending
-        if steward.name in document.missing.names or document.needs_signature_from(steward.key)
-    ]
-    names = (
-        [steward.name]
-        if own_pending
-        else sorted({name for document in pending for name in document.missing.names})
-    )
-    if not names:
-        return []
-    count = len(own_pending or pending)
-    subject = "1 document is waiting" if count == 1 else f"{count} documents are waiting"
-    text = f"{subject} for the signature of {', '.join(names)}"
-    severity: Severity = "warn"
-    remedy = "ask them to sign; `peer charter pending` lists the documents"
-    if own_pending:
-        severity = "critical"
-        remedy = "`peer charter sign`"
-    since_ms = min(entry.document.body.at for entry in own_pending or pending)
-    return [make_action_item(peer, "signature", steward.name, text, remedy, since_ms, severity)]
 
 
 def _list_admissions(peer: LocalPeer) -> list[ActionItem]:

@@ -368,7 +368,6 @@ ActionKind = Literal[
     "more_tasks",
     "paused_agent",
     "question",
-    "signature",
     "stalled",
     "stopped",
     "stuck_session",

@@ -165,7 +165,6 @@ def _grant_row(trust: Trust, grant: Grant) -> Row:
         "role": grant.role,
         "scope": grant.scope,
         "stewards": sorted(trust.get_steward_name(key) for key in valid_keys),
-        "threshold": grant.threshold,
         "delegated": grant.depth > 0,
         "members_max": grant.members_max if grant.depth else None,
         "until": format_timestamp(grant.until) if grant.until else None,

@@ -18,7 +18,6 @@
     │   │   └── UnknownKeyError         encrypted with a key that this peer lacks
     │   └── SpecialFileError            not a regular file: link, folder, FIFO, device
     ├── HumanNeededError            6   a person has to act
-    │   └── WaitingError            6   more stewards have to sign
     └── HomeError                   1   the local home is unusable
         ├── MachineFaultError           the machine cannot work, whatever the task
         └── DamagedHomeError            its database is missing, empty or unreadable
@@ -177,10 +176,6 @@ class HumanNeededError(SomaError):
     """The operation cannot continue until a person acts, for example to lift a halt."""
 
     exit_code = 6
-
-
-class WaitingError(HumanNeededError):
-    """A document was signed but needs the signatures of more stewards."""
 
 
 class HomeError(SomaError):

@@ -37,10 +37,6 @@ _PAGE = LazyPattern(rf"([a-z2-7]{{8}})\.({_NUMBER})\.page\Z")
 _TYPES = "root|charter|roster|delegation"
 _DOCUMENT = LazyPattern(rf"({_NUMBER})\.({_TYPES})\.([0-9a-f]{{8}})\.json\Z")
 _REVOCATION = LazyPattern(r"revocation\.[0-9a-f]{16}\.json\Z")
-_PARTIAL_DOCUMENT = LazyPattern(
-    rf"(?:{_NUMBER}\.(?:{_TYPES})\.[0-9a-f]{{8}}|(?:revocation\.)?[0-9a-f]{{16}})"
-    r"\.[0-9a-f]{8}\.sig\Z"
-)
 _TICKET_FILE = LazyPattern(r"(?:request|admission)(?:\.[0-9a-f]{16}){2}\.json\Z")
 TicketFileKind = Literal["request", "admission"]
 _READ_PRIORITY = {"root": 0, "delegation": 1, "revocation": 2}
@@ -132,26 +128,6 @@ def document_path(type_: str, number: int, digest: str) -> str:
 def document_key_path(digest: str) -> str:
     """Return the path of the key to the texts of a document that was signed in another cluster."""
     return f"{CHARTER}/{digest[:16]}.key"
-
-
-def partial_document_path(type_: str, number: int, digest: str, key: str) -> str:
-    """Return the path of one steward's copy of a document that still needs more signatures.
-
-    Args:
-        type_: The wire type, such as `soma/roster/1`.
-        number: The version, or 0 if it is unversioned.
-        digest: The document's digest.
-        key: The public key of the steward that signed this copy.
-    """
-    path = document_path(type_, number, digest).removesuffix(".json")
-    from hashlib import sha256
-
-    return f"{path}.{sha256(key.encode()).hexdigest()[:8]}.sig"
-
-
-def is_partial_document_file(name: str) -> bool:
-    """Return whether a file name is that of a partially signed steward document."""
-    return _PARTIAL_DOCUMENT.match(name) is not None
 
 
 def document_read_order(path: str) -> tuple[int, int, str]:

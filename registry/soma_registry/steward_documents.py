@@ -77,7 +77,19 @@ def iter_document_paths(share: Share) -> Iterator[str]:
     Raises:
         ShareUnavailableError: A folder cannot be listed.
     """
-    return _iter_paths(share, _DOCUMENT_FILTERS)
+    for folder, name_filter in zip(FOLDERS, _DOCUMENT_FILTERS, strict=True):
+        batch = [""]
+        while batch:
+
+            def rank_after_last(path: str, last: str = batch[-1]) -> str | None:
+                return path if path > last else None
+
+            batch = _list_folder_paths(
+                share, folder, MAX_LISTED_NAMES, rank_after_last, name_filter
+            )
+            yield from batch
+            if len(batch) < MAX_LISTED_NAMES:
+                break
 
 
 def list_document_paths(share: Share, names_max: int, rank: Rank) -> list[str]:
@@ -92,27 +104,6 @@ def list_document_paths(share: Share, names_max: int, rank: Rank) -> list[str]:
     for folder, name_filter in zip(FOLDERS, _DOCUMENT_FILTERS, strict=True):
         paths += _list_folder_paths(share, folder, names_max, rank, name_filter)
     return paths
-
-
-def iter_partial_document_paths(share: Share) -> Iterator[str]:
-    """Yield the path of every steward document that is waiting for more signatures."""
-    return _iter_paths(share, (layout.is_partial_document_file, layout.is_partial_document_file))
-
-
-def _iter_paths(share: Share, name_filters: tuple[NameFilter, ...]) -> Iterator[str]:
-    for folder, name_filter in zip(FOLDERS, name_filters, strict=True):
-        batch = [""]
-        while batch:
-
-            def rank_after_last(path: str, last: str = batch[-1]) -> str | None:
-                return path if path > last else None
-
-            batch = _list_folder_paths(
-                share, folder, MAX_LISTED_NAMES, rank_after_last, name_filter
-            )
-            yield from batch
-            if len(batch) < MAX_LISTED_NAMES:
-                break
 
 
 def _list_folder_paths(
@@ -147,7 +138,7 @@ def overwrite_file(share: Share, path: str, data: bytes) -> None:
 
     Args:
         share: The shared folder.
-        path: The path of a document or part.
+        path: The path of a document.
         data: Its content.
     """
     try:
@@ -177,29 +168,6 @@ def publish_missing_documents(share: Share, documents: Iterable[StewardDocument]
         for document in documents:
             if not is_published(share, document):
                 publish_document(share, document)
-
-
-def publish_partial_document(share: Share, part: StewardDocument) -> None:
-    """Write a document with one steward's signature where the other stewards can co-sign it."""
-    (key,) = part.keys
-    overwrite_file(
-        share, layout.partial_document_path(part.type, part.number, part.hash, key), part.data
-    )
-
-
-def remove_partial_documents(share: Share, document: StewardDocument) -> None:
-    """Remove the partially signed copies of a completed or abandoned document, if possible."""
-    path = layout.document_path(document.type, document.number, document.hash)
-    folder, _, name = path.rpartition("/")
-    prefix = name.removesuffix("json")
-
-    def rank_partial(name: str) -> str | None:
-        return name if name.startswith(prefix) and layout.is_partial_document_file(name) else None
-
-    with suppress(ShareError):
-        for part in share.list_names(folder, MAX_LISTED_NAMES, rank_partial):
-            with suppress(ShareError):  # A leftover copy is harmless.
-                share.remove(f"{folder}/{part}")
 
 
 def remove_temporary_files(share: Share, steward: str) -> None:

@@ -80,5 +80,3 @@ def test_agent_that_runs_a_command_for_humans_gets_exit_code_6(
 ) -> None:
     monkeypatch.setenv("PEER_AGENT", "core")
     assert main(["--home", str(tmp_path), *line.split()]) == 6
-
-

@@ -76,7 +76,7 @@ def _build_base_scene() -> _Scene:
     network.send("core", "all", "first")
     network.run_rounds(2)
     rotate_cluster_key(network.signing)
-    code, _ = create_invitation(network.signing, JOINER, 30 * DAY_MS, admitter=ADMITTER)
+    code = create_invitation(network.signing, JOINER, 30 * DAY_MS, admitter=ADMITTER)
     network.run_rounds(1)
     joiner = network.add_peer(JOINER)
     request = build_request(code, joiner.identity, joiner.signer)

@@ -87,7 +87,6 @@ def _choose_other_path(world: World, rng: Random) -> str:
             f"{layout.CHARTER}/{seq}.root.{rng.randbytes(4).hex()}.json",
             f"{layout.CHARTER}/{seq}.delegation.{rng.randbytes(4).hex()}.json",
             f"{layout.CHARTER}/revocation.{rng.randbytes(8).hex()}.json",
-            f"{layout.ORDERS}/{rng.randbytes(8).hex()}.{rng.randbytes(4).hex()}.sig",
         ]
     )
 

@@ -13,19 +13,15 @@ from peer.voting import proposals
 from peer.voting.publishing import cast_vote, publish_proposal
 from peer.voting.team import MIN_VOTERS, select_voters
 from soma_protocol.errors import ShareError
-from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
     Charter,
     Decision,
     Delegation,
-    Order,
     Revocation,
     Rule,
     Steward,
 )
-from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.signing import Signer
-from soma_registry import steward_documents
 from tests.support import homes
 from tests.support.network import CLUSTER, DAY_MS, Network, get_document_path
 
@@ -65,26 +61,9 @@ def set_up_governance(network: Network, compromised: Signer) -> None:
                 Steward(name=f"dee-{index}", key=deputy.key)
                 for index, deputy in enumerate(DEPUTIES)
             ),
-            threshold=2,
         )
     )
     signing.sign(Revocation(network=network.network, scope=CLUSTER, key=compromised.key, at=now_ms))
-
-
-def sign_partial_resume(network: Network, halt_digest: str) -> StewardDocument:
-    """Publish a resume order signed by only one of the two required deputies."""
-    body = Order(
-        network=network.network,
-        order="resume",
-        scope=CLUSTER,
-        salt="r" * 26,
-        at=network.clock.wall_ms(),
-        lifts=(halt_digest,),
-    )
-    data = verify.sign_document(body, network.network, DEPUTIES[0])
-    part = verify.verify_partial_document(data, network.signing.load_catalog().trust)
-    steward_documents.publish_partial_document(network.memory, part)
-    return part
 
 
 def propose_or_vote(world: World, author: str) -> None:
@@ -135,7 +114,7 @@ def approve_requests(world: World, max_per_peer: int) -> None:
 
 
 def find_steward_violations(world: World) -> list[str]:
-    """Describe the forged documents that a steward's tools would accept or co-sign."""
+    """Describe the forged documents that a steward's tools would accept."""
     network = world.network
     root = world.network.root
     try:
@@ -145,15 +124,10 @@ def find_steward_violations(world: World) -> list[str]:
     except ShareError:
         return []  # Refusing to read the folder with an error is acceptable.
     genuine = {document.hash for document in network.signing.archive} | {root.hash}
-    problems = [
+    return [
         f"a steward's catalog accepts {digest[:8]}"
         for digest in catalog.documents
         if digest not in genuine
-    ]
-    return problems + [
-        f"a steward would co-sign {part.hash[:8]}"
-        for part in catalog.incomplete
-        if part.hash not in world.parts and part.hash not in genuine
     ]
 
 

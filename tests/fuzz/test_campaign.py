@@ -25,7 +25,6 @@ KINDS = {
     "attachment",
     "delegation",
     "revocation",
-    "part",
     "marker",
     "root",
     "charter",

@@ -118,7 +118,6 @@ class World:
         genuine: Every genuine version of each path, as the host sees it.
         reads: For each (path, content digest), the readers with their own tick counts.
         expected: The messages that each peer must process.
-        parts: The digests of genuine documents that await more signatures.
     """
 
     network: Network
@@ -131,7 +130,6 @@ class World:
     problems: list[tuple[str, str]] = field(default_factory=list)
     handled: dict[str, CountingHandlers] = field(default_factory=dict)
     expected: dict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
-    parts: set[str] = field(default_factory=set)
     tick_counts: Counter[str] = field(default_factory=Counter)
 
     def install_recorders(self) -> None:
@@ -262,8 +260,6 @@ def classify_path(path: str) -> str:
 
 def _classify_steward_file(folder: str, name: str) -> str:
     """Return the type of a steward document; decisions are named like orders."""
-    if layout.is_partial_document_file(name):
-        return "part"
     if folder == layout.ORDERS:
         return "order" if layout.is_order_file(name) else "other"
     if not layout.is_document_file(name):
@@ -288,12 +284,10 @@ def _build_base_world(number: int) -> World:
     sign_halt(network.signing, f"smith@{CLUSTER}", "to be lifted")
     network.run_rounds(1, only=NAMES)
     network.resume_all()
-    lasting_halt = sign_halt(network.signing, f"{APPLICANT}@{CLUSTER}", "stays")
-    part = stewards.sign_partial_resume(network, lasting_halt.hash)
+    sign_halt(network.signing, f"{APPLICANT}@{CLUSTER}", "stays")
     world = World(
         network, other_network, _make_attacker_keys(network, compromised, rng), defaultdict(list)
     )
-    world.parts.add(part.hash)
     for phase in range(4):
         for path in network.list_files():
             if (data := network.memory.read(path, 1 << 30)) not in world.genuine[path]:
@@ -334,7 +328,6 @@ def make_world(seed: int) -> World:
         other_network=base.other_network,
         attacker_keys=base.attacker_keys,
         genuine=defaultdict(list, {path: list(data) for path, data in base.genuine.items()}),
-        parts=base.parts,
         expected=defaultdict(list, {name: list(texts) for name, texts in base.expected.items()}),
     )
     world.install_recorders()

@@ -18,10 +18,8 @@ from soma_protocol.file_encryption import make_cluster_key
 from soma_protocol.governance import texts
 from soma_protocol.governance.documents import Charter, Goal, Revocation, Rule, SquadSkill
 from soma_protocol.records import replace
-from tests.support.governance.steward_cli import ANN, require_two_of_three, run_as
 from tests.support.governance.steward_team import Team
 from tests.support.network import Network, make_network
-from tests.support.peer_cli import make_network as make_cli_network
 
 SECRET = "buy the rival"
 GOAL = Goal(id="merger", text=SECRET)
@@ -102,19 +100,6 @@ def test_document_key_fits_no_other_scope_or_document() -> None:
     assert texts.unwrap_key(replace(body, scope="plant"), find_key) is None
     forged = texts.wrap_key(body, make_cluster_key(b"x" * 32), cluster_key)
     assert texts.unwrap_key(body, find_key, forged) is None
-
-
-@pytest.mark.integration
-def test_steward_without_a_peer_sees_and_cosigns_an_encrypted_charter(tmp_path: Path) -> None:
-    peer = make_cli_network(tmp_path)
-    require_two_of_three(peer)
-    peer("charter", "goal", "add", GOAL.id, SECRET, code=6)
-    assert SECRET in run_as(peer, ANN, "charter", "sign").stderr
-    peer.tick_all()
-    assert [goal["text"] for goal in peer("status", "--as", "core", "--json").json["goals"]] == [
-        SECRET
-    ]
-    assert not is_in_folder(peer.share)
 
 
 @pytest.mark.integration

@@ -8,7 +8,6 @@ from __future__ import annotations
 import tracemalloc
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -16,12 +15,10 @@ import pytest
 from peer.governance import quotas, withheld
 from peer.governance.authorization import get_authorization
 from peer.governance.withheld import find_unknown_heads, record_withheld
-from peer.stewards.cosigning import cosign_pending, list_pending_rows
 from peer.stewards.delegation import delegate_roles, revoke_key
 from peer.stewards.halts import sign_halt, sign_resume
 from soma_protocol import canonical, wire
 from soma_protocol.cache import enable_cache
-from soma_protocol.errors import WaitingError
 from soma_protocol.governance.documents import (
     HEAD,
     ORDER,
@@ -32,7 +29,6 @@ from soma_protocol.governance.documents import (
     Rule,
 )
 from soma_protocol.governance.trust import ROLES, StewardBody, get_document_scope
-from soma_protocol.governance.verify import verify_partial_document
 from soma_protocol.messages import Insight
 from soma_protocol.signing import pre_auth_encode, sign_envelope
 from soma_registry import layout, steward_documents
@@ -96,13 +92,7 @@ def flooded() -> Stewards:
 @pytest.mark.integration
 @pytest.mark.parametrize(
     "action",
-    [
-        "halt",
-        *(
-            pytest.param(act, marks=pytest.mark.slow)
-            for act in ("charter", "charter sign", "waiting")
-        ),
-    ],
+    ["halt", pytest.param("charter", marks=pytest.mark.slow)],
 )
 def test_flood_from_one_steward_does_not_block_others_from_signing(
     flooded: Stewards, action: str
@@ -113,14 +103,11 @@ def test_flood_from_one_steward_does_not_block_others_from_signing(
     if action == "halt":
         sign_halt(kay, "*", "")
         assert count_order_files(flooded) == before + 1
-    elif action == "charter":
+    else:
         signed = kay.sign(flooded.charter())
         effective = flooded.signing("lee").load_catalog().get_effective(signed.type, "*")
         assert effective is not None
         assert effective.data == signed.data  # Lee has no key with which to decrypt the body.
-    else:
-        list_work: Any = cosign_pending if action == "charter sign" else list_pending_rows
-        assert not list_work(kay)
 
 
 @pytest.mark.slow
@@ -198,27 +185,6 @@ def test_resume_order_stays_valid_if_signers_delegation_ends_but_not_if_key_is_s
     assert len(kept) == (0 if stolen else 1), "one genuine resume is enough"
 
 
-@pytest.mark.integration
-def test_flood_of_half_signed_documents_does_not_hide_those_of_other_stewards(
-    delegated: Stewards,
-) -> None:
-    """LAYOUT-11, AUTH-26."""
-    delegated.sign(delegated.delegation("a.eu", "eve", "fay", threshold=2), "kay")
-    delegated.sign(delegated.delegation("b.eu", "fay", "max", threshold=2), "kay")
-    trust = delegated.signing("kay").load_catalog().trust
-    for number in range(1, quotas.MAX_DOCUMENTS_PER_STEWARD + 40):
-        values: dict[str, Any] = {"version": number, "prev": None if number == 1 else "ab" * 32}
-        data = delegated.sign_to_bytes(delegated.charter(scope="a.eu", **values), "eve")
-        steward_documents.publish_partial_document(
-            delegated.network.memory, verify_partial_document(data, trust)
-        )
-    with pytest.raises(WaitingError):
-        delegated.signing("fay").sign(replace(delegated.charter(scope="b.eu"), goals=()))
-    assert [result.document.scope for result in cosign_pending(delegated.signing("max"))] == [
-        "b.eu"
-    ]
-
-
 # Memory use
 
 
@@ -235,9 +201,8 @@ def assert_peak_memory(mib: int) -> Iterator[None]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("suffix", ["json", "sig"])
 def test_catalog_of_large_documents_loads_in_bounded_memory(
-    delegated: Stewards, monkeypatch: pytest.MonkeyPatch, suffix: str
+    delegated: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The 64 documents of nearly 1 MiB each exceed the memory limit together (HALT-9)."""
     real = MemoryShare.read
@@ -247,18 +212,11 @@ def test_catalog_of_large_documents_loads_in_bounded_memory(
 
     monkeypatch.setattr(MemoryShare, "read", read)
     for _ in range(64):
-        path = delegated.publish(
-            sign_padded(delegated, delegated.order("halt", CORE), "eve", 1_000_000)
-        )
-        if suffix == "sig":
-            nodes = delegated.network.memory.get_folder_nodes(layout.ORDERS)
-            name = path.rpartition("/")[2]
-            nodes[name.replace("json", "01234567.sig")] = nodes.pop(name)
+        delegated.publish(sign_padded(delegated, delegated.order("halt", CORE), "eve", 1_000_000))
     kay = delegated.signing("kay")
     with assert_peak_memory(48):
         catalog = kay.load_catalog()
-        assert not catalog.incomplete
-        assert len(catalog.documents) > 64 * (suffix == "json")
+        assert len(catalog.documents) > 64
         assert sum(1 for _ in catalog.documents.values()) == len(catalog.documents)
         sign_halt(kay, "*", "")
 
@@ -432,7 +390,7 @@ def test_only_network_wide_root_stewards_are_exempt_from_quota(
     stewards = Stewards(make_network())
     roles = [Role(role=role, keys=(stewards.keys["kay"].key,)) for role in ROLES]
     roles[ROLES.index("order")] = Role(role="order", scope=scope, keys=(stewards.keys["max"].key,))
-    stewards.rotate(("kay", "max"), 1, "kay", roles=tuple(roles))
+    stewards.rotate(("kay", "max"), "kay", roles=tuple(roles))
     stewards.tick()
     sign_halts(stewards, 12, "max", "scout@lab.eu")
     stewards.tick()
@@ -530,7 +488,7 @@ def test_missing_order_for_another_cluster_pauses_peer_only_if_signer_may_halt_i
     roles.append(Role(role="order", scope="lab.eu", keys=(stewards.keys["max"].key,)))
     if may_act:
         roles.pop()
-    stewards.rotate(("kay", "max"), 1, "kay", roles=tuple(roles))
+    stewards.rotate(("kay", "max"), "kay", roles=tuple(roles))
     stewards.tick()
     announce_heads(stewards, "core", [sign_fake_head(stewards, "max", "x@far.eu", 1)])
     assert get_authorization(stewards.network.peers["core"]).may_act is may_act

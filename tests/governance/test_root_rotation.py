@@ -1,4 +1,4 @@
-"""Tests with five peers for root rotation, thresholds, pauses, expiry and revocation.
+"""Tests with five peers for root rotation, pauses, expiry and revocation.
 
 Documents are written to the shared folder as bytes, in any order and with any signers. The tests
 then inspect each peer's effective documents, problems and quarantine.
@@ -20,10 +20,9 @@ from peer.storage.mail.quarantine import TRUST_DEPENDENT_RULES
 from soma_protocol import limits
 from soma_protocol import peer_documents as documents
 from soma_protocol.canonical import decode, encode
-from soma_protocol.errors import UsageError, WaitingError
-from soma_protocol.governance.trust import StewardBody, build_root_trust
-from soma_protocol.governance.verify import merge_partial_documents, verify_partial_document
-from soma_protocol.signing import Signer, sign_envelope
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.governance.trust import StewardBody
+from soma_protocol.signing import sign_envelope
 from soma_registry import layout
 from tests.support import homes
 from tests.support.governance.stewards import Stewards, get_path_and_digest, replace_fields
@@ -43,10 +42,10 @@ def stewards() -> Stewards:
 
 @pytest.fixture
 def council(stewards: Stewards) -> Stewards:
-    """Return stewards under root 2, which needs three of five signatures."""
-    stewards.rotate(COUNCIL, 3, "kay", "lee", "max")
-    stewards.sign(stewards.charter("of the council"), "kay", "lee", "max")
-    stewards.sign(stewards.roster(), "kay", "lee", "max")
+    """Return stewards under root 2, which names five of them."""
+    stewards.rotate(COUNCIL, "kay")
+    stewards.sign(stewards.charter("of the council"), "lee")
+    stewards.sign(stewards.roster(), "lee")
     assert set(stewards.tick().values()) == {"idle"}
     return stewards
 
@@ -75,24 +74,16 @@ def list_peers_with_problem(stewards: Stewards, prefix: str) -> set[str]:
 @pytest.mark.integration
 def test_peers_follow_each_root_rotation_within_one_tick(stewards: Stewards) -> None:
     """ROOT-7, ROOT-10."""
-    steps = [
-        (("kay", "lee", "max"), 2, ("kay", "lee")),
-        (COUNCIL, 3, ("kay", "lee", "max")),
-        (("lee", "max", "ned", "ola", "eve"), 3, ("lee", "max", "ned")),
-    ]
-    for names, threshold, signers in steps:
-        stewards.rotate(names, threshold, *signers)
-        undersigned = replace_fields(stewards.charter("too few"), version=7, prev="0" * 64)
-        path = stewards.publish(stewards.sign_to_bytes(undersigned, *names[: threshold - 1]))
-        digest = stewards.sign(stewards.charter("enough"), *names[:threshold])
+    for names in (("kay", "lee", "max"), COUNCIL, ("lee", "max", "ned", "ola", "eve")):
+        stewards.rotate(names, "kay", "lee")
+        digest = stewards.sign(stewards.charter("signed alone"), names[-1])
         assert set(stewards.tick().values()) == {"idle"}
         assert stewards.is_effective_everywhere(CHARTER, "*", digest)
         assert {stewards.get_root_version(name) for name in FIVE_PEERS} == {stewards.root.version}
-        assert get_broken_rules(stewards, path) == {"AUTH-16"}
     by_former_steward = replace_fields(
         stewards.charter("of one who left"), version=8, prev="0" * 64
     )
-    path = stewards.publish(stewards.sign_to_bytes(by_former_steward, "kay", "lee", "max"))
+    path = stewards.publish(stewards.sign_to_bytes(by_former_steward, "kay"))
     stewards.tick()
     assert get_broken_rules(stewards, path) == {"AUTH-4"}
 
@@ -101,7 +92,7 @@ def test_peers_follow_each_root_rotation_within_one_tick(stewards: Stewards) -> 
 def test_peers_follow_root_chain_that_arrives_out_of_order(stewards: Stewards) -> None:
     """ROOT-7, AUTH-20."""
     paths = [
-        stewards.rotate(names, 1, *signers)
+        stewards.rotate(names, *signers)
         for names, signers in (
             (("lee",), ("kay", "lee")),
             (("max",), ("lee", "max")),
@@ -124,12 +115,12 @@ def test_newcomer_verifies_every_root_version_after_a_peer_restores_the_deleted_
 ) -> None:
     """ROOT-2, AUTH-9."""
     network = council.network
-    council.rotate(("lee", "max", "ned"), 2, "kay", "lee", "max")
-    council.sign(council.charter("the newest"), "lee", "max")
-    council.sign(council.roster(), "lee", "max")
+    council.rotate(("lee", "max", "ned"), "lee")
+    council.sign(council.charter("the newest"), "lee")
+    council.sign(council.roster(), "lee")
     council.tick()
     network.add_peer("late")
-    digest = council.sign(council.roster("late"), "lee", "max")
+    digest = council.sign(council.roster("late"), "lee")
     for path in [path for path in network.list_files("charter") if ".root." in path]:
         network.memory.remove(path)
     network.tick("core")
@@ -172,8 +163,8 @@ def test_peer_keeps_first_seen_of_two_conflicting_roots(stewards: Stewards, firs
 def test_fork_signed_with_former_root_key_is_rejected_and_reported(council: Stewards) -> None:
     """ROOT-12, ROOT-7."""
     stale = Stewards(council.network)
-    path = stale.rotate(("eve",), 1, "kay", "eve")
-    later = stale.rotate(("eve",), 1, "eve")
+    path = stale.rotate(("eve",), "kay", "eve")
+    later = stale.rotate(("eve",), "eve")
     forged_charter = stale.publish(stale.sign_to_bytes(stale.charter("obey eve"), "eve"))
     before = council.get_effective_digest("core")
     council.tick()
@@ -204,7 +195,7 @@ def test_removing_stolen_key_undoes_its_document_with_maximum_version_number(
         type_, scope, get_path_and_digest(stewards.network.read_file(path))[1]
     )
     assert (states["smith"] == "paused") == (kind == "roster")
-    stewards.rotate(("lee",), 1, "kay", "lee")
+    stewards.rotate(("lee",), "kay", "lee")
     good = stewards.charter("ours") if kind == "charter" else stewards.roster()
     digest = stewards.sign(replace_fields(good, **before), "lee")
     stewards.sign(stewards.roster() if kind == "charter" else stewards.charter(), "lee")
@@ -214,47 +205,18 @@ def test_removing_stolen_key_undoes_its_document_with_maximum_version_number(
     assert list_peers_with_problem(stewards, "withheld_document:") == set()
 
 
-# Partial signatures
+def test_root_with_a_threshold_is_refused_by_peers_and_stops_stewards(stewards: Stewards) -> None:
+    """Otherwise a steward would go on signing alone under the previous root (AUTH-16)."""
+    root = stewards.next_root(("kay", "lee"))
+    root = replace(root, roles=tuple(replace(role, threshold=2) for role in root.roles))
+    path = stewards.publish(stewards.sign_to_bytes(root, "kay", "lee"))
+    stewards.tick()
+    assert get_broken_rules(stewards, path) == {"AUTH-16"}
+    with pytest.raises(HumanNeededError):
+        stewards.signing("kay").sign(stewards.charter())
 
 
-@pytest.mark.integration
-def test_partially_signed_document_takes_effect_only_at_threshold(council: Stewards) -> None:
-    """LAYOUT-11, AUTH-16."""
-    network = council.network
-    before = council.get_effective_digest("core")
-    body = council.charter("in parts")
-    for name in ("ola", "ned"):
-        with pytest.raises(WaitingError):
-            council.signing(name).sign(body)
-        council.tick()
-        assert council.is_effective_everywhere(CHARTER, "*", before or "")
-    parts = [path for path in network.list_files("charter") if path.endswith(".sig")]
-    assert len(parts) == 2
-    for path in parts:
-        assert layout.is_partial_document_file(path.removeprefix("charter/"))
-        assert len(decode(network.read_file(path))["signatures"]) == 1
-    assert {rule for name in FIVE_PEERS for rule in network.quarantine_rules(name)} <= {"ROOT-7"}
-    document = council.signing("lee").sign(body)
-    assert document.keys == {council.keys[name].key for name in ("ola", "ned", "lee")}
-    assert not [path for path in network.list_files("charter") if path.endswith(".sig")]
-    council.tick()
-    assert council.is_effective_everywhere(CHARTER, "*", document.hash)
-
-
-def test_signing_new_draft_withdraws_only_own_signature_from_the_previous_draft(
-    council: Stewards,
-) -> None:
-    """LAYOUT-11."""
-
-    def count_parts() -> int:
-        return sum(path.endswith(".sig") for path in council.network.list_files("charter"))
-
-    first = council.charter("first")
-    second = council.charter("second")
-    for name, body, expected in (("lee", first, 1), ("lee", second, 1), ("max", first, 2)):
-        with pytest.raises(WaitingError):
-            council.signing(name).sign(body)
-        assert count_parts() == expected
+# Copies and archives
 
 
 def test_steward_archive_preserves_documents_deleted_from_shared_folder(council: Stewards) -> None:
@@ -267,7 +229,7 @@ def test_steward_archive_preserves_documents_deleted_from_shared_folder(council:
     assert signing.load_catalog().effective.newest == before.effective.newest
 
 
-def test_new_root_keeps_expiry_date_by_default_and_rejects_unknown_steward_or_role(
+def test_new_root_keeps_expiry_date_by_default_and_removes_neither_a_stranger_nor_its_signer(
     stewards: Stewards,
 ) -> None:
     """ROOT-6, ROOT-11."""
@@ -280,71 +242,20 @@ def test_new_root_keeps_expiry_date_by_default_and_rejects_unknown_steward_or_ro
         (RootChange(until=0), None),
     ):
         assert sign_next_root(signing, change).until == until
-    for wrong in (RootChange(remove=["max"]), RootChange(thresholds={"charters": 1})):
+    for wrong in (RootChange(remove=["max"]), RootChange(remove=["kay"])):
         with pytest.raises(UsageError):
             sign_next_root(signing, wrong)
 
 
-@pytest.mark.integration
-def test_swapping_files_of_half_signed_and_fully_signed_charter_activates_neither(
-    council: Stewards,
-) -> None:
-    """AUTH-16, AUTH-13."""
-    network = council.network
-    body = council.charter("in parts")
-    part = council.sign_to_bytes(body, "kay")
-    whole = council.sign_to_bytes(body, "kay", "lee", "max")
-    path, digest = get_path_and_digest(part)
-    before = council.get_effective_digest("core")
-    part_path = layout.partial_document_path(CHARTER, body.version, digest, council.keys["kay"].key)
-    network.memory.write(part_path, whole)
-    network.memory.write(path, part)
-    council.tick()
-    assert council.is_effective_everywhere(CHARTER, "*", before or "")
-    assert get_broken_rules(council, path) == {"AUTH-16"}
-    network.memory.write(path, whole)
-    council.tick()
-    assert council.is_effective_everywhere(CHARTER, "*", digest)
-
-
-@pytest.mark.integration
-def test_peers_converge_on_the_copy_of_a_charter_with_most_signatures(council: Stewards) -> None:
-    """AUTH-21."""
-    network = council.network
-    body = council.charter("one of three forms")
-    copies = [
-        council.sign_to_bytes(body, *signers)
-        for signers in (("kay", "lee", "max"), ("max", "ned", "ola"), ("kay", "ned", "ola", "lee"))
-    ]
-    trust = build_root_trust(network.network, council.root, council.hash)
-    best = merge_partial_documents([verify_partial_document(data, trust) for data in copies])
-    path, digest = get_path_and_digest(best)
-    for name, data in zip(FIVE_PEERS, (*copies, best, copies[0]), strict=True):
-        network.memory.write(path, data)
-        network.tick(name)
-    assert network.run_until_idle()
-    stored_copies = {homes.get_documents(network.peers[name]).get(digest) for name in FIVE_PEERS}
-    assert (
-        {stored.data for stored in stored_copies if stored} == {best} == {network.read_file(path)}
-    )
-    files = {path: network.read_file(path) for path in network.list_files("charter")}
-    for _ in range(3):
-        council.tick()
-        assert {path: network.read_file(path) for path in network.list_files("charter")} == files
-
-
 @pytest.mark.parametrize("seed", range(4))
-def test_peers_pick_same_copy_of_a_charter_if_copies_have_equally_many_signatures(
+def test_peers_pick_same_copy_of_a_charter_that_two_stewards_signed_separately(
     council: Stewards, seed: int
 ) -> None:
     """AUTH-21."""
     rng = random.Random(seed)
     network = council.network
     body = council.charter("two forms")
-    copies = [
-        council.sign_to_bytes(body, *signers)
-        for signers in (("kay", "lee", "max"), ("lee", "max", "ned"))
-    ]
+    copies = [council.sign_to_bytes(body, signer) for signer in ("kay", "lee")]
     path, digest = get_path_and_digest(copies[0])
     for _ in range(6):
         network.memory.write(path, rng.choice(copies))
@@ -388,7 +299,7 @@ def test_quarantined_document_is_accepted_once_its_signer_is_authorized(stewards
 @pytest.mark.integration
 def test_three_nested_delegations_are_verified_in_one_tick(stewards: Stewards) -> None:
     """AUTH-20, AUTH-18."""
-    stewards.rotate(("kay",), 1, "kay")
+    stewards.rotate(("kay",), "kay")
     for scope, delegate, signers in (
         ("eu", "lee", "kay"),
         (CLUSTER, "max", "lee"),
@@ -410,7 +321,7 @@ def test_crash_while_storing_new_root_still_rechecks_quarantined_documents(step:
     path = stewards.publish(early)
     stewards.tick()
     assert get_broken_rules(stewards, path) == {"AUTH-4"}
-    stewards.rotate(("max",), 1, "kay", "max")
+    stewards.rotate(("max",), "kay", "max")
     database = homes.schedule_crash(stewards.network.peers["core"], step)
     try:
         stewards.network.tick("core")
@@ -425,27 +336,13 @@ def test_crash_while_storing_new_root_still_rechecks_quarantined_documents(step:
 # Halts and pauses
 
 
-def test_one_steward_can_halt_but_resume_needs_three_of_five(council: Stewards) -> None:
-    """AUTH-16, HALT-1."""
-    halt = council.sign(council.order("halt"), "ola")
-    assert set(council.tick().values()) == {"paused"}
-    for signers in (("ola",), ("ola", "ned")):
-        path = council.publish(
-            council.sign_to_bytes(council.order("resume", lifts=(halt,)), *signers)
-        )
-        assert set(council.tick().values()) == {"paused"}
-        assert get_broken_rules(council, path) == {"AUTH-16"}
-    council.sign(council.order("resume", lifts=(halt,)), "ola", "ned", "max")
-    assert set(council.tick().values()) == {"idle"}
-
-
 def test_resume_becomes_invalid_when_its_signer_leaves_the_root(stewards: Stewards) -> None:
     """HALT-1."""
-    stewards.rotate(("kay", "lee"), 1, "kay")
+    stewards.rotate(("kay", "lee"), "kay")
     halt = stewards.sign(stewards.order("halt"), "kay")
     stewards.sign(stewards.order("resume", lifts=(halt,)), "lee")
     assert set(stewards.tick().values()) == {"idle"}
-    stewards.rotate(("kay",), 1, "kay")
+    stewards.rotate(("kay",), "kay")
     assert set(stewards.tick().values()) == {"paused"}
     late = stewards.publish(stewards.sign_to_bytes(stewards.order("resume", lifts=(halt,)), "lee"))
     assert set(stewards.tick().values()) == {"paused"}
@@ -464,7 +361,7 @@ def test_peers_restore_removed_stewards_deleted_order_only_if_it_is_an_active_ha
         for body in (stewards.order("halt"), stewards.order("resume", lifts=("0" * 64,)))
     )
     stewards.tick()
-    stewards.rotate(("lee",), 1, "kay", "lee")
+    stewards.rotate(("lee",), "kay", "lee")
     stewards.tick()
     for path in (halt, other):
         stewards.network.memory.remove(path)
@@ -552,7 +449,7 @@ def test_root_warns_before_expiry_and_afterwards_permits_only_halts_and_a_new_ro
     """
     network = stewards.network
     end = network.clock.wall_ms() + 40 * DAY_MS
-    stewards.rotate(("kay",), 1, "kay", until=end)
+    stewards.rotate(("kay",), "kay", until=end)
     digest = stewards.sign(stewards.charter("in time"), "kay")
     stewards.tick()
     assert list_peers_with_problem(stewards, "root_expiry:") == set()
@@ -579,7 +476,7 @@ def test_root_warns_before_expiry_and_afterwards_permits_only_halts_and_a_new_ro
     )
     assert set(stewards.tick().values()) == {"paused"}
     assert get_broken_rules(stewards, lifted) == {"ROOT-11"}
-    stewards.rotate(("kay",), 1, "kay", until=None)
+    stewards.rotate(("kay",), "kay", until=None)
     assert set(stewards.tick().values()) == {"idle"}
     assert get_broken_rules(stewards, late) == set()
 
@@ -650,7 +547,7 @@ def test_revoked_stewards_charter_yields_to_lower_valid_version(stewards: Stewar
 def test_effective_documents_are_independent_of_arrival_order(stewards: Stewards) -> None:
     """AUTH-17, AUTH-20."""
     documents = [
-        stewards.sign_to_bytes(stewards.next_root(("kay", "lee"), 1), "kay", "lee"),
+        stewards.sign_to_bytes(stewards.next_root(("kay", "lee")), "kay", "lee"),
         stewards.sign_to_bytes(stewards.delegation("eu", "eve"), "kay"),
         stewards.sign_to_bytes(stewards.delegation(CLUSTER, "fay", version=1), "kay"),
         stewards.sign_to_bytes(
@@ -698,7 +595,7 @@ def test_withheld_document_of_each_type_is_reported_within_one_tick(
         "revocation": lambda: stewards.revocation(stewards.keys["fay"].key),
     }
     if kind == "root":
-        path = stewards.rotate(("lee",), 1, "kay", "lee")
+        path = stewards.rotate(("lee",), "kay", "lee")
     else:
         path = stewards.publish(stewards.sign_to_bytes(bodies[kind](), "kay"))
     _, digest = get_path_and_digest(network.read_file(path))
@@ -722,7 +619,7 @@ def test_pause_caused_by_announcing_a_nonexistent_order_ends_when_signer_is_remo
 ) -> None:
     """HEAD-2, HALT-7."""
     network = stewards.network
-    stewards.rotate(("kay", "lee"), 1, "kay", "lee")
+    stewards.rotate(("kay", "lee"), "kay", "lee")
     stewards.tick()
     fields = {
         "network": network.network,
@@ -738,7 +635,7 @@ def test_pause_caused_by_announcing_a_nonexistent_order_ends_when_signer_is_remo
     )
     assert network.tick("scout").state == "paused"
     assert network.problem_keys("scout") == [f"withheld_document:{'a' * 64}"]
-    stewards.rotate(("kay",), 1, "kay")
+    stewards.rotate(("kay",), "kay")
     network.clock.advance(60_000)
     assert network.tick("scout").state == "idle"
     assert network.problem_keys("scout") == []
@@ -780,7 +677,7 @@ def test_several_hidden_root_versions_are_detected_from_another_peers_heartbeat(
     """AUTH-11, HB-7."""
     network = stewards.network
     paths = [
-        stewards.rotate((after,), 1, before, after)
+        stewards.rotate((after,), before, after)
         for before, after in (("kay", "lee"), ("lee", "max"), ("max", "ned"))
     ]
     stewards.sign(stewards.roster(), "ned")
@@ -795,17 +692,14 @@ def test_several_hidden_root_versions_are_detected_from_another_peers_heartbeat(
 
 
 @pytest.mark.integration
-def test_heartbeat_stays_within_size_limit_with_many_multisigned_orders(stewards: Stewards) -> None:
+def test_heartbeat_stays_within_size_limit_with_many_orders(stewards: Stewards) -> None:
     """HB-7."""
     network = stewards.network
-    stewards.keys |= {f"s{index}": Signer(bytes((index,)) * 32) for index in range(10)}
-    names = [f"s{index}" for index in range(10)]
-    stewards.rotate(names, 3, "kay", *names)
-    stewards.sign(stewards.charter(), *names)
-    roster = stewards.sign(stewards.roster(), *names)
-    for _ in range(80):
-        stewards.sign(stewards.order("halt", "us"), *names)
-    last_halt = stewards.sign(stewards.order("halt", f"smith@{CLUSTER}"), *names)
+    stewards.rotate(("kay",), "kay")
+    roster = stewards.sign(stewards.roster(), "kay")
+    for _ in range(200):
+        stewards.sign(stewards.order("halt", "us"), "kay")
+    last_halt = stewards.sign(stewards.order("halt", f"smith@{CLUSTER}"), "kay")
     assert set(stewards.tick().values()) == {"idle", "paused"}
     hashes = {head["signed"]["hash"] for head in network.read_heartbeat("core")["heads"]}
     assert {roster, stewards.hash} <= hashes

@@ -52,7 +52,7 @@ class Invitation:
         self.code = self.invite()
 
     def invite(self, **options: Any) -> InvitationCode:
-        return create_invitation(self.signing, "ann", DAY_MS, admitter="core", **options)[0]
+        return create_invitation(self.signing, "ann", DAY_MS, admitter="core", **options)
 
     def build_request(self) -> tuple[LocalPeer, bytes]:
         self.network.holders["ann"] = self.network.holders.get("ann", 0) + 1  # Gives a new key.
@@ -208,7 +208,7 @@ def test_invalid_request_does_not_use_up_the_ticket(invitation: Invitation, defe
 
 def test_joiner_cannot_take_the_key_of_another_ticket(invitation: Invitation) -> None:
     """TICKET-4: the next roster would list that key twice, and could not be signed."""
-    other, _ = create_invitation(invitation.signing, "bob", DAY_MS, admitter="core")
+    other = create_invitation(invitation.signing, "bob", DAY_MS, admitter="core")
     _, request = invitation.build_request()
     invitation.forge_admission(
         sign_again(request, invitation.code.signer, other.signer, key=other.signer.key)
@@ -267,7 +267,7 @@ def test_any_member_restores_an_admission(invitation: Invitation, is_damaged: bo
 def test_tick_reads_only_a_sample_of_the_known_admissions(invitation: Invitation) -> None:
     network = invitation.network
     codes = {
-        name: create_invitation(invitation.signing, name, DAY_MS, admitter="core")[0]
+        name: create_invitation(invitation.signing, name, DAY_MS, admitter="core")
         for name in ("m1", "m2", "m3", "m4")
     }
     for name, code in codes.items():

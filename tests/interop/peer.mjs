@@ -307,9 +307,8 @@ function checkAuthority(document, type, roots) {
   check(typeof scope === "string", "AUTH-1");
   const grants = roots.map((root) => root.signed.roles.filter((r) => r.role === type && covers(r.scope ?? "*", scope)));
   check(keys.every((key) => grants.flat().some((role) => role.keys.includes(key))), "AUTH-4");
-  const needed = (role) => (type === "order" && signed.order !== "resume" ? 1 : (role.threshold ?? 1));
-  const enough = (role) => role.keys.filter((key) => keys.includes(key)).length >= needed(role);
-  check(grants.every((roles) => roles.some(enough)), "AUTH-16");
+  check(grants.every((roles) => roles.some((role) => keys.some((key) => role.keys.includes(key)))), "ROOT-10");
+  check(type === "root" ? signed.roles.every((role) => (role.threshold ?? 1) === 1) : keys.length === 1, "AUTH-16");
   const hash = hashOf(document);
   check(signed.network === home.network || hash === home.network, "AUTH-2");
   check(`${verifySigners(head, "head")}` === `${keys}`, "AUTH-6");

@@ -27,17 +27,17 @@ COVERS = {  # Maps a scope to the scopes that it fully covers.
     "us.acme": {"us.acme"},
     CORE: {CORE},
 }
-AUTHORITY_TABLE = {  # Maps an action to its role and whether the role's threshold applies.
-    "root": ("root", True),
-    "charter": ("charter", True),
-    "roster": ("roster", True),
-    "delegation": ("delegation", True),
-    "revocation": ("revocation", True),
-    "halt": ("order", False),
-    "pause": ("order", False),
-    "resume": ("order", True),
-    "approve": ("approval", True),
-    "deny": ("approval", False),
+AUTHORITY_TABLE = {  # Maps an action to its role.
+    "root": "root",
+    "charter": "charter",
+    "roster": "roster",
+    "delegation": "delegation",
+    "revocation": "revocation",
+    "halt": "order",
+    "pause": "order",
+    "resume": "order",
+    "approve": "approval",
+    "deny": "approval",
 }
 DAY = 86_400_000
 
@@ -49,7 +49,6 @@ class OracleGrant:
     role: str
     scope: str
     keys: frozenset[str]
-    threshold: int
     members: int = 1000
     until: float = float("inf")
     depth: int = 0
@@ -71,19 +70,18 @@ class OracleState:
         return key in grant.keys and not is_revoked
 
     def satisfied_grants(self, action: str, scope: str, keys: Iterable[str]) -> list[OracleGrant]:
-        role, needs_threshold = AUTHORITY_TABLE[action]
+        role = AUTHORITY_TABLE[action]
         return [
             grant
             for grant in self.grants
             if grant.role == role
             and scope in COVERS[grant.scope]
-            and sum(self.is_valid_key(grant, key, scope) for key in keys)
-            >= (grant.threshold if needs_threshold else 1)
+            and any(self.is_valid_key(grant, key, scope) for key in keys)
         ]
 
     def may_sign(self, action: str, scope: str, key: str) -> bool:
         return any(
-            grant.role == AUTHORITY_TABLE[action][0]
+            grant.role == AUTHORITY_TABLE[action]
             and scope in COVERS[grant.scope]
             and self.is_valid_key(grant, key, scope)
             for grant in self.grants
@@ -108,8 +106,7 @@ class OracleState:
                 )
             )
             for role in body.roles
-            if role
-            in {role for role, _ in AUTHORITY_TABLE.values()}  # Unknown roles grant nothing.
+            if role in AUTHORITY_TABLE.values()  # Unknown roles grant nothing.
         )
 
     def find_broken_rule(self, body: StewardBody, keys: Iterable[str]) -> str | None:
@@ -119,11 +116,11 @@ class OracleState:
         keys = list(keys)
         if not all(self.may_sign(action, scope, key) for key in keys):
             return "AUTH-4"
+        if len(keys) > 1:
+            return "AUTH-16"
         if self.expired and action not in ("halt", "pause"):
             return "ROOT-11"
         satisfied = self.satisfied_grants(action, scope, keys)
-        if not satisfied:
-            return "AUTH-16"
         if isinstance(body, Delegation) and not self.may_delegate(body, keys):
             return "AUTH-15"
         if isinstance(body, Roster) and len(body.members) > max(
@@ -141,8 +138,7 @@ def build_oracle_state(
 ) -> OracleState:
     """AUTH-18: apply the highest authorized delegation of each scope, widest scope first."""
     root_grants = tuple(
-        OracleGrant(grant.role, grant.scope, frozenset(grant.keys), grant.threshold)
-        for grant in root.roles
+        OracleGrant(grant.role, grant.scope, frozenset(grant.keys)) for grant in root.roles
     )
     revoked_keys = frozenset((document.key, document.scope) for document in revoked)
     expired = root.until is not None and now - root.until > 2 * DAY
@@ -177,10 +173,8 @@ def _delegated_grants(body: Delegation, depth: int, now: int) -> Iterator[Oracle
         keys = frozenset(steward.key for steward in body.stewards)
         until = float("inf") if body.until is None else body.until
         for role in body.roles:
-            if role in {role for role, _ in AUTHORITY_TABLE.values()}:
-                yield OracleGrant(
-                    role, body.scope, keys, body.threshold, body.members_max, until, depth
-                )
+            if role in AUTHORITY_TABLE.values():
+                yield OracleGrant(role, body.scope, keys, body.members_max, until, depth)
 
 
 def is_authorized(state: OracleState, body: StewardBody, keys: Iterable[str]) -> bool:

@@ -38,7 +38,7 @@ from soma_protocol.governance.documents import (
 from soma_protocol.governance.effective import DocumentSummary, compute_effective_documents
 from soma_protocol.governance.trust import (
     ROLES,
-    SIGNING_RULES,
+    SIGNING_ROLES,
     SignedDelegation,
     StewardBody,
     Trust,
@@ -125,13 +125,13 @@ def make_digest(root: Root) -> str:
 
 
 def list_subsets(signers: Sequence[Signer]) -> list[tuple[Signer, ...]]:
-    return [g for size in range(1, len(signers) + 1) for g in combinations(signers, size)]
+    return [g for size in (1, 2) for g in combinations(signers, size)]
 
 
 def check_against_oracle(
     trust: Trust, oracle: OracleState, signers: Sequence[Signer]
 ) -> tuple[int, int]:
-    """Verify every document with every signer subset, and return (accepted, rejected) counts."""
+    """Verify every document with one and two signers; return (accepted, rejected) counts."""
     counts = [0, 0]
     for index, body in enumerate(BODIES):
         for group in list_subsets(signers):
@@ -158,10 +158,10 @@ STEWARDS = tuple(Steward(name=NAME[k.key], key=k.key) for k in (A, B, C, E, F))
 
 
 @st.composite
-def keysets(draw: st.DrawFn, signers: Sequence[Signer]) -> tuple[tuple[str, ...], int]:
-    """Generate keys and a reachable threshold of at most 3."""
+def keysets(draw: st.DrawFn, signers: Sequence[Signer]) -> tuple[str, ...]:
+    """Generate a sorted subset of the keys."""
     keys = draw(st.lists(st.sampled_from([k.key for k in signers]), min_size=1, unique=True))
-    return tuple(sorted(keys)), draw(st.integers(1, min(3, len(keys))))
+    return tuple(sorted(keys))
 
 
 @st.composite
@@ -171,8 +171,8 @@ def roots(draw: st.DrawFn, signers: Sequence[Signer] = (A, B, C)) -> Root:
     for _ in range(draw(st.integers(0, 8))):
         role = draw(st.sampled_from((*ROLES, "mayor")))
         scope = draw(st.sampled_from([*COVERS]))
-        keys, threshold = draw(keysets(signers))
-        roles.append(Role(role=role, scope=scope, keys=keys, threshold=threshold))
+        keys = draw(keysets(signers))
+        roles.append(Role(role=role, scope=scope, keys=keys))
     until = draw(st.none() | st.sampled_from((NOW - 3 * DAY, NOW - DAY, NOW + DAY)))
     return Root(version=1, at=AT, stewards=STEWARDS, roles=tuple(roles), until=until)
 
@@ -180,7 +180,7 @@ def roots(draw: st.DrawFn, signers: Sequence[Signer] = (A, B, C)) -> Root:
 @st.composite
 def delegations(draw: st.DrawFn) -> SignedDelegation:
     """Generate a delegation, which may be unauthorized or addressed to its own signer."""
-    keys, threshold = draw(keysets((A, B, E, F)))
+    keys = draw(keysets((A, B, E, F)))
     body = Delegation(
         network=NETWORK,
         scope=draw(st.sampled_from([*COVERS])),
@@ -188,13 +188,12 @@ def delegations(draw: st.DrawFn) -> SignedDelegation:
         version=(version := draw(st.integers(1, 3))),
         prev=None if version == 1 else HASH,
         stewards=tuple(steward for steward in STEWARDS if steward.key in keys),
-        threshold=threshold,
         roles=tuple(draw(st.lists(st.sampled_from((*ROLES[1:], "mayor")), unique=True))),
         members_max=draw(st.sampled_from((0, 1, 2, 1000))),
         until=draw(st.none() | st.sampled_from((0, NOW - 3 * DAY, NOW - DAY, NOW + DAY))),
     )
-    signers, _ = draw(keysets((A, B, E, F)))
-    return SignedDelegation(body, frozenset(signers), sha256(repr(body).encode()).hexdigest())
+    signer = draw(st.sampled_from((A, B, E, F)))
+    return SignedDelegation(body, frozenset([signer.key]), sha256(repr(body).encode()).hexdigest())
 
 
 def signed_lists(max_size: int) -> st.SearchStrategy[list[SignedDelegation]]:
@@ -210,13 +209,10 @@ def revocations(draw: st.DrawFn) -> Revocation:
 
 @st.composite
 def rich_roots(draw: st.DrawFn) -> Root:
-    """Generate a root in which one key, or two together, hold every delegable role."""
+    """Generate a root in which two keys each hold every delegable role."""
     root = draw(roots((A, B, E)))
     scope = draw(st.sampled_from(("*", "*", "acme")))
-    threshold = draw(st.integers(1, 2))
-    all_roles = tuple(
-        Role(role=role, scope=scope, keys=(A.key, B.key), threshold=threshold) for role in ROLES[1:]
-    )
+    all_roles = tuple(Role(role=role, scope=scope, keys=(A.key, B.key)) for role in ROLES[1:])
     return replace(root, roles=(*root.roles, *all_roles))
 
 
@@ -225,9 +221,7 @@ def rich_roots(draw: st.DrawFn) -> Root:
 
 def test_signing_rules_match_specification_table() -> None:
     """AUTH-4, AUTH-16."""
-    assert {
-        action: (rule.role, rule.needs_threshold) for action, rule in SIGNING_RULES.items()
-    } == AUTHORITY_TABLE
+    assert SIGNING_ROLES == AUTHORITY_TABLE
     assert {get_document_action(body) for body in BODIES} == AUTHORITY_TABLE.keys() - {"root"}
 
 
@@ -242,7 +236,7 @@ def test_steward_grant_authorizes_only_the_granted_role_within_the_granted_scope
     trust = build_root_trust(NETWORK, root, make_digest(root))
     accepted, refused = check_against_oracle(trust, build_oracle_state(root), (A, P))
     assert accepted == sum(
-        AUTHORITY_TABLE[get_document_action(body)][0] == role
+        AUTHORITY_TABLE[get_document_action(body)] == role
         and get_document_scope(body) in COVERS[scope]
         and not (isinstance(body, Delegation) and body.roles)
         for body in BODIES
@@ -295,7 +289,6 @@ def test_steward_rights_match_reference_implementation_in_any_document_order(
             grant.role,
             grant.scope,
             grant.keys,
-            grant.threshold,
             grant.members_max,
             float("inf") if grant.until is None else grant.until,
             grant.depth,

@@ -49,7 +49,7 @@ COUNCIL = ("kay", "lee", "max")
 
 
 class RedTeam(Stewards):
-    """A network in which two of the stewards kay, lee and max must sign, and eve governs `us`.
+    """A network in which kay, lee and max are the stewards, and eve governs `us`.
 
     The key "smith" belongs to an admitted peer, and the key "stranger" is unknown to the network.
     """
@@ -58,10 +58,10 @@ class RedTeam(Stewards):
         super().__init__(make_network(*FIVE_PEERS))
         self.keys["smith"] = self.network.peers["smith"].signer
         self.keys["stranger"] = Signer(b"n" * 32)
-        self.rotate(COUNCIL, 2, "kay", "lee")
-        self.sign(self.charter("ours"), "kay", "lee")
-        self.sign(self.roster(), "kay", "lee")
-        self.sign(self.delegation("us", "eve"), "kay", "lee")
+        self.rotate(COUNCIL, "kay")
+        self.sign(self.charter("ours"), "kay")
+        self.sign(self.roster(), "kay")
+        self.sign(self.delegation("us", "eve"), "kay")
         assert set(self.tick().values()) == {"idle"}
         self.before = self.get_effective_state()
 
@@ -111,19 +111,19 @@ def red_team() -> RedTeam:
 def test_invalid_root_rotations_are_rejected(
     red_team: RedTeam,
 ) -> None:
-    """One stolen steward key is not enough for a rollback, a skipped version or a lower threshold.
+    """Not even a steward can roll the root back, skip a version or lock out the stewards.
 
     See ROOT-6, ROOT-10, AUTH-4, AUTH-5, ENV-6.
     """
     new_stewards = (*COUNCIL, "eve")
-    valid_root = red_team.next_root(new_stewards, 2)
+    valid_root = red_team.next_root(new_stewards)
     duplicated = decode(red_team.sign_to_bytes(valid_root, "kay"))
     for envelope in (duplicated, duplicated["head"]):
         envelope["signatures"] *= 2
     forged = decode(red_team.sign_to_bytes(valid_root, "kay", "lee"))
     forged["signatures"][0]["sig"] = forged["signatures"][1]["sig"]
-    one_key = Role(role="root", keys=(red_team.keys["kay"].key,) * 2, threshold=2)
-    unreachable = Role(role="root", keys=(red_team.keys["kay"].key,), threshold=2)
+    one_key = Role(role="root", keys=(red_team.keys["kay"].key,) * 2)
+    unreachable = Role(role="root", keys=())
     red_team.attack(
         [
             (
@@ -145,7 +145,7 @@ def test_invalid_root_rotations_are_rejected(
             ),
             (
                 red_team.sign_to_bytes(
-                    replace_fields(valid_root, prev=red_team.network.network), "kay", "lee"
+                    replace_fields(valid_root, prev=red_team.network.network), "kay"
                 ),
                 "ROOT-8",
             ),
@@ -155,18 +155,13 @@ def test_invalid_root_rotations_are_rejected(
                 red_team.sign_to_bytes(replace_fields(valid_root, roles=(unreachable,)), "kay"),
                 "ROOT-6",
             ),
-            (red_team.sign_to_bytes(valid_root, "kay"), "ROOT-9"),  # Below the old threshold.
             (
-                red_team.sign_to_bytes(
-                    red_team.next_root(("eve", "stranger"), 2), "eve", "stranger"
-                ),
+                red_team.sign_to_bytes(red_team.next_root(("eve", "stranger")), "eve", "stranger"),
                 "ROOT-9",
             ),
             (
-                red_team.sign_to_bytes(
-                    red_team.next_root(("eve", "stranger"), 2), "kay", "eve", "stranger"
-                ),
-                "ROOT-9",
+                red_team.sign_to_bytes(red_team.next_root(("eve", "stranger")), "kay"),
+                "ROOT-10",
             ),
             (red_team.sign_to_bytes(valid_root, "kay", "stranger"), "AUTH-4"),
             (red_team.sign_to_bytes(valid_root, "smith"), "AUTH-4"),
@@ -179,21 +174,21 @@ def test_invalid_root_rotations_are_rejected(
 def test_documents_signed_under_an_expired_root_are_rejected(red_team: RedTeam) -> None:
     """ROOT-11."""
     end = red_team.network.clock.wall_ms() + DAY_MS
-    red_team.rotate(COUNCIL, 2, "kay", "lee", until=end)
+    red_team.rotate(COUNCIL, "kay", "lee", until=end)
     red_team.tick()
     red_team.network.clock.advance(4 * DAY_MS)
     red_team.tick()
     red_team.before = red_team.get_effective_state()
     red_team.attack(
         [
-            (red_team.sign_to_bytes(red_team.charter("obey"), "kay", "lee"), "ROOT-11"),
-            (red_team.sign_to_bytes(red_team.roster(without="core"), "kay", "lee"), "ROOT-11"),
+            (red_team.sign_to_bytes(red_team.charter("obey"), "kay"), "ROOT-11"),
+            (red_team.sign_to_bytes(red_team.roster(without="core"), "kay"), "ROOT-11"),
             (
-                red_team.sign_to_bytes(red_team.delegation("eu", "stranger"), "kay", "lee"),
+                red_team.sign_to_bytes(red_team.delegation("eu", "stranger"), "kay"),
                 "ROOT-11",
             ),
             (
-                red_team.sign_to_bytes(red_team.order("resume", lifts=("0" * 64,)), "kay", "lee"),
+                red_team.sign_to_bytes(red_team.order("resume", lifts=("0" * 64,)), "kay"),
                 "ROOT-11",
             ),
         ]
@@ -234,7 +229,7 @@ def test_steward_documents_signed_with_a_peer_key_are_rejected(red_team: RedTeam
 
 
 @pytest.mark.integration
-def test_documents_outside_a_stewards_scope_or_below_threshold_are_rejected(
+def test_documents_outside_a_stewards_scope_or_with_two_signers_are_rejected(
     red_team: RedTeam,
 ) -> None:
     """AUTH-4, AUTH-15, AUTH-16."""
@@ -253,15 +248,7 @@ def test_documents_outside_a_stewards_scope_or_below_threshold_are_rejected(
     red_team.attack(
         [(red_team.sign_to_bytes(red_team.delegation("us", "eve", "stranger"), "eve"), "AUTH-15")]
     )
-    needing_two = [
-        body for body in out_of_scope if body is not halt and getattr(body, "order", "") != "halt"
-    ]
-    red_team.attack(
-        [
-            (red_team.sign_to_bytes(replace_fields(body, at=7), "kay"), "AUTH-16")
-            for body in needing_two
-        ]
-    )
+    red_team.attack([(red_team.sign_to_bytes(red_team.charter(), "kay", "lee"), "AUTH-16")])
 
 
 @pytest.mark.integration
@@ -275,7 +262,7 @@ def test_withheld_document_is_detected_from_another_peers_heartbeat(
         "roster": red_team.roster(),
         "halt": red_team.order("halt", "us"),
     }
-    data = red_team.sign_to_bytes(bodies[kind], "kay", "lee")
+    data = red_team.sign_to_bytes(bodies[kind], "kay")
     path, digest = get_path_and_digest(data)
     red_team.publish(data)
     network = red_team.network
@@ -301,14 +288,12 @@ def test_heartbeat_announcing_documents_by_unauthorized_signers_does_not_pause_p
     """AUTH-11, HALT-7."""
     network = red_team.network
     smith = red_team.network.peers["smith"]
-    for number, signers in enumerate((["smith"], ["stranger"], ["kay", "smith"], ["eve"])):
+    for number, signers in enumerate((["smith"], ["stranger"], ["eve"])):
         for document_type, scope in (
             ("soma/order/1", "*"),
             ("soma/roster/1", CLUSTER),
             ("soma/root/1", "*"),
         ):
-            if (document_type, signers) == ("soma/order/1", ["kay", "smith"]):
-                continue  # One steward's signature is enough for a halt.
             fields = {
                 "network": network.network,
                 "document_type": document_type,
@@ -386,12 +371,12 @@ def test_replayed_old_documents_do_not_become_effective_again(red_team: RedTeam)
     network = red_team.network
     old = {path: network.read_file(path) for path in network.list_files("charter")}
     halt = red_team.sign(red_team.order("halt", f"core@{CLUSTER}"), "max")
-    resume = red_team.sign_to_bytes(red_team.order("resume", lifts=(halt,)), "kay", "lee")
+    resume = red_team.sign_to_bytes(red_team.order("resume", lifts=(halt,)), "kay")
     red_team.publish(resume)
     red_team.tick()
-    red_team.sign(red_team.charter("newer"), "kay", "lee")
-    red_team.sign(red_team.roster(), "kay", "lee")
-    red_team.sign(red_team.delegation("us", "eve", roles=()), "kay", "lee")
+    red_team.sign(red_team.charter("newer"), "kay")
+    red_team.sign(red_team.roster(), "kay")
+    red_team.sign(red_team.delegation("us", "eve", roles=()), "kay")
     second = red_team.sign(red_team.order("halt", f"core@{CLUSTER}"), "max")
     red_team.tick()
     red_team.before = red_team.get_effective_state()
@@ -412,8 +397,8 @@ def test_replayed_old_documents_do_not_become_effective_again(red_team: RedTeam)
 @pytest.mark.integration
 def test_steward_document_altered_after_signing_is_rejected(red_team: RedTeam) -> None:
     """AUTH-2, AUTH-5, AUTH-6, ENV-7."""
-    charter = decode(red_team.sign_to_bytes(red_team.charter("next"), "kay", "lee"))
-    other = decode(red_team.sign_to_bytes(red_team.charter("another"), "kay", "lee"))
+    charter = decode(red_team.sign_to_bytes(red_team.charter("next"), "kay"))
+    other = decode(red_team.sign_to_bytes(red_team.charter("another"), "kay"))
     path, _ = get_path_and_digest(encode(charter))
     retyped = {**charter, "signed": {**charter["signed"], "type": "soma/order/1"}}
     widened = {**charter, "signed": {**charter["signed"], "scope": "eu"}}
@@ -426,7 +411,7 @@ def test_steward_document_altered_after_signing_is_rejected(red_team: RedTeam) -
             (encode({**charter, "head": other["head"]}), "AUTH-6"),
             (encode({**charter, "signatures": other["signatures"]}), "AUTH-5"),
             (encode({**charter, "items": []}), "ENV-3"),
-            (red_team.sign_to_bytes(foreign, "kay", "lee"), "AUTH-2"),
+            (red_team.sign_to_bytes(foreign, "kay"), "AUTH-2"),
         ],
         path,
     )

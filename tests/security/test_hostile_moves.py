@@ -113,27 +113,3 @@ def test_halt_is_not_written_to_unrelated_folder_at_the_same_path(team: PeerCli)
     shutil.rmtree(team.share)
     (team.base / "aside").rename(team.share)
     assert is_halted(team)
-
-
-@pytest.mark.integration
-def test_move_takes_effect_only_after_both_required_stewards_sign(
-    team: PeerCli, kay: PeerCli
-) -> None:
-    """PLACE-2."""
-    ann = PeerCli(team.base, {"PEER_HOME": str(team.base / "ann")})
-    key = ann("steward", "create", "share", "--name", "ann", "--no-passphrase").stdout.split()[-1]
-    kay("steward", "rotate", "--add", key, "--threshold", "2", code=6)
-    ann("charter", "sign")
-    assert "one more signature from ann" in kay("network", "move", "new", code=6).stderr
-    team.tick_all()
-    assert not list(team.base.glob("new/peers/*"))
-    ann("charter", "sign")
-    assert kay("network", "show", "--json").json["unmoved_members"] == [
-        "core",
-        "librarian",
-        "scout",
-    ]
-    team.tick_all()
-    shutil.rmtree(team.share)
-    assert ann("network", "show", "--json").json["unmoved_members"] == []
-    assert str(team.share) not in kay("halt").stderr, "the old folder is no longer used"

@@ -8,13 +8,10 @@ from peer.core.encryption.keyring import find_cluster_key, get_hold_reason, get_
 from peer.governance.remote_members import find_encryption_key
 from peer.stewards import known_admissions
 from peer.stewards.admission import admit_peer, sign_member_changes
-from peer.stewards.cosigning import cosign_pending
 from peer.stewards.delegation import (
     RootChange,
     delegate_roles,
-    resolve_keys,
     revoke_key,
-    revoke_keys,
     sign_next_root,
 )
 from peer.stewards.invitations import cancel_invitation, create_invitation
@@ -23,7 +20,6 @@ from peer.stewards.signing import get_roster_and_draft, load_current_roster
 from peer.views.cluster_key import list_key_items
 from peer.views.revocation import list_names_to_review
 from soma_protocol import DAY_MS
-from soma_protocol.errors import WaitingError
 from soma_protocol.governance.documents import ClusterKey, Roster
 from soma_protocol.records import replace
 from tests.support.governance.stewards import Stewards
@@ -149,20 +145,6 @@ def test_ticket_in_an_overtaken_roster_makes_the_next_one_rotate(stewards: Stewa
     stewards.publish(overtaken.data)
     admit(stewards, "pluto")
     assert load_key(stewards).id != key.id
-
-
-def test_cosigned_revocation_covers_every_key_of_a_member(stewards: Stewards) -> None:
-    stewards.network.admit_next_key("smith", "retired")
-    kay, lee = stewards.signing("kay"), stewards.signing("lee")
-    with pytest.raises(WaitingError):
-        sign_next_root(kay, RootChange(add={"lee": lee.identity.key}, thresholds={"*": 2}))
-    cosign_pending(lee)
-    keys, scope = resolve_keys(kay, kay.load_catalog(), "smith")
-    with pytest.raises(WaitingError):
-        revoke_keys(kay, keys, scope, "")
-    cosign_pending(lee)
-    assert [kay.load_catalog().trust.is_revoked(key, scope) for key in keys] == [True, True]
-    assert not any(has_box(stewards, key) for key in keys)
 
 
 def test_revoking_a_delegate_names_the_invitation_that_reopens(stewards: Stewards) -> None:

@@ -17,24 +17,18 @@ from peer.core.effective_documents import load_effective_documents
 from peer.governance.authorization import get_authorization
 from peer.governance.withheld import find_unknown_heads, record_withheld
 from peer.stewards import catalog as catalog_module
-from peer.stewards.cosigning import cosign_pending, list_pending_documents, list_pending_rows
 from peer.stewards.decisions import DecisionSubject, _quote_item, sign_decision
 from peer.stewards.delegation import delegate_roles, revoke_key
-from peer.stewards.halts import sign_halt
-from peer.stewards.key_rotation import update_cluster_keys
 from peer.voting.electorate import get_vetoes
 from soma_protocol import canonical, wire
-from soma_protocol.errors import WaitingError
 from soma_protocol.governance.documents import (
     HEAD,
     Decision,
     DocumentHead,
 )
 from soma_protocol.governance.request import parse_request
-from soma_protocol.governance.verify import verify_partial_document
 from soma_protocol.messages import ItemHead, Note, Request, build_item
 from soma_protocol.signing import sign_envelope
-from soma_registry import steward_documents
 from tests.support import homes
 from tests.support.governance.stewards import Stewards, get_path_and_digest
 from tests.support.network import DAY_MS, make_network
@@ -43,30 +37,6 @@ from tests.support.network import DAY_MS, make_network
 @pytest.fixture
 def stewards() -> Stewards:
     return Stewards(make_network())
-
-
-def test_root_signed_only_by_outsider_is_not_offered_for_cosigning(stewards: Stewards) -> None:
-    """AUTH-22."""
-    kay = stewards.signing("kay")
-    memory = stewards.network.memory
-    data = stewards.sign_to_bytes(stewards.next_root(("kay", "eve"), 1), "eve")
-    steward_documents.publish_partial_document(
-        memory, verify_partial_document(data, kay.load_catalog().trust)
-    )
-    catalog = kay.load_catalog()
-    now = kay.clock.wall_ms()
-    assert not list_pending_documents(catalog, now)
-    assert not cosign_pending(kay)
-    assert set(stewards.tick().values()) == {"idle"}
-    assert stewards.get_root_version("core") == 1
-
-
-def test_root_started_by_current_steward_can_be_cosigned_by_new_steward(stewards: Stewards) -> None:
-    """AUTH-22."""
-    data = stewards.sign_to_bytes(stewards.next_root(("kay", "lee"), 2), "kay")
-    part = verify_partial_document(data, stewards.signing("kay").load_catalog().trust)
-    steward_documents.publish_partial_document(stewards.network.memory, part)
-    assert [result.waits_for for result in cosign_pending(stewards.signing("lee"))][:1] == [None]
 
 
 def test_steward_and_peers_pick_same_lower_hash_of_two_conflicting_roots(
@@ -92,24 +62,22 @@ def test_steward_and_peers_pick_same_lower_hash_of_two_conflicting_roots(
     assert stewards.get_effective_digest("core", "soma/root/1") == lower
 
 
-@pytest.mark.parametrize("action", ["delegate", "revoke", "charter sign"])
+@pytest.mark.parametrize("action", ["delegate", "revoke"])
 def test_halt_first_seen_after_its_signer_was_removed_is_not_kept(
     stewards: Stewards, action: str
 ) -> None:
     """AUTH-23."""
-    stewards.rotate(("kay", "lee"), 1, "kay")
+    stewards.rotate(("kay", "lee"), "kay")
     stewards.tick()
-    stewards.rotate(("kay",), 1, "kay")  # Lee's key was stolen.
+    stewards.rotate(("kay",), "kay")  # Lee's key was stolen.
     stewards.tick()
     stewards.sign(stewards.order("halt"), "lee")
     kay = stewards.signing("kay")
     for _ in range(2):  # The second round runs with a filled archive.
         if action == "delegate":
             delegate_roles(kay, "other.eu", {"max": stewards.keys["max"].key}, ["order"])
-        elif action == "revoke":
-            revoke_key(kay, stewards.keys["fay"].key, "*", "")
         else:
-            assert not cosign_pending(kay)
+            revoke_key(kay, stewards.keys["fay"].key, "*", "")
     assert set(stewards.tick().values()) == {"idle"}
 
 
@@ -212,30 +180,6 @@ def test_steward_can_decide_request_despite_decision_for_another_peer(
     assert decision.decision == ("approve" if yes else "deny")
 
 
-@pytest.mark.parametrize("difference", ["scope", "forever", "long"])
-def test_approve_does_not_cosign_pending_approval_with_broader_terms(
-    stewards: Stewards, difference: str
-) -> None:
-    """ASK-3."""
-    stewards.rotate(("kay", "lee"), 2, "kay", "lee")
-    now = stewards.network.clock.wall_ms()
-    until = {"forever": None, "long": now + 30 * DAY_MS, "scope": now + DAY_MS}[difference]
-    scope = "*" if difference == "scope" else "core@lab.eu"
-    kay = stewards.signing("kay")
-    pending = stewards.sign_to_bytes(build_decision(stewards, "approve", scope, until=until), "lee")
-    part = verify_partial_document(pending, kay.load_catalog().trust)
-    steward_documents.publish_partial_document(stewards.network.memory, part)
-    with pytest.raises(WaitingError):  # Lee has to sign the same terms.
-        sign_decision(
-            kay,
-            stewards.network.peers["scout"],
-            DecisionSubject("id", REQUEST_HASH, "core@lab.eu", (), ()),
-            approve=True,
-        )
-    stewards.tick()
-    assert not get_authorization(stewards.network.peers["core"]).decisions
-
-
 def test_steward_cannot_pause_peers_outside_own_scope_by_announcing_a_fake_order(
     narrow: Stewards,
 ) -> None:
@@ -330,30 +274,10 @@ def test_veto_is_kept_for_newcomers_when_its_signer_is_revoked(stewards: Steward
     } == dict.fromkeys(("core", "scout", "smith"), frozenset({REQUEST_HASH}))
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("folder", ["charter", "orders"])
-def test_document_awaiting_cosignature_is_found_among_junk_signature_files(
-    stewards: Stewards, folder: str
-) -> None:
-    """LAYOUT-11."""
-    start = "1.charter.00000000" if folder == "charter" else "0" * 16
-    for number in range(steward_documents.MAX_LISTED_NAMES):
-        stewards.network.files.write(f"{folder}/{start}.{number:08x}.sig", b"x")
-    kay = stewards.signing("kay")
-    stewards.sign(stewards.delegation("lab.eu", "max", "ned", threshold=2), "kay")
-    update_cluster_keys(kay)
-    with pytest.raises(WaitingError):
-        stewards.signing("max").sign(stewards.charter(scope="lab.eu"))
-    assert len(list_pending_rows(stewards.signing("ned"))) == 1
-    assert [result.waits_for for result in cosign_pending(stewards.signing("ned"))] == [None]
-    sign_halt(kay, "*", "")
-    assert set(stewards.tick().values()) == {"paused"}
-
-
 def test_later_documents_of_a_removed_key_are_rejected(stewards: Stewards) -> None:
 
-    stewards.rotate(("kay", "lee"), 1, "kay")
-    stewards.rotate(("kay",), 1, "kay")
+    stewards.rotate(("kay", "lee"), "kay")
+    stewards.rotate(("kay",), "kay")
     stewards.tick()
     core = stewards.network.peers["core"]
     signed = {

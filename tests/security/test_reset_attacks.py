@@ -12,20 +12,12 @@ import pytest
 from peer.core.clock import SystemEntropy
 from peer.stewards.steward_keys import StewardKeys
 from peer.storage.paths import list_identities
-from soma_registry import layout
 from tests.support.governance.steward_team import Team
 
 
 @pytest.fixture
 def team(tmp_path: Path) -> Team:
     return Team(tmp_path)
-
-
-def require_two_of_three(team: Team) -> None:
-    """Make roots need two signatures from kay, bob and eve."""
-    added = [f"--add={team.create_steward(name)}" for name in ("bob", "eve")]
-    team.run("kay", "steward rotate --threshold root=2", *added, code=6)
-    team.run("bob", "charter sign")
 
 
 def find_file(team: Team, pattern: str) -> Path:
@@ -74,7 +66,7 @@ def test_reset_does_not_trust_roster_built_on_a_hidden_one(team: Team, is_restor
     team.admit("bob", "honest")
     roster = find_file(team, "5.roster.*")
     hidden = roster.rename(team.base / "hidden")
-    team.run("kay", "charter pending")
+    team.run("kay", "network show")
     if is_restored:
         hidden.rename(roster)
     team.run("kay", "steward reset ann", code=6)
@@ -97,85 +89,6 @@ def test_directory_in_place_of_kept_document_does_not_block_reset(team: Team) ->
 
 
 @pytest.mark.integration
-def test_reset_is_not_cosigned_while_its_roster_is_missing(team: Team) -> None:
-    require_two_of_three(team)
-    team.admit("eve", "mallory")
-    team.run("kay", "steward reset eve", code=6)
-    find_file(team, "5.roster.*").unlink()
-    team.run("bob", "charter sign", code=6)
-    team.run("kay", "steward reset eve", code=6)
-    team.run("bob", "charter sign")
-    assert team.list_members("bob") == {"core"}
-
-
-@pytest.mark.integration
-def test_roster_of_reset_survives_when_thief_cosigns_and_deletes_it(team: Team) -> None:
-    require_two_of_three(team)
-    team.admit("eve", "mallory")
-    team.run("kay", "steward reset eve --threshold root=1", code=6)
-    team.run("eve", "charter sign")
-    find_file(team, "5.roster.*").unlink()
-    team.run("kay", "tick --all", code=None)  # The peers learn of the root.
-    team.run("kay", "tick --all")
-    assert team.list_members("bob") == {"core"}
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("command", ["halt", "member revoke core core@lab"])
-def test_only_honest_restriction_makes_pending_reset_outdated(team: Team, command: str) -> None:
-    require_two_of_three(team)
-    team.run("kay", "steward reset eve", code=6)
-    team.run("kay", command)
-    team.run("bob", "charter sign", code=6)
-    team.run("kay", "steward reset eve", code=6)
-    team.run("eve", "halt")
-    team.run("bob", "charter sign")
-    assert team.list_stewards() == {"kay", "bob"}
-    expected = (1, {"core"}) if command == "halt" else (0, set())
-    assert (len(team.show()["halts"]), team.list_members()) == expected
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("is_outdated", [False, True])
-def test_reset_signed_as_file_is_placed_unless_it_voids_a_later_halt(
-    team: Team, is_outdated: bool
-) -> None:
-    require_two_of_three(team)
-    team.run("kay", "steward reset eve", code=6)
-    (part,) = Path(team.net).rglob("3.root.*")
-    signed = team.base / "reset.sig"
-    team.run("bob", f"charter sign {part} --to {signed}")
-    if is_outdated:
-        team.run("kay", "halt")
-    team.run("bob", f"charter publish {signed}", code=6 if is_outdated else 0)
-    assert ("eve" in team.list_stewards()) == bool(team.show()["halts"]) == is_outdated
-
-
-@pytest.mark.integration
-def test_directory_in_place_of_pending_root_does_not_block_reset(team: Team) -> None:
-    require_two_of_three(team)
-    team.run("kay", "steward reset eve", code=6)
-    (reset,) = team.run("bob", "charter pending --json").json
-    Path(team.net, "charter", f"3.root.{reset['hash'][:8]}.json").mkdir()
-    team.run("bob", "charter sign")
-    assert team.list_stewards() == {"kay", "bob"}
-
-
-@pytest.mark.integration
-def test_thiefs_document_assembled_here_does_not_count_as_signed_here(team: Team) -> None:
-    team.delegate_to_ann()
-    team.admit("ann", "mallory")
-    roster = find_file(team, "4.roster.*")
-    ((_, ann),) = list_identities(str(team.base / "ann"), "stewards")
-    part = layout.partial_document_path("soma/roster/1", 4, roster.name.split(".")[2], ann.key)
-    roster.rename(Path(team.net, part))
-    team.run("kay", "charter sign")
-    assert "mallory" in team.list_members()
-    team.run("kay", "steward reset ann")
-    assert team.list_members() == {"core"}
-
-
-@pytest.mark.integration
 @pytest.mark.parametrize("option", ["", "--drop all"])
 def test_member_invited_before_theft_keeps_its_own_key(team: Team, option: str) -> None:
     team.delegate_to_ann()
@@ -188,15 +101,6 @@ def test_member_invited_before_theft_keeps_its_own_key(team: Team, option: str) 
     team.run("new", "tick")
     team.run("new", "send core hello")
     assert team.list_members("new") == {"core", "new"}
-
-
-@pytest.mark.integration
-def test_repeated_reset_of_own_key_replaces_its_draft(team: Team) -> None:
-    require_two_of_three(team)
-    for _ in range(2):
-        team.run("kay", "steward reset kay", code=6)
-    assert len(team.run("bob", "charter sign --json").json) == 1
-    team.run("kay", "member invite guest")
 
 
 def test_reset_reports_folder_that_it_could_not_read(team: Team) -> None:
@@ -220,10 +124,10 @@ def test_reset_reports_that_it_cannot_go_back_beyond_thiefs_reset(team: Team) ->
 def test_interrupted_switch_to_daily_key_is_finished_later(
     team: Team, step: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    require_two_of_three(team)
     stick = team.base / "stick"
-    team.run("kay", "steward offline", str(stick), code=6)
-    team.run("bob", "charter sign")
+    with monkeypatch.context() as patch:
+        patch.setattr("peer.stewards.steward_keys.adopt_next_key", Mock())
+        team.run("kay", "steward offline", str(stick))
     (copy,) = stick.glob("root-keys/*/key")
     root_key = copy.read_bytes()
     home = str(team.base / "kay")

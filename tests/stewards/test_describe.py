@@ -86,7 +86,7 @@ def list_warnings(lines: list[str]) -> list[str]:
 # Completeness
 
 # `encrypted` is the ciphertext of other fields, or a flag that only the first root can set.
-OMITTED_FIELDS = {"encrypted", "type", "network", "at", "salt", "prev", "generation"}
+OMITTED_FIELDS = {"threshold", "encrypted", "type", "network", "at", "salt", "prev", "generation"}
 ALTERNATIVE_VALUES: dict[str, Any] = {
     "key": LIBRARIAN.key,
     "encryption": LIBRARIAN.key,
@@ -220,9 +220,9 @@ def test_signing_preview_warns_when_role_moves_between_stewards_with_same_name()
 # Warnings
 
 
-def make_root(*keys: str, threshold: int = 1) -> StewardBody:
+def make_root(*keys: str) -> StewardBody:
     """Build a root whose `root` role has these keys."""
-    return replace(ROOT, version=2, roles=(Role(role="root", keys=keys, threshold=threshold),))
+    return replace(ROOT, version=2, roles=(Role(role="root", keys=keys),))
 
 
 def make_roster(*keys: MemberKey, **fields: Any) -> StewardBody:
@@ -247,7 +247,6 @@ STOLEN = replace(ACTIVE, state="compromised")
 @pytest.mark.parametrize(
     ("stricter", "looser"),
     [
-        (make_root(*BOTH, threshold=2), make_root(*BOTH)),
         (make_root(STEWARD.key), make_root(*BOTH)),
         (make_root(STEWARD.key), make_root(DEPUTY.key)),
         (replace(ROOT, stewards=ROOT.stewards[:1]), ROOT),
@@ -305,12 +304,6 @@ def test_signing_preview_warns_of_added_permission_but_not_of_removed_one(
 def test_signing_preview_warns_when_charter_changes_the_eligible_voters() -> None:
     other = make_charter(votable=(replace(VOTABLE, roster=5),))
     assert list_warnings(describe_changes(other, make_charter(votable=(VOTABLE,))))
-
-
-def test_signing_preview_does_not_warn_of_added_steward_if_threshold_rises_too() -> None:
-    assert not list_warnings(
-        describe_changes(make_root(*BOTH, threshold=2), make_root(STEWARD.key))
-    )
 
 
 def test_signing_preview_warns_of_first_delegation_but_not_of_first_root() -> None:

@@ -12,17 +12,15 @@ from peer.core.encryption.keyring import find_cluster_key, find_member_key, get_
 from peer.membership.join import leave_network
 from peer.simulation.drive import Killed
 from peer.stewards.admission import admit_peer
-from peer.stewards.cosigning import cosign_pending, list_pending_rows
 from peer.stewards.delegation import RootChange, delegate_roles, revoke_key, sign_next_root
 from peer.stewards.key_rotation import rotate_cluster_key
 from peer.views.action_items import list_action_items
 from soma_protocol import canonical
 from soma_protocol.encrypted_fields import read_field_key_id
-from soma_protocol.errors import UnknownKeyError, WaitingError
+from soma_protocol.errors import UnknownKeyError
 from soma_protocol.file_encryption import FileKey
 from soma_protocol.governance.documents import KeyState
 from soma_registry import layout
-from soma_registry.steward_documents import remove_partial_documents
 from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.governance.stewards import Stewards, get_path_and_digest
 from tests.support.network import CLUSTER, Network, load_cluster_keys
@@ -64,14 +62,6 @@ def revoke_smith(stewards: Stewards, steward: str = "kay") -> list[str]:
 def list_subjects(stewards: Stewards, kind: str = "cluster_key", name: str = "core") -> list[str]:
     items = list_action_items(stewards.network.peers[name], offline=True)
     return [item.subject for item in items if item.kind == kind]
-
-
-def require_two_signatures(stewards: Stewards) -> None:
-    change = RootChange(add={"lee": stewards.keys["lee"].key}, thresholds={"*": 2})
-    with pytest.raises(WaitingError):
-        sign_next_root(stewards.signing("kay"), change)
-    read_key(stewards)  # The proposed steward's box does not stop the writers.
-    cosign_pending(stewards.signing("lee"))
 
 
 def test_revoked_member_lacks_the_new_key_and_newcomer_has_both(stewards: Stewards) -> None:
@@ -222,7 +212,7 @@ def test_removed_steward_lacks_the_new_key_and_history_survives(
 def test_removed_steward_who_omitted_its_own_box_counts_as_a_holder(stewards: Stewards) -> None:
     """KEY-5."""
     roster = stewards.roster(without="smith")
-    stewards.rotate(("kay", "max"), 1, "kay")
+    stewards.rotate(("kay", "max"), "kay")
     stewards.sign(roster, "max")
     chosen = read_key(stewards)
     sign_next_root(stewards.signing("kay"), RootChange(remove=["max"]))
@@ -246,45 +236,6 @@ def test_expired_delegation_stops_no_writer_but_the_next_roster_rotates(stewards
     assert can_open(stewards, "max", read_key(stewards))
     admit(stewards, "nova")
     assert not can_open(stewards, "max", read_key(stewards))
-
-
-def test_second_steward_completes_revocation_and_rotation_in_one_step(stewards: Stewards) -> None:
-    require_two_signatures(stewards)
-    assert can_open(stewards, "lee", read_key(stewards))
-    with pytest.raises(WaitingError):
-        revoke_smith(stewards)
-    cosign_pending(stewards.signing("lee"))
-    assert not can_open(stewards, "smith", read_key(stewards))
-    assert list_pending_rows(stewards.signing("kay")) == []
-
-
-def test_abandoned_draft_of_an_admission_makes_the_next_roster_rotate(stewards: Stewards) -> None:
-    """KEY-5."""
-    require_two_signatures(stewards)
-    first = read_key(stewards)
-    with pytest.raises(WaitingError):
-        admit(stewards, "mallory", "lee")
-    with pytest.raises(WaitingError):
-        admit(stewards, "nova")
-    cosign_pending(stewards.signing("lee"))
-    assert read_key(stewards, "nova") != first
-
-
-def test_applicant_that_deletes_its_draft_admission_loses_the_key(stewards: Stewards) -> None:
-    """KEY-5."""
-    require_two_signatures(stewards)
-    first = read_key(stewards)
-    with pytest.raises(WaitingError):
-        admit(stewards, "mallory", "lee")
-    kay = stewards.signing("kay")
-    [row] = list_pending_rows(kay)
-    assert "peer steward rotate --cluster-key" in row["lines"][-1]
-    for draft in kay.load_catalog().incomplete:
-        remove_partial_documents(kay.share, draft)
-    with pytest.raises(WaitingError):
-        admit(stewards, "nova")
-    cosign_pending(stewards.signing("lee"))
-    assert read_key(stewards, "nova") != first
 
 
 def test_roster_after_a_conflict_lists_the_keys_of_both_versions(stewards: Stewards) -> None:

@@ -21,7 +21,7 @@ def stewards() -> Stewards:
 def test_documents_of_removed_steward_stay_effective(stewards: Stewards, how: str) -> None:
     """AUTH-24, AUTH-25."""
     if how == "root":
-        stewards.rotate(("kay", "max"), 1, "kay", "max")
+        stewards.rotate(("kay", "max"), "kay", "max")
     else:
         stewards.sign(stewards.delegation("*", "max"), "kay")
     digest = stewards.sign(stewards.charter("by max"), "max")
@@ -42,7 +42,7 @@ def test_charter_declared_forged_by_stewards_is_replaced_by_previous_version(
     stewards: Stewards,
 ) -> None:
     """AUTH-24."""
-    stewards.rotate(("kay", "max"), 1, "kay", "max")
+    stewards.rotate(("kay", "max"), "kay", "max")
     good = stewards.get_effective_digest("core")
     assert good is not None
     kay = stewards.signing("kay")
@@ -58,13 +58,13 @@ def test_removed_stewards_documents_are_checked_for_new_signatures_a_few_per_tic
     stewards: Stewards,
 ) -> None:
     """AUTH-25."""
-    stewards.rotate(("kay", "max"), 1, "kay", "max")
+    stewards.rotate(("kay", "max"), "kay", "max")
     bodies = []
     for number in range(12):
         bodies.append(stewards.charter(f"number {number}"))
         stewards.sign(bodies[-1], "max")
     stewards.tick()
-    stewards.rotate(("kay",), 1, "kay")  # This rotation keeps nothing.
+    stewards.rotate(("kay",), "kay")  # This rotation keeps nothing.
     stewards.tick()
     data = stewards.sign_to_bytes(bodies[4], "kay")
     stewards.publish(data)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 
 import pytest
 
@@ -11,29 +10,22 @@ from peer.core.encryption.keyring import get_writing_key
 from peer.governance.authorization import get_authorization
 from peer.stewards.catalog import build_catalog
 from peer.stewards.charters import build_next_charter, get_base_charter
-from peer.stewards.cosigning import cosign_pending, list_pending_documents
 from peer.stewards.delegation import (
     RootChange,
-    build_next_root,
     delegate_roles,
     resolve_keys,
     revoke_key,
     sign_next_root,
 )
 from peer.stewards.key_rotation import update_cluster_keys
-from peer.stewards.signing import SigningSession
 from soma_protocol import limits
-from soma_protocol.errors import UsageError, WaitingError
+from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import (
     CHARTER,
-    ROOT,
-    ROSTER,
     Revocation,
     Steward,
 )
 from soma_protocol.governance.effective import EffectiveDocuments
-from soma_protocol.governance.verify import verify_partial_document
-from soma_registry import steward_documents
 from tests.support.governance.stewards import Stewards, get_path_and_digest
 from tests.support.network import CLUSTER, DAY_MS, make_network
 
@@ -50,7 +42,7 @@ def stewards() -> Stewards:
     return result
 
 
-@pytest.fixture(params=["alone", "charter sign", "rotate", "delegate"])
+@pytest.fixture(params=["alone", "rotate", "delegate"])
 def revoked(stewards: Stewards, request: pytest.FixtureRequest) -> Revoke:
     """Return a function that revokes max, runs another command, and returns peer states."""
 
@@ -58,11 +50,7 @@ def revoked(stewards: Stewards, request: pytest.FixtureRequest) -> Revoke:
         stewards.tick()
         kay = stewards.signing("kay")
         revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
-        pending = list_pending_documents(kay.load_catalog(), kay.clock.wall_ms())
-        assert not pending
-        if request.param == "charter sign":
-            cosign_pending(kay)
-        elif request.param == "rotate":
+        if request.param == "rotate":
             sign_next_root(kay, RootChange(add={"lee": stewards.keys["lee"].key}))
         elif request.param == "delegate":
             delegate_roles(kay, "other.eu", {"lee": stewards.keys["lee"].key}, ["order"])
@@ -97,7 +85,6 @@ def test_delegation_signed_by_thief_after_revocation_is_never_adopted(stewards: 
     kay = stewards.signing("kay")
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
-    assert not cosign_pending(kay)
     delegate_roles(kay, "other.eu", {"lee": stewards.keys["lee"].key}, ["order"])
     stewards.tick()
     assert not may_resume(stewards, "eve")
@@ -119,7 +106,7 @@ def test_halt_lifted_with_stolen_key_stays_in_force_after_its_original_signer_le
     stewards: Stewards,
 ) -> None:
     """AUTH-24."""
-    stewards.rotate(("kay", "lee"), 1, "kay", "lee")
+    stewards.rotate(("kay", "lee"), "kay", "lee")
     halt = stewards.sign(stewards.order("halt"), "lee")
     stewards.sign(stewards.order("resume", lifts=(halt,)), "max")
     kay = stewards.signing("kay")
@@ -196,7 +183,6 @@ def test_thief_cannot_trick_steward_into_signing_a_delegation_as_a_side_effect(
     stewards.sign(stewards.delegation(CLUSTER, "eve", roles=()), "max")
     for key in (stewards.network.peers["scout"].signer.key, stewards.keys["max"].key):
         revoke_key(kay, key, "*", "stolen")
-    cosign_pending(kay)
     stewards.tick()
     assert not may_resume(stewards, "fay")
 
@@ -206,7 +192,7 @@ def test_thiefs_charter_is_not_adopted_when_honest_version_was_deleted(
     stewards: Stewards, signer: str
 ) -> None:
     """AUTH-17, AUTH-24."""
-    stewards.rotate(("kay", "lee"), 1, "kay")
+    stewards.rotate(("kay", "lee"), "kay")
     honest = stewards.charter("honest", scope=CLUSTER)
     good = stewards.sign(honest, "lee")
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
@@ -216,7 +202,6 @@ def test_thiefs_charter_is_not_adopted_when_honest_version_was_deleted(
     stewards.network.memory.remove(get_path_and_digest(stewards.sign_to_bytes(honest, "lee"))[0])
     kay = stewards.signing("kay")
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
-    assert not cosign_pending(kay)
     stewards.tick()
     assert stewards.is_effective_everywhere(CHARTER, CLUSTER, good)
 
@@ -233,7 +218,6 @@ def test_version_numbers_exhausted_by_thief_restart_after_revocation(stewards: S
     with pytest.raises(UsageError, match="highest"):
         delegate_roles(kay, CLUSTER, lee, ["order"])
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
-    assert not cosign_pending(kay)
     delegate_roles(kay, CLUSTER, lee, ["order"])
     good = kay.sign(build_next_charter(kay, CLUSTER, {}, get_base_charter(kay, CLUSTER)))
     stewards.tick()
@@ -241,83 +225,14 @@ def test_version_numbers_exhausted_by_thief_restart_after_revocation(stewards: S
     assert stewards.is_effective_everywhere(CHARTER, CLUSTER, good.hash)
 
 
-def test_delegates_roster_stays_in_force_after_two_stewards_withdraw_the_delegation(
-    stewards: Stewards,
-) -> None:
-    """Otherwise a removed member would be admitted again (AUTH-24)."""
-    kay = stewards.signing("kay")
-    lee = stewards.signing("lee")
-    with pytest.raises(WaitingError):
-        sign_next_root(kay, RootChange(add={"lee": stewards.keys["lee"].key}, thresholds={"*": 2}))
-    cosign_pending(lee)
-    good = stewards.sign(stewards.roster(without="scout"), "max")
-    stewards.tick()
-    with pytest.raises(WaitingError):
-        delegate_roles(kay, "*", {}, ())
-    for steward in (kay, lee):
-        cosign_pending(steward)
-    stewards.tick()
-    assert not may_resume(stewards, "max")
-    assert stewards.get_effective_digest("core", ROSTER, CLUSTER) == good
-
-
 # Stolen root keys
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("attack", ["rival root", "signs on"])
-def test_thief_cannot_get_documents_cosigned_while_removal_of_stolen_key_is_pending(
-    attack: str,
-) -> None:
-    """A root needs two signatures and anything else one, so one more would make eve a steward.
-
-    See AUTH-24.
-    """
-    stewards = Stewards(make_network())
-    kay = stewards.signing("kay")
-    lee = stewards.signing("lee")
-    sign_next_root(kay, RootChange(add={name: stewards.keys[name].key for name in ("lee", "max")}))
-    with pytest.raises(WaitingError):
-        sign_next_root(kay, RootChange(thresholds={"root": 2}))
-    cosign_pending(lee)
-    theft_ms = stewards.mark_theft(kay)
-    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
-    trust = kay.load_catalog().trust
-    if attack == "rival root":
-        removal = RootChange(remove=("max",))
-        roots = (
-            build_next_root(trust.root, trust.hash, trust.network, removal, signed_ms)
-            for signed_ms in range(200)
-        )
-        parts = (
-            verify_partial_document(stewards.sign_to_bytes(root, "max"), trust) for root in roots
-        )
-        steward_documents.publish_partial_document(
-            kay.share, min(parts, key=lambda entry: entry.hash)
-        )
-    with pytest.raises(WaitingError):
-        stewards.reset(kay, "max", theft_ms)
-    if attack == "signs on":
-        stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
-    (honest,) = (entry for entry in kay.load_catalog().incomplete if entry.body.generation)
-    assert {
-        entry.document.type
-        for entry in list_pending_documents(lee.load_catalog(), lee.clock.wall_ms())
-    } == {ROOT}
-    cosign_pending(lee, prefixes=[honest.hash])
-    delegate_roles(lee, "other.eu", {"ned": stewards.keys["ned"].key}, ["order"])
-    for steward in (lee, kay):
-        cosign_pending(steward)
-    stewards.tick()
-    assert not may_resume(stewards, "eve")
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("threshold", [1, 2])
-def test_documents_declared_forged_are_not_adopted_by_any_steward(threshold: int) -> None:
+def test_documents_declared_forged_are_not_adopted_by_any_steward() -> None:
     """AUTH-24."""
     stewards = Stewards(make_network())
-    stewards.rotate(("kay", "lee", "max"), 1, "kay")
+    stewards.rotate(("kay", "lee", "max"), "kay")
     good = stewards.sign(stewards.charter("by max himself"), "max")
     halts = [stewards.sign(stewards.order("halt", f"{name}@{CLUSTER}"), "kay") for name in NAMES]
     kay = stewards.signing("kay")
@@ -329,18 +244,13 @@ def test_documents_declared_forged_are_not_adopted_by_any_steward(threshold: int
     assert set(stewards.tick().values()) == {"idle"}
     lee = stewards.signing("lee")
     lee.archive_effective(lee.load_catalog())
-    with suppress(WaitingError):
-        stewards.reset(kay, "max", theft_ms, RootChange(thresholds={"*": threshold}))
+    stewards.reset(kay, "max", theft_ms)
     for _ in range(2):  # The second root is an ordinary one.
-        for steward in (lee, kay):
-            cosign_pending(steward)
-        assert not list_pending_documents(kay.load_catalog(), kay.clock.wall_ms())
         stewards.tick()
         assert set(stewards.tick().values()) == {"paused"}
         assert stewards.is_effective_everywhere(CHARTER, "*", good)
         assert not may_resume(stewards, "eve")
-        with suppress(WaitingError):
-            sign_next_root(lee, RootChange(until=0))
+        sign_next_root(lee, RootChange(until=0))
 
 
 # Honest stewards are not hindered
@@ -352,51 +262,11 @@ def get_newcomer_view(stewards: Stewards) -> EffectiveDocuments:
     return build_catalog([], network.memory, network.root, network.clock.wall_ms()).effective
 
 
-def cosign_in_turn(*stewards: SigningSession) -> None:
-    """Let the stewards co-sign everything pending, except the delegation for other.eu."""
-    for steward in stewards * 3:
-        cosign_pending(steward, confirm=lambda document: document.scope != "other.eu")
-
-
-def make_three_stewards(thresholds: dict[str, int]) -> tuple[Stewards, list[SigningSession]]:
-    """Make kay, lee and max the root's stewards, and return their sessions."""
-    stewards = Stewards(make_network())
-    sessions = [stewards.signing(name) for name in ("kay", "lee", "max")]
-    added = {name: stewards.keys[name].key for name in ("lee", "max")}
-    with suppress(WaitingError):
-        sign_next_root(sessions[0], RootChange(add=added, thresholds=thresholds))
-    cosign_in_turn(*sessions)
-    return stewards, sessions
-
-
-def test_two_stewards_can_keep_revoked_stewards_charter_for_newcomers() -> None:
-    """Existing peers keep it, so newcomers must be able to verify it too (AUTH-17)."""
-    stewards, (kay, lee, _) = make_three_stewards({"*": 2})
-    stewards.sign(stewards.delegation(CLUSTER, "ned"), "kay", "lee")
-    only = [stewards.sign(stewards.charter(text, scope=CLUSTER), "ned") for text in "ab"][-1]
-    with pytest.raises(WaitingError):
-        stewards.reset(kay, "ned", stewards.mark_theft(kay))
-    cosign_in_turn(lee, kay)
-    assert get_newcomer_view(stewards).newest[CHARTER, CLUSTER] == only
-
-
-def test_abandoned_half_signed_delegation_does_not_block_keeping_the_roster() -> None:
-    """AUTH-24."""
-    stewards, (kay, lee, max_) = make_three_stewards({"*": 2, "root": 3})
-    roster = get_newcomer_view(stewards).newest[ROSTER, CLUSTER]
-    with pytest.raises(WaitingError):
-        delegate_roles(lee, "other.eu", {"ned": stewards.keys["ned"].key}, ["order"])
-    with pytest.raises(WaitingError):
-        sign_next_root(max_, RootChange(remove=("kay",), thresholds={"root": 2}))
-    cosign_in_turn(lee, kay, max_)
-    assert roster in get_newcomer_view(stewards).trust.kept
-    stewards.tick()
-    assert stewards.is_roster_effective(roster)
-
-
 def test_halt_lifted_by_expired_delegate_is_lifted_again_when_the_delegation_is_renewed() -> None:
     """AUTH-24."""
-    stewards, (kay, _, _) = make_three_stewards({})
+    stewards = Stewards(make_network())
+    stewards.rotate(("kay", "max"), "kay")
+    kay = stewards.signing("kay")
     theft_ms = stewards.mark_theft(kay)
     stewards.sign(stewards.order("halt", "far.eu"), "max")
     stewards.reset(kay, "max", theft_ms)

@@ -21,7 +21,7 @@ def create_test_pool(
     network: Network, squad: str = "team", size: int = 20, lease_ms: int = DEFAULT_LEASE_MS
 ) -> WorkerToken:
     """Create the pool `ci` for 30 days, in a squad that has a coordinator."""
-    return create_pool(network.signing, "ci", size, 30 * DAY_MS, lease_ms, squad)[0]
+    return create_pool(network.signing, "ci", size, 30 * DAY_MS, lease_ms, squad)
 
 
 def request_lease(network: Network, token: WorkerToken) -> LocalPeer:

@@ -278,7 +278,7 @@ def test_users_pool_is_the_default_except_for_private_content() -> None:
     """POOL-21, POOL-22, POOL-28."""
     network = make_squad_network()
     kay = network.peers["kay"]
-    token, _ = create_pool(network.signing, "ci", 2, DAY_MS)
+    token = create_pool(network.signing, "ci", 2, DAY_MS)
     network.tick("kay")
     prepared = prepare_tasks(kay, NewTask("paint"), "chat")
     assert (prepared.tasks[""].options.squad, len(prepared.warnings)) == ("", 1)
@@ -302,7 +302,7 @@ def test_submission_names_only_runners_that_are_ready(has_agent: bool) -> None:
     network = make_squad_network()
     kay = network.peers["kay"]
     create_pool(network.signing, "empty", 2, DAY_MS)
-    add_worker(network, create_pool(network.signing, "ci", 2, DAY_MS)[0]).settings = kay.settings
+    add_worker(network, create_pool(network.signing, "ci", 2, DAY_MS)).settings = kay.settings
     if not has_agent:
         kay.settings = settings.build_settings({"work.normal": "absent", "work.sandbox": "off"})
     network.run_rounds(2, hours=1 / 60)
@@ -324,7 +324,7 @@ def test_dependent_task_carries_no_private_text_to_the_pool() -> None:
     """POOL-41."""
     network = make_squad_network()
     kay = network.peers["kay"]
-    worker = add_worker(network, create_pool(network.signing, "ci", 2, DAY_MS)[0])
+    worker = add_worker(network, create_pool(network.signing, "ci", 2, DAY_MS))
     after = [
         add_task(kay, text, options=TaskOptions(squad="kay", private=text == "salaries")).id
         for text in ("salaries", "colours")

@@ -72,7 +72,7 @@ class _Defect(NamedTuple):
 
 
 _FILE = _Rule(0o644)
-_DOCUMENTS = _Rule(0o1777, {"*.json": _FILE, "*.sig": _FILE})
+_DOCUMENTS = _Rule(0o1777, {"*.json": _FILE})
 _INBOX = _Rule(0o1777, {"*.page": _FILE})
 _PAGES = _Rule(0o755, {"*.page": _FILE})
 _JSON_FILES = _Rule(0o755, {"*.json": _FILE})

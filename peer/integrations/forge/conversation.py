@@ -21,7 +21,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.own_secrets import mask_own_secrets
 from peer.integrations.forge.context import PollContext
 from soma_protocol import wire
-from soma_protocol.errors import WaitingError
+from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import record, replace
 
 _MARKER_PREFIX = "<!-- peer"
@@ -230,9 +230,9 @@ class Conversation:
         return screen_outgoing(mask_own_secrets(peer, text), [token])
 
     def check_halt(self) -> None:
-        """Raise WaitingError if a halt has arrived since the poll began."""
+        """Raise HumanNeededError if a halt has arrived since the poll began."""
         if not get_authorization(self.context.peer).may_act:
-            raise WaitingError("this peer may not act now; see `peer status`")
+            raise HumanNeededError("this peer may not act now; see `peer status`")
 
     @cached_property
     def _comments(self) -> list[Comment]:

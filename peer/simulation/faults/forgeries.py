@@ -251,7 +251,7 @@ def forge_steward_document(
         value = _attach_stolen_signatures(world, value, keep=signature == "both")
     labels = {"own": "a non-steward's key", "stolen": "a copied signature", "both": "both keys"}
     description = f"a {body.type.split('/')[1]} signed with {labels[signature]}"
-    return _encode_document_or_part(value, signer, rng, description)
+    return _get_document_path(value), canonical.encode(value), description
 
 
 def tamper_with_steward_document(world: World, rng: SeededRng, signer: Signer) -> ForgedFile | None:
@@ -278,11 +278,15 @@ def tamper_with_steward_document(world: World, rng: SeededRng, signer: Signer) -
         _sign_envelope(value, signer)
         _sign_envelope(value["head"], signer)
     change = "with a replaced signature" if not variant else f"with a different {field}"
-    return _encode_document_or_part(value, signer, rng, f"a tampered steward document, {change}")
+    return (
+        _get_document_path(value),
+        canonical.encode(value),
+        f"a tampered steward document, {change}",
+    )
 
 
 def misplace_steward_document(world: World, rng: SeededRng) -> ForgedFile | None:
-    """Pair a genuine steward document with the path of another document or partial signature.
+    """Pair a genuine steward document with the path of another document.
 
     Returns:
         The path, the content and a description of the forgery.
@@ -291,13 +295,7 @@ def misplace_steward_document(world: World, rng: SeededRng) -> ForgedFile | None
     data = rng.choice(signed)
     other = canonical.decode(rng.choice(signed))
     path = _get_document_path(other)
-    if rng.roll_permille(300):
-        number = other["signed"].get("version", 0)
-        key = other["signatures"][0]["key"]
-        path = layout.partial_document_path(
-            other["signed"]["type"], number, _compute_digest(other["signed"]), key
-        )
-    elif rng.roll_permille(400) and "version" in other["signed"]:
+    if rng.roll_permille(400) and "version" in other["signed"]:
         number = other["signed"]["version"] + 1 + rng.randrange(3)
         path = layout.document_path(
             other["signed"]["type"], number, _compute_digest(other["signed"])
@@ -403,18 +401,6 @@ def _mutate_steward_field(value: Any, signer: Signer, cluster: str) -> Any:
     if value in ("*", cluster):
         return "*" if value == cluster else cluster
     return signer.key if len(value) == len(signer.key) else value[1:] + value[0]
-
-
-def _encode_document_or_part(
-    value: dict[str, Any], signer: Signer, rng: SeededRng, description: str
-) -> ForgedFile:
-    """Encode a forgery as a complete document or as one that awaits more signatures."""
-    if not rng.roll_permille(200):
-        return _get_document_path(value), canonical.encode(value), description
-    number = value["signed"].get("version", 0)
-    digest = _compute_digest(value["signed"])
-    path = layout.partial_document_path(value["signed"]["type"], number, digest, signer.key)
-    return path, canonical.encode(value), f"{description}, as a partial signature"
 
 
 def _get_document_path(value: dict[str, Any]) -> str:

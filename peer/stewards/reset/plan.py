@@ -544,11 +544,10 @@ def sign_reset(
         signing: The steward's session.
         plan: The drafted reset.
         kept: The ids of the changes that stay.
-        change: Stewards to add and thresholds to set in the same root.
+        change: Stewards to add in the same root.
         new_signer: The key that replaces this steward's own, if that was stolen.
 
     Raises:
-        WaitingError: Other stewards must also sign.
         UsageError: The remaining stewards or members would be inconsistent.
     """
     change = change or RootChange()

@@ -50,7 +50,6 @@ TRUST_DEPENDENT_RULES = (
     "AUTH-4",
     "AUTH-14",
     "AUTH-15",
-    "AUTH-16",
     "AUTH-28",
     "ROOT-7",
     "ROOT-8",

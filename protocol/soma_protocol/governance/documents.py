@@ -1,6 +1,6 @@
 """Wire types of the documents that stewards sign. All authority derives from the root.
 
-    Root           the stewards, and their roles and signature thresholds
+    Root           the stewards and their roles
     Delegation     stewards for a region or cluster, with at most their signers' rights
     Revocation     invalidates a key, whatever a roster or delegation says
     Charter        the network's goals and the policy for agents
@@ -64,10 +64,10 @@ class Role:
     """The keys that may sign one category of steward document.
 
     Attributes:
-        role: The name of the role. A name that `trust.SIGNING_RULES` does not use grants nothing.
+        role: The name of the role. A name that `trust.SIGNING_ROLES` does not use grants nothing.
         scope: The region or cluster in which the role applies, or `*` for the whole network.
         keys: The public keys that hold the role.
-        threshold: The number of those keys that must sign.
+        threshold: Always 1. Version 0.4 allowed more, which is refused (AUTH-16).
     """
 
     role: Word
@@ -125,15 +125,15 @@ class Root:
     encrypted: bool | None = None
 
     def find_inconsistency(self) -> str | None:
-        """Return why this root is unusable, such as an unreachable threshold, or None if valid."""
+        """Return why this root is unusable, such as a role without keys, or None if valid."""
         steward_keys = {steward.key for steward in self.stewards}
         if not steward_keys.isdisjoint(self.revoked or ()):
             return "a steward has a key that a reset revoked"
         for role in self.roles:
             if len(set(role.keys)) != len(role.keys):
                 return f"role {role.role} lists a key twice"
-            if role.threshold > len(role.keys):
-                return f"role {role.role} requires more signatures than it has keys"
+            if not role.keys:
+                return f"role {role.role} has no key"
             if not steward_keys.issuperset(role.keys):
                 return f"role {role.role} lists a key that belongs to no steward"
         if not any(role.role == "root" and role.scope == "*" for role in self.roles):
@@ -163,7 +163,7 @@ class Delegation:
     Attributes:
         stewards: The stewards that receive the roles.
         roles: The delegated roles.
-        threshold: The number of those stewards that must sign together.
+        threshold: Always 1. Version 0.4 allowed more, which is refused (AUTH-16).
         members_max: The maximum number of active members in each roster that they sign.
         until: The expiry time, if any.
     """
@@ -186,8 +186,8 @@ class Delegation:
         keys = {steward.key for steward in self.stewards}
         if len(keys) != len(self.stewards):
             return "the delegation lists a key twice"
-        if self.roles and self.threshold > len(keys):
-            return f"the threshold of {self.threshold} exceeds the {len(keys)} listed stewards"
+        if self.roles and not keys:
+            return "the delegation grants roles but lists no steward"
         return (
             "the root role cannot be delegated; only the root's own stewards may sign a new root"
             if "root" in self.roles
@@ -205,7 +205,7 @@ class KeyBox:
 
     Attributes:
         key: The holder's signing key.
-        root: The version of the pending root that makes the holder a steward, if any.
+        root: The version of the next root that makes the holder a steward, if any.
     """
 
     key: Key

@@ -274,8 +274,6 @@ def _collect_active_halts(orders: list[DocumentSummary], trust: Trust) -> dict[s
     valid_orders: dict[str, Order] = {}
     for document in orders:
         body = _load_body_as(document, Order)
-        # A resume survives a later increase of the threshold, but not the loss of the role by all
-        # its signers.
         if (
             body.order != "resume"
             or document.hash in trust.kept

@@ -1,9 +1,9 @@
 """Authorization of steward documents: which keys may sign what, in which scope.
 
-`SIGNING_RULES` maps each action to the role that signs it, and says whether the role's threshold is
-needed or one key is enough. A `Grant` gives a role to keys within a scope. The root issues grants,
-and a delegation passes on at most what its own signers hold. No grant contains a peer's key, so a
-peer can never sign as a steward.
+`SIGNING_ROLES` maps each action to the role that signs it, and any one key with that role suffices.
+A `Grant` gives a role to keys within a scope. The root issues grants, and a delegation passes on at
+most what its own signers hold. No grant contains a peer's key, so a peer can never sign as a
+steward.
 
 This module is pure and does not verify signatures (see `verify`), so evaluating documents that were
 already verified does not load the cryptography library.
@@ -36,29 +36,20 @@ from soma_protocol.governance.documents import (
 )
 from soma_protocol.records import record, replace
 
-
-@record
-class SigningRule:
-    """The role that signs an action, and whether its threshold is needed or one key is enough."""
-
-    role: str
-    needs_threshold: bool
-
-
-SIGNING_RULES: Final = {
-    "root": SigningRule("root", True),  # The previous root's role must sign too.
-    "charter": SigningRule("charter", True),
-    "roster": SigningRule("roster", True),
-    "delegation": SigningRule("delegation", True),
-    "revocation": SigningRule("revocation", True),
-    "halt": SigningRule("order", False),
-    "pause": SigningRule("order", False),
-    "resume": SigningRule("order", True),
-    "approve": SigningRule("approval", True),
-    "deny": SigningRule("approval", False),
+SIGNING_ROLES: Final = {
+    "root": "root",  # The previous root's role must sign too.
+    "charter": "charter",
+    "roster": "roster",
+    "delegation": "delegation",
+    "revocation": "revocation",
+    "halt": "order",
+    "pause": "order",
+    "resume": "order",
+    "approve": "approval",
+    "deny": "approval",
 }
 STOP_ACTIONS: Final = ("halt", "pause")  # These are allowed even under an expired root.
-ROLES: Final = tuple(dict.fromkeys(rule.role for rule in SIGNING_RULES.values()))
+ROLES: Final = tuple(dict.fromkeys(SIGNING_ROLES.values()))
 EXPIRY_GRACE_MS: Final = 48 * HOUR_MS  # Tolerates wrong clocks.
 
 
@@ -67,7 +58,6 @@ class Grant:
     """A role that a set of steward keys holds within a scope.
 
     Attributes:
-        threshold: The number of keys that must sign together.
         members_max: The maximum number of active members in a roster signed under this grant.
         until: The expiry time in milliseconds since the Unix epoch, if any.
         depth: The number of delegations between the root and this grant.
@@ -76,7 +66,6 @@ class Grant:
     role: str
     scope: str
     keys: frozenset[str]
-    threshold: int = 1
     members_max: int = limits.members_max
     until: int | None = None
     depth: int = 0
@@ -163,7 +152,7 @@ class Trust:
         Of several, the one that allows the most members (`members_max`) is returned.
 
         Args:
-            action: A key of `SIGNING_RULES`, such as `roster` or `halt`.
+            action: A key of `SIGNING_ROLES`, such as `roster` or `halt`.
             scope: The scope of the document.
             keys: The signing keys. Revoked and unauthorized ones are not counted.
         """
@@ -171,69 +160,26 @@ class Trust:
         return max(grants, key=lambda grant: grant.members_max, default=None)
 
     def list_grants(self, action: str, scope: str, keys: frozenset[str]) -> list[Grant]:
-        """Return all permissions (grants) under which these keys suffice to sign an action.
+        """Return all permissions (grants) under which one of these keys may sign an action.
 
         Args:
-            action: A key of `SIGNING_RULES`.
+            action: A key of `SIGNING_ROLES`.
             scope: The scope of the document.
             keys: The signing keys.
         """
         if action == "revocation" and self.revocation_trust is not None:
             return self.revocation_trust.list_grants(action, scope, keys)
-        rule = SIGNING_RULES.get(action)
         return [
             grant
             for grant in self.grants
-            if rule is not None
-            and grant.role == rule.role
+            if grant.role == SIGNING_ROLES.get(action)
             and scope_contains(grant.scope, scope)
-            and len(self._valid_keys(grant, keys, scope))
-            >= (grant.threshold if rule.needs_threshold else 1)
+            and self._valid_keys(grant, keys, scope)
         ]
 
     def may_sign(self, action: str, scope: str, key: str) -> bool:
-        """Return whether one key may contribute a signature, regardless of the threshold.
-
-        Args:
-            action: A key of `SIGNING_RULES`.
-            scope: The scope of the document.
-            key: The public key.
-        """
-        if action == "revocation" and self.revocation_trust is not None:
-            return self.revocation_trust.may_sign(action, scope, key)
-        rule = SIGNING_RULES.get(action)
-        return rule is not None and any(
-            grant.role == rule.role
-            and scope_contains(grant.scope, scope)
-            and self._valid_keys(grant, frozenset((key,)), scope)
-            for grant in self.grants
-        )
-
-    def count_missing_signatures(
-        self, action: str, scope: str, keys: frozenset[str]
-    ) -> tuple[int, frozenset[str]]:
-        """Return how many more signatures are needed, and the stewards who could add them.
-
-        The grant that is closest to its threshold is used. Without any grant, the result is 1 and
-        no names.
-
-        Args:
-            action: A key of `SIGNING_RULES`.
-            scope: The scope of the document.
-            keys: The keys that have already signed.
-        """
-        rule = SIGNING_RULES[action]
-        options = []
-        for grant in self.grants:
-            if grant.role == rule.role and scope_contains(grant.scope, scope):
-                signed = self._valid_keys(grant, keys, scope)
-                required = grant.threshold if rule.needs_threshold else 1
-                unsigned_keys = self._valid_keys(grant, grant.keys, scope) - keys
-                names = frozenset(self.get_steward_name(key) for key in unsigned_keys)
-                options.append((max(required - len(signed), 0), names))
-        return min(
-            options, key=lambda option: (option[0], sorted(option[1])), default=(1, frozenset())
-        )
+        """Return whether a public key may sign an action of `SIGNING_ROLES` within a scope."""
+        return bool(self.list_grants(action, scope, frozenset((key,))))
 
     def get_steward_name(self, key: str) -> str:
         """Return the name of the steward with this key, or the key's start if it is unknown."""
@@ -269,7 +215,9 @@ def build_root_trust(network: str, root: Root, digest: str) -> Trust:
         digest: The root's digest.
     """
     grants = [
-        Grant(role.role, role.scope, frozenset(role.keys), role.threshold) for role in root.roles
+        Grant(role.role, role.scope, frozenset(role.keys))
+        for role in root.roles
+        if role.threshold == 1  # Version 0.4 may have stored a root that is refused now (AUTH-16).
     ]
     revoked = frozenset((key, "*") for key in root.revoked or ())
     kept = frozenset(entry.hash for entry in root.keep or ())
@@ -441,9 +389,7 @@ def may_delegate(trust: Trust, delegation: Delegation, keys: frozenset[str]) -> 
 def _may_delegate_role(
     trust: Trust, role: str, delegation: Delegation, keys: frozenset[str]
 ) -> bool:
-    action = next(
-        (action for action, rule in SIGNING_RULES.items() if rule == SigningRule(role, True)), None
-    )
+    action = next((action for action, signer in SIGNING_ROLES.items() if signer == role), None)
     if action is None:
         return True  # An unknown role grants nothing, so it needs no authority.
     until = limits.int_abs_max if delegation.until is None else delegation.until
@@ -464,13 +410,12 @@ def _delegated_grants(signed: SignedDelegation, depth: int, now_ms: int) -> list
             role,
             delegation.scope,
             keys,
-            delegation.threshold,
             delegation.members_max,
             delegation.until,
             depth,
         )
         for role in delegation.roles
-        if role in ROLES and role != "root"
+        if role in ROLES and role != "root" and delegation.threshold == 1
     ]
 
 
@@ -500,7 +445,7 @@ def get_document_scope(body: StewardBody) -> str:
 
 
 _DOCUMENT_TYPE_BY_ACTION = (
-    {action: f"soma/{action}/1" for action in SIGNING_RULES}
+    {action: f"soma/{action}/1" for action in SIGNING_ROLES}
     | dict.fromkeys(("halt", "pause", "resume"), ORDER)
     | dict.fromkeys(("approve", "deny"), DECISION)
 )
@@ -512,7 +457,7 @@ def document_type_for_action(action: str) -> str:
 
 
 def get_document_action(body: StewardBody) -> str:
-    """Return the `SIGNING_RULES` action that a document performs, such as `roster` or `halt`."""
+    """Return the `SIGNING_ROLES` action that a document performs, such as `roster` or `halt`."""
     if isinstance(body, Order):
         return body.order
     return body.decision if isinstance(body, Decision) else body.type.split("/")[1]
@@ -521,7 +466,7 @@ def get_document_action(body: StewardBody) -> str:
 def find_authorization_error(
     body: StewardBody, scope: str, keys: frozenset[str], trust: Trust
 ) -> RuleError | None:
-    """Return the error if these keys may not sign a document (AUTH-14 to AUTH-16), or None.
+    """Return the error if these keys may not sign a document (AUTH-4, AUTH-14, AUTH-15), or None.
 
     Args:
         body: The document.
@@ -532,10 +477,7 @@ def find_authorization_error(
     action = get_document_action(body)
     grant = trust.find_grant(action, scope, keys)
     if grant is None:
-        return RuleError(
-            "AUTH-16",
-            f"too few signatures ({len(keys)}) for a {action} document with scope {scope}",
-        )
+        return RuleError("AUTH-4", f"its signer may not sign a {action} document for {scope}")
     if isinstance(body, Delegation) and not may_delegate(trust, body, keys):
         return RuleError("AUTH-15", "the delegation grants more rights than its signers have")
     if isinstance(body, Roster) and grant.members_max < limits.members_max:

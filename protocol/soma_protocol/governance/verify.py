@@ -1,9 +1,9 @@
 """Sign and verify steward documents. All checks are here, in the order in which they run.
 
 A steward document is an envelope with an additional `head`: a separately signed `DocumentHead` that
-peers copy into heartbeats. The same stewards sign both, and `trust` decides whether they are
-enough. A document with too few signatures is *partial*, and partial copies of one document can be
-merged. `effective` decides which of several valid documents applies.
+peers copy into heartbeats. One steward signs both, and `trust` decides whether that steward may.
+Only a root can have several signatures, because a change of keys needs the old and the new one.
+`effective` decides which of several valid documents applies.
 
 The network marker, `NETWORK.json`, holds the signed first root and the cluster name as a hint. The
 marker itself is unsigned: the root's digest is the network id, and a signed roster must confirm the
@@ -12,8 +12,7 @@ cluster.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
@@ -31,7 +30,7 @@ from soma_protocol.governance.documents import (
 from soma_protocol.governance.texts import TextBody, remove_texts
 from soma_protocol.governance.trust import (
     BODY_TYPES,
-    SIGNING_RULES,
+    SIGNING_ROLES,
     STOP_ACTIONS,
     StewardBody,
     Trust,
@@ -121,7 +120,7 @@ def verify_first_root(data: bytes, network: str | None = None) -> StewardDocumen
         network: The pinned network id, or None to trust any root on first use.
 
     Raises:
-        RuleError: ROOT-1 to ROOT-3, ROOT-6, ROOT-10, or AUTH-4 to AUTH-6.
+        RuleError: ROOT-1 to ROOT-3, ROOT-6, AUTH-4 to AUTH-6, or AUTH-16.
     """
     return _verify_first_root(data, _parse_steward_envelope(data, (ROOT,)), network)
 
@@ -138,7 +137,7 @@ def _verify_first_root(data: bytes, envelope: Envelope, network: str | None) -> 
             "ROOT-3", "the first root must have version 1 and no `network` or `prev` field"
         )
     _check_consistency(root)
-    keys = _signing_keys(envelope)
+    _check_single_signer(root, keys := _signing_keys(envelope))
     root_trust = build_root_trust(envelope.hash, root, envelope.hash)
     for key in sorted(keys):
         if not root_trust.may_sign("root", "*", key):
@@ -146,8 +145,6 @@ def _verify_first_root(data: bytes, envelope: Envelope, network: str | None) -> 
                 "AUTH-4",
                 f"the root is signed by key {key[:8]}…, which it does not authorize to sign roots",
             )
-    if root_trust.find_grant("root", "*", keys) is None:
-        raise RuleError("ROOT-10", "the root is signed by too few of its own stewards")
     return _verify_signatures_and_head(data, envelope, root, keys, envelope.hash)
 
 
@@ -170,34 +167,35 @@ def verify_document(data: bytes, trust: Trust) -> StewardDocument:
 
 @memoized
 def verify_next_root(data: bytes, trust: Trust) -> StewardDocument:
-    """Verify a root rotation, which must meet the thresholds of both the old and the new root.
+    """Verify a root rotation, which a root key of both the old and the new root must have signed.
 
     Raises:
-        RuleError: ENV-*, ROOT-1, ROOT-6 to ROOT-10, AUTH-2, or AUTH-4 to AUTH-6.
+        RuleError: ENV-*, ROOT-1, ROOT-6 to ROOT-10, AUTH-2, AUTH-4 to AUTH-6, or AUTH-16.
     """
     return _verify_next_root(data, _parse_steward_envelope(data, (ROOT,)), trust)
 
 
 def _verify_next_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
-    document = _verify_partial(data, envelope, trust)
+    document = _verify_signed(data, envelope, trust)
     root = document.body
     assert isinstance(root, Root)
     if trust.find_grant("root", "*", document.keys) is None:
         raise RuleError(
-            "ROOT-9",
-            f"the new root is signed by too few stewards of root version {trust.root.version}",
+            "ROOT-9", f"no root key of version {trust.root.version} has signed the new root"
         )
+    _check_single_signer(root, document.keys)
     if (
         build_root_trust(trust.network, root, document.hash).find_grant("root", "*", document.keys)
         is None
     ):
-        raise RuleError("ROOT-10", "the root is signed by too few of its own stewards")
+        raise RuleError("ROOT-10", "none of its own root keys has signed the new root")
     return document
 
 
 def _verify_non_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
-    document = _verify_partial(data, envelope, trust)
+    document = _verify_signed(data, envelope, trust)
     body = document.body
+    _check_single_signer(body, document.keys)
     if trust.keeps_copy(document.hash, document.keys):
         return document
     if trust.expired and get_document_action(body) not in STOP_ACTIONS:
@@ -207,21 +205,12 @@ def _verify_non_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDo
     return document
 
 
-@memoized
-def verify_partial_document(data: bytes, trust: Trust) -> StewardDocument:
-    """Verify a steward document whose signatures are authorized but may still be too few.
-
-    Raises:
-        RuleError: ENV-*, AUTH-1 to AUTH-6 or AUTH-12; for a root also ROOT-1 or ROOT-6 to ROOT-8.
-    """
-    return _verify_partial(data, _parse_steward_envelope(data, tuple(BODY_TYPES)), trust)
-
-
 def _parse_steward_envelope(data: bytes, types: tuple[str, ...]) -> Envelope:
     return parse_envelope(data, types, limits.steward_bytes_max, rest=("head",))
 
 
-def _verify_partial(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
+def _verify_signed(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
+    """Run the checks that later roots share with the other documents."""
     rule = "ROOT-1" if envelope.type == ROOT else "AUTH-1"
     body = wire.validate(BODY_TYPES[envelope.type], envelope.body, rule)
     if body.network != trust.network:
@@ -238,8 +227,13 @@ def _verify_partial(data: bytes, envelope: Envelope, trust: Trust) -> StewardDoc
     action = get_document_action(body)
     unauthorized = [key for key in sorted(keys) if not trust.may_sign(action, scope, key)]
     if unauthorized and isinstance(body, Root):
-        new_trust = build_root_trust(trust.network, body, "")
-        unauthorized = [key for key in unauthorized if not new_trust.may_sign(action, scope, key)]
+        new_keys = {
+            key
+            for role in body.roles
+            if (role.role, role.scope) == ("root", "*")
+            for key in role.keys
+        }
+        unauthorized = [key for key in unauthorized if key not in new_keys]
     if unauthorized:
         raise RuleError(
             "AUTH-4", f"signed by key {unauthorized[0][:8]}…, which has no authority over {scope}"
@@ -276,6 +270,18 @@ def _check_consistency(body: StewardBody) -> None:
         raise RuleError("TEXT-1", "the document has both encrypted and plain texts")
 
 
+def _check_single_signer(body: StewardBody, keys: frozenset[str]) -> None:
+    """Refuse the signature thresholds and co-signed documents of version 0.4."""
+    if isinstance(body, Root):
+        is_joint = any(role.threshold > 1 for role in body.roles)
+    else:
+        is_joint = len(keys) > 1 or (isinstance(body, Delegation) and body.threshold > 1)
+    if is_joint:
+        raise RuleError(
+            "AUTH-16", "the document has or requires several signers, which is no longer supported"
+        )
+
+
 def _verify_signatures_and_head(
     data: bytes, envelope: Envelope, body: StewardBody, keys: frozenset[str], network: str
 ) -> StewardDocument:
@@ -308,65 +314,6 @@ def _verify_signatures_and_head(
     return StewardDocument(envelope.type, scope, number, digest, keys, body, head, data)
 
 
-class MissingSignatures(NamedTuple):
-    """The number of signatures that a document still needs, and the stewards who can sign."""
-
-    needed: int
-    names: frozenset[str]
-
-
-def find_missing_signatures(document: StewardDocument, trust: Trust) -> MissingSignatures:
-    """Return the signatures that a partly signed document still needs.
-
-    A new root must meet the thresholds of both the old and the new root.
-    """
-    action = get_document_action(document.body)
-    scope = document.scope
-    keys = document.keys
-    missing, names = trust.count_missing_signatures(action, scope, keys)
-    if isinstance(document.body, Root):
-        new_trust = build_root_trust(trust.network, document.body, document.hash)
-        missing_in_new, new_names = new_trust.count_missing_signatures(action, scope, keys)
-        candidates = [
-            group for count, group in ((missing, names), (missing_in_new, new_names)) if count
-        ]
-        return MissingSignatures(max(missing, missing_in_new), frozenset().union(*candidates))
-    return MissingSignatures(missing, names)
-
-
-def merge_partial_documents(parts: Sequence[StewardDocument]) -> bytes:
-    """Merge the signatures of verified partial copies of one document, and encode the result.
-
-    Raises:
-        ValueError: The copies are of different documents.
-    """
-    if len({part.hash for part in parts}) != 1:
-        raise ValueError("cannot merge signatures of different documents")
-    values = [canonical.decode(part.data) for part in parts]
-    merged = values[0]
-    merged["signatures"] = _merge_signatures([value["signatures"] for value in values])
-    merged["head"]["signatures"] = _merge_signatures(
-        [value["head"]["signatures"] for value in values]
-    )
-    return canonical.encode(merged)
-
-
-def split_by_signer(document: StewardDocument, trust: Trust) -> list[StewardDocument]:
-    """Split a verified document into partial copies that carry one signature each."""
-    partials = []
-    for key in sorted(document.keys):
-        value = canonical.decode(document.data)
-        for signed in (value, value["head"]):
-            signed["signatures"] = [entry for entry in signed["signatures"] if entry["key"] == key]
-        partials.append(verify_partial_document(canonical.encode(value), trust))
-    return partials
-
-
-def _merge_signatures(signature_lists: Sequence[list[dict[str, str]]]) -> list[dict[str, str]]:
-    by_key = {entry["key"]: entry for entries in signature_lists for entry in entries}
-    return [by_key[key] for key in sorted(by_key)]
-
-
 def _signing_keys(envelope: Envelope) -> frozenset[str]:
     return frozenset(key for key, _ in envelope.signatures)
 
@@ -380,7 +327,7 @@ def verify_head(data: bytes, trust: Trust) -> DocumentHead:
     """
     head, keys = _verify_head_signatures(parse_envelope(data, (HEAD,), limits.document_bytes_max))
     actions = [
-        action for action in SIGNING_RULES if document_type_for_action(action) == head.document_type
+        action for action in SIGNING_ROLES if document_type_for_action(action) == head.document_type
     ]
     is_current = head.document_type == ROOT or head.generation == trust.root.generation
     is_authorized = is_current and any(

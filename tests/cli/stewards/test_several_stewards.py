@@ -1,24 +1,19 @@
-"""CLI tests with several stewards: thresholds, co-signing, offline signing and stolen keys."""
+"""CLI tests with several stewards: adding and removing them, delegations and stolen keys."""
 
 from __future__ import annotations
 
 import shlex
 import shutil
-from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from peer import Peer
 from tests.support.governance.steward_cli import (
     ANN,
     BOB,
     create_steward,
-    require_two_of_three,
     run_as,
-    run_in_terminal,
 )
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -26,251 +21,6 @@ from tests.support.peer_cli import PeerCli, make_network
 @pytest.fixture
 def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
-
-
-def list_pending(peer: PeerCli) -> list[Any]:
-    """Return the rows of `peer charter pending --json`."""
-    rows: list[Any] = peer("charter", "pending", "--json").json
-    return rows
-
-
-@pytest.mark.integration
-def test_charter_change_takes_effect_after_two_of_three_stewards_sign(peer: PeerCli) -> None:
-    """AUTH-16, LAYOUT-11."""
-    require_two_of_three(peer)
-    assert list_pending(peer) == []
-    assert not list(peer.share.rglob("*.sig")), "the parts must be removed"
-    peer.tick_all()
-    assert peer("network", "show", "--as", "core", "--json").json["root_version"] == 2
-    assert "ann, bob" in peer("charter", "goal", "add", "x", "We want x.", code=6).stderr
-    again = peer("charter", "goal", "add", "x", "We want x.", code=6).stderr
-    assert "already signed" in again
-    assert "ann, bob" in again
-    peer.tick_all()
-    assert peer("charter", "goal", "list", "--as", "core", "--json").json == []
-    (row,) = list_pending(peer)
-    assert row["document"] == "charter of the whole network, version 2"
-    assert (row["signed"], row["signatures_needed"]) == (["kay"], 1)
-    assert row["missing"] == ["ann", "bob"]
-    assert any("We want x." in line for line in row["lines"])
-    result = run_as(peer, BOB, "charter", "sign")
-    assert "We want x." in result.stderr, "the document must be previewed"
-    assert list_pending(peer) == []
-    peer.tick_all()
-    assert [
-        goal["id"] for goal in peer("charter", "goal", "list", "--as", "core", "--json").json
-    ] == ["x"]
-    assert run_as(peer, ANN, "charter", "sign", "--json").json == []
-
-
-def test_cosign_preview_of_a_root_lists_the_documents_that_it_keeps(
-    peer: PeerCli,
-) -> None:
-    """GOAL-3."""
-    peer("charter", "goal", "add", "x", "We want x.")
-    peer("charter", "goal", "add", "y", "We want y.")
-    added = [arg for name in (ANN, BOB) for arg in ("--add", create_steward(peer, name))]
-    peer("steward", "rotate", *added, "--threshold", "2", code=6)
-    preview = run_as(peer, ANN, "charter", "sign").stderr
-    assert "keeps: charter of the whole network, version 3" in preview
-    assert "goal x" not in preview, "goal x is not new"
-    assert "librarian" not in preview
-
-
-def test_halt_needs_one_stewards_signature_but_resume_needs_two_of_three(peer: PeerCli) -> None:
-    """AUTH-16."""
-    require_two_of_three(peer)
-    run_as(peer, BOB, "halt", "core")
-    peer.tick_all()
-    assert peer("tick", "--as", "core", "--json").json["state"] == "paused"
-    peer("resume", code=6)
-    assert peer("tick", "--as", "core", "--json").json["state"] == "paused"
-    run_as(peer, ANN, "charter", "sign")
-    assert peer("tick", "--as", "core", "--json").json["state"] == "idle"
-
-
-@pytest.mark.integration
-def test_status_and_attention_show_documents_awaiting_signatures(peer: PeerCli) -> None:
-    require_two_of_three(peer)
-    peer.tick_all()
-    assert "`peer charter pending`" in run_as(peer, ANN, "status", code=3).stderr, (
-        "she has no mailbox"
-    )
-    peer.env["PEER_NAME"] = "scout"
-    assert "signature" not in peer("status", "attention").stdout
-    run_as(peer, BOB, "halt", "core")
-    run_as(peer, BOB, "resume", code=6)
-    for command in ("status", "attention"):
-        assert "1 document is waiting for the signature of kay" in peer(command).stdout
-    peer("charter", "sign")
-    assert "signature" not in peer("status", "attention").stdout
-    peer("charter", "goal", "add", "x", "We want x.", code=6)
-    (item,) = (
-        row for row in peer("status", "attention", "--json").json if row["kind"] == "signature"
-    )
-    assert item["severity"] == "warn"
-    assert "ann, bob" in item["text"]
-
-
-@pytest.mark.integration
-def test_item_of_a_document_awaiting_signature_appears_once_in_api_and_each_command(
-    peer: PeerCli,
-) -> None:
-    require_two_of_three(peer)
-    peer("join", str(peer.share), "--name", "kay")
-    peer("member", "admit", "kay", "--steward", code=6)
-    run_as(peer, ANN, "charter", "sign")
-    peer("tick", "--as", "kay")
-    run_as(peer, BOB, "halt", "core")
-    run_as(peer, BOB, "resume", code=6)
-    text = "1 document is waiting for the signature of kay"
-    with Peer.open(name="kay", home=str(peer.home)) as kay:
-        assert text in [item.text for item in kay.action_items() if item.severity == "critical"]
-    for command in ("status", "status attention", "status report"):
-        assert peer(*command.split(), "--as", "kay").stdout.count(text) == 1
-
-
-def test_attention_command_says_it_cannot_check_pending_signatures_without_shared_folder(
-    peer: PeerCli,
-) -> None:
-    peer.env["PEER_NAME"] = "scout"
-    peer.share.rename(peer.base / "away")
-    assert "could not check whether documents are waiting" in peer("status", "attention").stdout
-
-
-def test_two_pending_admissions_merge_into_one_roster_to_cosign(peer: PeerCli) -> None:
-
-    require_two_of_three(peer)
-    for name in ("dora", "emil"):
-        peer("join", str(peer.share), "--name", name)
-        peer("member", "admit", name, code=6)
-    assert "already signed" in peer("member", "admit", "dora", code=6).stderr, (
-        "dora is not admitted yet"
-    )
-    assert "already" in peer("member", "admit", "core").stdout
-    (row,) = list_pending(peer)
-    assert row["document"] == "members of lab, version 6"
-    assert len(list(peer.share.rglob("*.sig"))) == 1
-    run_as(peer, ANN, "charter", "sign", "--only", row["hash"][:8])
-    members = peer("network", "show", "--json").json["members"]
-    assert {"dora", "emil"} <= {member["name"] for member in members}
-
-
-@pytest.mark.integration
-def test_invitation_code_works_only_after_enough_stewards_sign(peer: PeerCli) -> None:
-    """The code is printed immediately, because it is shown only once (JOIN-6)."""
-    require_two_of_three(peer)
-    result = peer("member", "invite", "codex", code=6)
-    assert "ann, bob" in result.stderr
-    home_args = ("--home", str(peer.base / "laptop"))
-    peer("join", *result.stdout.split()[2:], *home_args, code=6)
-    run_as(peer, ANN, "charter", "sign")
-    peer("join", *result.stdout.split()[2:], *home_args)
-    peer("network", "show")
-    assert peer("status", *home_args, "--json").json["admitted"]
-
-
-def test_document_can_be_cosigned_offline_as_file_and_published_later(peer: PeerCli) -> None:
-    """LAYOUT-11."""
-    require_two_of_three(peer)
-    peer("charter", "goal", "add", "x", "We want x.", code=6)
-    run_as(peer, BOB, "charter", "pending")  # This fills bob's archive.
-    (part,) = peer.share.rglob("*.sig")
-    stick = peer.base / "stick.sig"
-    back = peer.base / "back.sig"
-    shutil.copy(part, stick)
-    away = peer.base / "away"
-    peer.share.rename(away)
-    run_as(peer, BOB, "charter", "sign", str(stick), code=2)
-    result = run_as(peer, BOB, "charter", "sign", str(stick), "--to", str(back), "--json")
-    assert "We want x." in result.stderr
-    assert (result.json["signatures_needed"], result.json["missing"]) == (0, [])
-    away.rename(peer.share)
-    assert peer("charter", "publish", str(back), "--json").json["complete"] is True
-    peer.tick_all()
-    assert [
-        goal["id"] for goal in peer("charter", "goal", "list", "--as", "core", "--json").json
-    ] == ["x"]
-
-
-@pytest.mark.parametrize("content", ["nothing", "junk", "spoiled", "foreign"])
-def test_invalid_signature_file_is_neither_signed_nor_published(
-    peer: PeerCli, content: str
-) -> None:
-
-    require_two_of_three(peer)
-    peer("charter", "goal", "add", "x", "We want x.", code=6)
-    (part,) = peer.share.rglob("*.sig")
-    stick = peer.base / "stick.sig"
-    output = peer.base / "to"
-    data = part.read_bytes()
-    if content == "junk":
-        stick.write_bytes(b'{"head":1}')
-    elif content == "spoiled":
-        stick.write_bytes(data.replace(b'"texts":"U', b'"texts":"V'))
-    elif content == "foreign":
-        other = PeerCli(peer.base / "other")
-        other.base.mkdir()
-        create = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
-        other("network", "create", str(other.share), *create)
-        stick.write_bytes((next(other.share.glob("charter/1.charter.*"))).read_bytes())
-    result = run_as(peer, BOB, "charter", "sign", str(stick), "--to", str(output), code=2)
-    assert result.stderr.count("\n") == 1
-    peer("charter", "publish", str(stick), code=2)
-    assert not output.exists()
-    assert len(list(peer.share.rglob("*.sig"))) == 1
-
-
-@pytest.mark.integration
-def test_replacing_a_stolen_steward_key_voids_the_charter_signed_by_the_thief(
-    peer: PeerCli,
-) -> None:
-    """AUTH-17."""
-    thief = PeerCli(peer.base / "thief")
-    shutil.copytree(peer.home, thief.home)
-    env = {"PEER_NETWORK": str(peer.share)}
-    peer("charter", "goal", "add", "good", "We want what is good.")
-    since = datetime.now(UTC).isoformat()
-    thief("charter", "goal", "add", "bad", "We want what is bad.", env=env)
-    peer.tick_all()
-    assert len(peer("charter", "goal", "list", "--as", "core", "--json").json) == 2
-    (bad,) = peer.share.glob("charter/3.charter.*")
-    peer("steward", "reset", "kay", code=6)  # The first rosters predate the first-seen record.
-    (change,) = peer("steward", "reset", "kay", "--since", since, "--json").json["changes"]
-    assert (change["id"][:8], change["kept"]) == (bad.name.split(".")[2], False)
-    peer.tick_all()
-    goals = peer("charter", "goal", "list", "--as", "core", "--json").json
-    assert [goal["id"] for goal in goals] == ["good"]
-    result = thief("charter", "goal", "add", "worse", "We want what is worse.", env=env, code=6)
-    assert "peer network show" in result.stderr
-    assert list_pending(peer) == []
-    peer.tick_all()
-    assert peer("charter", "goal", "list", "--as", "core", "--json").json == goals
-    peer("charter", "goal", "add", "better", "We want what is better.")
-    peer("join", str(peer.share), "--name", "late")
-    peer("member", "admit", "late")
-    peer("tick", "--as", "late")
-    goals = peer("charter", "goal", "list", "--as", "late", "--json").json
-    assert [goal["id"] for goal in goals] == ["good", "better"], (
-        "a newcomer must see the same goals"
-    )
-
-
-def test_old_steward_key_keeps_signing_until_enough_stewards_sign_its_replacement(
-    peer: PeerCli,
-) -> None:
-
-    require_two_of_three(peer)
-    peer("steward", "rotate", "--new-key", code=6)
-    peer("halt", "scout")
-    run_as(peer, ANN, "charter", "sign")
-    (roster,) = list_pending(peer)  # It gives the cluster key to the new key.
-    assert roster["signed"] == [ANN]
-    peer("charter", "sign")
-    assert list_pending(peer) == []
-    peer("halt", "core")
-    peer.tick_all()
-    assert peer("tick", "--as", "core", "--json").json["state"] == "paused"
 
 
 @pytest.mark.integration
@@ -292,7 +42,7 @@ def test_delegated_steward_cannot_exceed_scope_roles_or_member_limit(peer: PeerC
     run_as(peer, ANN, "charter", "goal", "add", "x", "We want x.", code=6)
     run_as(peer, ANN, "halt", code=6)
     run_as(peer, ANN, "steward", "delegate", "lab", "--to", ann, code=6)
-    run_as(peer, ANN, "steward", "rotate", "--threshold", "1", code=6)
+    run_as(peer, ANN, "steward", "rotate", "--remove", "kay", code=6)
     run_as(peer, ANN, "halt", "scout")
     peer.tick_all()
     assert peer("tick", "--as", "scout", "--json").json["state"] == "paused"
@@ -301,20 +51,6 @@ def test_delegated_steward_cannot_exceed_scope_roles_or_member_limit(peer: PeerC
     assert peer("tick", "--as", "scout", "--json").json["state"] == "paused"
     peer("resume")
     assert peer("tick", "--as", "scout", "--json").json["state"] == "idle"
-
-
-def test_revoking_steward_warns_that_their_charter_stays_if_it_has_no_earlier_version(
-    peer: PeerCli,
-) -> None:
-    """The first version of a charter has no earlier one to fall back on (AUTH-17)."""
-    peer("steward", "delegate", "lab", "--to", create_steward(peer, ANN), "--role", "charter")
-    run_as(peer, ANN, "charter", "goal", "add", "bad", "We want what is bad.", "--scope", "lab")
-    result = peer("member", "revoke", ANN)
-    assert result.stderr.count("signing:") == 2  # The revocation and the new cluster key.
-    assert "stay in effect" in result.stderr
-    assert "charter of lab" in result.stdout
-    assert "peer steward reset ann" in result.stdout
-    assert list_pending(peer) == []
 
 
 def test_revoking_steward_lists_undone_actions_and_a_command_to_redo_their_revocation(
@@ -381,11 +117,6 @@ def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) 
         ("steward", "rotate", "--add", "ann"),
         ("steward", "rotate", "--add", "ann:x"),
         ("steward", "rotate", "--add", ann, "--add", f"bob:{ann.partition(':')[2]}"),
-        ("steward", "rotate", "--threshold", "x"),
-        ("steward", "rotate", "--threshold", "0"),
-        ("steward", "rotate", "--threshold", "²"),
-        ("steward", "rotate", "--threshold", "2"),
-        ("steward", "rotate", "--threshold", "kings=1"),
         ("steward", "rotate", "--remove", "kay"),
         ("steward", "rotate", "--remove", "nobody"),
         ("steward", "rotate", "--until", "soon"),
@@ -393,9 +124,7 @@ def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) 
         ("steward", "delegate", "lab", "--to", ann, "--revoke"),
         ("steward", "delegate", "lab..eu", "--to", ann),
         ("steward", "delegate", "lab", "--to", ann, "--role", "root"),
-        ("steward", "delegate", "lab", "--to", ann, "--threshold", "2"),
         ("charter", "sign", "missing.toml"),
-        ("charter", "sign", "--to", "x"),
         ("steward", "create", str(peer.share), "--name", "all", "--no-passphrase"),
         ("steward", "create", str(peer.share), "--name", "kay", "--no-passphrase"),
     ):
@@ -409,49 +138,47 @@ def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) 
 
 
 @pytest.mark.integration
-def test_approval_releases_item_only_after_two_of_three_stewards_sign(peer: PeerCli) -> None:
-    """ASK-3, AUTH-16."""
-    require_two_of_three(peer)
-    draft = peer.base / "charter.toml"
-    draft.write_text('[[policy]]\neffect = "publish"\nverdict = "approve"\n')
-    peer("charter", "sign", str(draft), code=6)
-    run_as(peer, ANN, "charter", "sign")
-    joined = peer("join", str(peer.share), "--name", "kay", "--json").json
-    peer("member", "admit", "kay", "--steward", "--fingerprint", joined["fingerprint"], code=6)
-    run_as(peer, ANN, "charter", "sign")
+def test_replacing_a_stolen_steward_key_voids_the_charter_signed_by_the_thief(
+    peer: PeerCli,
+) -> None:
+    """AUTH-17."""
+    thief = PeerCli(peer.base / "thief")
+    shutil.copytree(peer.home, thief.home)
+    env = {"PEER_NETWORK": str(peer.share)}
+    peer("charter", "goal", "add", "good", "We want what is good.")
+    since = datetime.now(UTC).isoformat()
+    thief("charter", "goal", "add", "bad", "We want what is bad.", env=env)
     peer.tick_all()
-    item_id = peer("knowledge", "add", "--as", "core", "copper conducts", "--json", code=6).json[
-        "ids"
-    ][0]
-    peer("tick", "--as", "kay")
-    assert "ann, bob" in peer("steward", "approve", item_id, code=6).stderr
-    assert "ann, bob" in peer("steward", "approve", item_id, code=6).stderr, (
-        "approving is idempotent"
+    assert len(peer("charter", "goal", "list", "--as", "core", "--json").json) == 2
+    (bad,) = peer.share.glob("charter/3.charter.*")
+    peer("steward", "reset", "kay", code=6)  # The first rosters predate the first-seen record.
+    (change,) = peer("steward", "reset", "kay", "--since", since, "--json").json["changes"]
+    assert (change["id"][:8], change["kept"]) == (bad.name.split(".")[2], False)
+    peer.tick_all()
+    goals = peer("charter", "goal", "list", "--as", "core", "--json").json
+    assert [goal["id"] for goal in goals] == ["good"]
+    result = thief("charter", "goal", "add", "worse", "We want what is worse.", env=env, code=6)
+    assert "peer network show" in result.stderr
+    peer.tick_all()
+    assert peer("charter", "goal", "list", "--as", "core", "--json").json == goals
+    peer("charter", "goal", "add", "better", "We want what is better.")
+    peer("join", str(peer.share), "--name", "late")
+    peer("member", "admit", "late")
+    peer("tick", "--as", "late")
+    goals = peer("charter", "goal", "list", "--as", "late", "--json").json
+    assert [goal["id"] for goal in goals] == ["good", "better"], (
+        "a newcomer must see the same goals"
     )
-    (row,) = list_pending(peer)
-    assert row["document"] == "decision for core@lab"
-    peer.tick_all()
-    assert peer("knowledge", "feed", "--as", "scout", "--json").json == []
-    run_as(peer, BOB, "charter", "sign")
-    peer.tick_all(2)
-    assert [row["text"] for row in peer("knowledge", "feed", "--as", "scout", "--json").json] == [
-        "copper conducts"
-    ]
 
 
-@pytest.mark.integration
-def test_cosigning_in_terminal_requires_explicit_confirmation(peer: PeerCli) -> None:
-    """Pressing Enter alone declines."""
-    require_two_of_three(peer)
-    peer("charter", "goal", "add", "x", "We want x.", code=6)
-    ann = replace(peer, env={"PEER_HOME": str(peer.base / ANN)})
-    _, output = run_in_terminal(
-        ann, ("charter", "sign"), [("Sign charter of the whole network, version 2?", "")]
-    )
-    assert "We want x." in output
-    assert len(list_pending(peer)) == 1
-    code, _ = run_in_terminal(
-        ann, ("charter", "sign"), [("Sign charter of the whole network, version 2?", "y")]
-    )
-    assert code == 0
-    assert list_pending(peer) == []
+def test_revoking_steward_warns_that_their_charter_stays_if_it_has_no_earlier_version(
+    peer: PeerCli,
+) -> None:
+    """The first version of a charter has no earlier one to fall back on (AUTH-17)."""
+    peer("steward", "delegate", "lab", "--to", create_steward(peer, ANN), "--role", "charter")
+    run_as(peer, ANN, "charter", "goal", "add", "bad", "We want what is bad.", "--scope", "lab")
+    result = peer("member", "revoke", ANN)
+    assert result.stderr.count("signing:") == 2  # The revocation and the new cluster key.
+    assert "stay in effect" in result.stderr
+    assert "charter of lab" in result.stdout
+    assert "peer steward reset ann" in result.stdout

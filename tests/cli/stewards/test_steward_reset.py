@@ -94,24 +94,6 @@ def test_repeated_commands_report_that_the_first_run_took_effect(team: Team) -> 
 
 
 @pytest.mark.integration
-def test_reset_takes_effect_with_second_root_signature_despite_thiefs_rival(team: Team) -> None:
-    """An abandoned draft, which kept mallory, must not take effect either (AUTH-28)."""
-    added = [f"--add={team.create_steward(name)}" for name in ("bob", "eve")]
-    team.run("kay", "steward rotate --threshold root=2", *added, code=6)
-    team.run("bob", "charter sign")
-    team.admit("eve", "mallory")
-    team.run("kay", "steward reset eve --keep mallory", code=6)
-    team.run("kay", "steward reset eve", code=6)
-    (reset,) = team.run("bob", "charter pending --json").json
-    assert any(line.startswith("removed:") and "mallory" in line for line in reset["lines"])
-    team.run("eve", "steward rotate --remove kay", code=6)
-    team.admit("eve", "trudy")
-    assert team.run("bob", "charter sign --json").json == []
-    team.run("bob", "charter sign --only", reset["hash"])
-    assert team.list_members() == {"core"}
-    assert team.list_stewards() == {"kay", "bob"}
-
-
 @pytest.mark.integration
 @pytest.mark.parametrize("is_deleted", [False, True])
 def test_reset_undoes_move_and_reaches_former_location(team: Team, is_deleted: bool) -> None:

@@ -132,13 +132,10 @@ def test_charter_by_current_steward_wins_over_higher_version_by_removed_steward(
     )
 
 
-def test_charter_with_enough_signers_wins_over_higher_version_with_too_few() -> None:
-    """AUTH-17, AUTH-16."""
+def test_stored_root_with_a_threshold_authorizes_no_steward() -> None:
+    """AUTH-16."""
     second = make_stored(make_root(2, NETWORK, KAY, LEE, threshold=2), "22", KAY, LEE)
-    alone = make_charter(9, "c9", KAY)
-    assert compute_effective(FIRST_ROOT, second, alone).newest[CHARTER] == "c9"
-    both = replace(alone, number=2, hash="c2", keys=frozenset((KAY.key, LEE.key)))
-    assert compute_effective(FIRST_ROOT, second, alone, both).newest[CHARTER] == "c2"
+    assert not compute_effective(FIRST_ROOT, second).trust.may_sign("charter", "*", KAY.key)
 
 
 def test_newest_authorized_delegation_of_steward_rights_takes_effect() -> None:
@@ -192,7 +189,7 @@ def test_halts_revocations_and_approvals_are_not_tracked_as_replaceable_versions
 # ------------------------------------------------------------------------------------ halts
 
 
-def test_resume_order_lifts_halts_in_its_scope_while_one_of_its_signers_is_authorized() -> None:
+def test_resume_order_lifts_halts_in_its_scope_while_its_signer_is_authorized() -> None:
     """HALT-1."""
     halt = make_order("halt", "h1", KAY)
     pause = make_order("pause", "h2", LEE, scope="eu")
@@ -203,10 +200,6 @@ def test_resume_order_lifts_halts_in_its_scope_while_one_of_its_signers_is_autho
     assert compute_effective(FIRST_ROOT, halt, pause, narrow).halts.keys() == {"h1"}
     second = make_stored(make_root(2, NETWORK, LEE), "22", KAY)
     assert compute_effective(FIRST_ROOT, second, halt, pause, lift).halts.keys() == {"h1", "h2"}
-    third = make_stored(make_root(2, NETWORK, KAY, LEE, threshold=2), "22", KAY)
-    assert compute_effective(FIRST_ROOT, third, halt, lift).halts == {}
-    both = make_order("resume", "r2", KAY, LEE, lifts=("h1",))
-    assert compute_effective(FIRST_ROOT, second, halt, both).halts == {}
 
 
 def test_halt_signed_by_since_removed_steward_stays_active_until_resumed() -> None:

@@ -6,17 +6,17 @@ heads in heartbeats prevent the mix-and-match and freeze attacks that snapshot a
 prevent in TUF. The file download tests (test_file_download, test_graph_traversal,
 test_targetfile_search) have no counterpart.
 
-One difference is intentional: a signature by an unauthorized key invalidates a document (AUTH-4),
-whereas TUF ignores that signature.
+Two differences are intentional: thresholds are refused (AUTH-16), and a signature by an
+unauthorized key invalidates a document (AUTH-4), whereas TUF ignores that signature.
 
 The list maps TUF tests to ours, without the `test_` prefix. Cases marked * are also tested with
 real peers in `tests/governance/test_root_rotation.py`.
 
     updater_key_rotations
       root_rotation, basic_init_and_refresh
-        changing_root_keys_needs_enough_signatures_from_both_old_and_new_keys (same case ids)
+        changing_root_keys_needs_a_signature_from_both_old_and_new_keys
       non_root_rotations
-        after_key_rotation_a_charter_needs_enough_signatures_from_the_new_keys (same case ids)
+        after_key_rotation_a_charter_needs_a_signature_from_the_new_keys
     rollback
       simple_snapshot_rollback, snapshot_rollback, targets_rollback
         older_steward_document_version_never_replaces_newer
@@ -43,9 +43,7 @@ real peers in `tests/governance/test_root_rotation.py`.
         long_chain_of_root_document_versions_verifies_only_in_order
     keys
       root_has_keys_but_not_snapshot
-        signatures_by_keys_of_another_role_do_not_count_toward_required_number
-      snapshot_threshold
-        role_that_requires_more_signatures_than_it_has_keys_is_rejected
+        role_without_keys_is_rejected
       duplicate_keys_root
         root_document_with_duplicate_key_is_rejected, duplicate_signature_is_rejected
       wrong_hashing_algorithm
@@ -108,9 +106,9 @@ class Version(NamedTuple):
     """A role's keys and threshold, the actual signers, and the expected violation if any."""
 
     keys: Sequence[int]
-    threshold: int
     sigs: Sequence[int]
     broken_rule: str | None = None
+    threshold: int = 1
 
 
 def get_signers(numbers: Sequence[int]) -> list[Signer]:
@@ -154,11 +152,9 @@ def trust_root(document: StewardDocument, network: str) -> Trust:
 
 
 @cache
-def make_first_trust(
-    keys: tuple[int, ...] = (1,), threshold: int = 1, until: int | None = None
-) -> Trust:
+def make_first_trust(keys: tuple[int, ...] = (1,), until: int | None = None) -> Trust:
     """Return the trust of a first root whose keys hold the root and charter roles."""
-    roles = [make_role(name, keys, threshold) for name in ("root", "charter")]
+    roles = [make_role(name, keys) for name in ("root", "charter")]
     data = sign_document(make_next_root(None, *roles, until=until), "", *get_signers(keys))
     document = verify_first_root(data)
     return trust_root(document, document.hash)
@@ -171,101 +167,49 @@ def make_charter(trust: Trust, version: int = 1, **overrides: Any) -> Charter:
 
 # ---------------------------------------------------------------------- test_updater_key_rotations
 
-FIVE = range(5)
-SIX = (0, 1, 3, 4, 5)
 ROOT_CASES = {
-    "1-of-1-key-rotation": [
-        Version([1], 1, [1]),
-        Version([2], 1, [2, 1]),
-        Version([2], 1, [2]),
-    ],
+    "1-of-1-key-rotation": [Version([1], [1]), Version([2], [2, 1]), Version([2], [2])],
     "1-of-1-key-rotation-unused-signatures": [
-        Version([1], 1, [1]),
-        Version([2], 1, [3, 2, 1, 4], "AUTH-4"),
+        Version([1], [1]),
+        Version([2], [3, 2, 1, 4], "AUTH-4"),
     ],
-    "first-root-unused-signatures": [Version([1], 1, [3, 1, 4], "AUTH-4")],
-    "3-of-5-sign-with-different-keycombos": [
-        Version(FIVE, 3, [0, 2, 4]),
-        Version(FIVE, 3, [0, 4, 1]),
-        Version(FIVE, 3, [0, 1, 3]),
-        Version(FIVE, 3, [0, 1, 3]),
-    ],
-    "3-of-5-one-key-rotated": [Version(FIVE, 3, [0, 2, 4]), Version(SIX, 3, [0, 4, 1])],
-    "3-of-5-one-key-rotated-with-intermediate-step": [
-        Version(FIVE, 3, [0, 2, 4]),
-        Version(SIX, 3, [0, 2, 4, 5]),
-        Version(SIX, 3, [0, 4, 5]),
-    ],
-    "3-of-5-all-keys-rotated-with-intermediate-step": [
-        Version(FIVE, 3, [0, 2, 4]),
-        Version(range(5, 10), 3, [0, 2, 4, 5, 6, 7]),
-        Version(range(5, 10), 3, [5, 6, 7]),
-    ],
-    "1-of-3-threshold-increase-to-2-of-3": [
-        Version([1, 2, 3], 1, [1]),
-        Version([1, 2, 3], 2, [1, 2]),
-    ],
-    "2-of-3-threshold-decrease-to-1-of-3": [
-        Version([1, 2, 3], 2, [1, 2]),
-        Version([1, 2, 3], 1, [1, 2]),
-        Version([1, 2, 3], 1, [1]),
-    ],
-    "1-of-2-threshold-increase-to-2-of-2": [Version([1], 1, [1]), Version([1, 2], 2, [1, 2])],
+    "first-root-unused-signatures": [Version([1], [3, 1, 4], "AUTH-4")],
+    "1-of-3-any-key-signs": [Version([1, 2, 3], [1]), Version([2, 3], [3]), Version([2], [2])],
     "1-of-1-key-rotation-fail-not-signed-with-old-key": [
-        Version([1], 1, [1]),
-        Version([2], 1, [2], "ROOT-9"),
+        Version([1], [1]),
+        Version([2], [2], "ROOT-9"),
     ],
     "1-of-1-key-rotation-fail-not-signed-with-old-key-but-with-others": [
-        Version([1], 1, [1]),
-        Version([2], 1, [2, 3, 4], "AUTH-4"),
+        Version([1], [1]),
+        Version([2], [2, 3, 4], "AUTH-4"),
     ],
     "1-of-1-key-rotation-fail-not-signed-with-new-key": [
-        Version([1], 1, [1]),
-        Version([2], 1, [1], "ROOT-10"),
+        Version([1], [1]),
+        Version([2], [1], "ROOT-10"),
     ],
     "1-of-1-key-rotation-fail-not-signed-with-new-key-but-with-others": [
-        Version([1], 1, [1]),
-        Version([2], 1, [1, 3, 4], "AUTH-4"),
+        Version([1], [1]),
+        Version([2], [1, 3, 4], "AUTH-4"),
     ],
-    "3-of-5-one-key-rotate-fails-not-signed-with-3-new-keys": [
-        Version(FIVE, 3, [0, 2, 4]),
-        Version(SIX, 3, [0, 2, 4], "ROOT-10"),
-    ],
-    "3-of-5-one-key-rotate-fails-not-signed-with-3-old-keys": [
-        Version(FIVE, 3, [0, 2, 4]),
-        Version(SIX, 3, [0, 4, 5], "ROOT-9"),
-    ],
-    "1-of-3-threshold-bump-to-2-of-3-fails-new-threshold-not-reached": [
-        Version([1, 2, 3], 1, [1]),
-        Version([1, 2, 3], 2, [2], "ROOT-10"),
-    ],
-    "2-of-3-threshold-decr-to-1-of-3-fails-old-threshold-not-eached": [
-        Version([1, 2, 3], 2, [1, 2]),
-        Version([1, 2, 3], 1, [1], "ROOT-9"),
-    ],
-    "first-root-threshold-not-reached": [Version([1, 2, 3], 2, [1], "ROOT-10")],
+    "threshold-in-first-root": [Version([1, 2], [1, 2], "AUTH-16", threshold=2)],
+    "threshold-in-later-root": [Version([1], [1]), Version([1, 2], [1, 2], "AUTH-16", threshold=2)],
 }
+
 NON_ROOT_CASES = {
-    "1-of-1-key-rotation": Version([2], 1, [2]),
-    "1-of-1-key-rotation-unused-signatures": Version([1], 1, [3, 1, 4], "AUTH-4"),
-    "1-of-1-key-rotation-fail-not-signed-with-new-key": Version([2], 1, [1, 3, 4], "AUTH-4"),
-    "3-of-5-one-key-signature-wrong-not-signed-with-3-expected-keys": Version(
-        SIX, 3, [0, 2, 4], "AUTH-4"
-    ),
-    "2-of-5-one-key-signature-mising-threshold-not-reached": Version(SIX, 3, [0, 4], "AUTH-16"),
-    "3-of-5-sign-first-combo": Version(FIVE, 3, [0, 2, 4]),
-    "3-of-5-sign-second-combo": Version(FIVE, 3, [0, 4, 1]),
-    "3-of-5-sign-third-combo": Version(FIVE, 3, [0, 1, 3]),
-    "3-of-5-sign-fourth-combo": Version(FIVE, 3, [1, 2, 3]),
-    "3-of-5-sign-fifth-combo": Version(FIVE, 3, [2, 3, 4]),
+    "1-of-1-key-rotation": Version([2], [2]),
+    "1-of-1-key-rotation-unused-signatures": Version([1], [3, 1, 4], "AUTH-4"),
+    "1-of-1-key-rotation-fail-not-signed-with-new-key": Version([2], [1, 3, 4], "AUTH-4"),
+    "1-of-3-any-key-signs": Version([2, 3, 4], [3]),
+    "signed-with-key-of-another-role": Version([2], [1], "AUTH-4"),
+    "two-signatures": Version([2, 3], [2, 3], "AUTH-16"),
 }
 
 
 @pytest.mark.parametrize("versions", ROOT_CASES.values(), ids=ROOT_CASES)
-def test_changing_root_keys_needs_enough_signatures_from_both_old_and_new_keys(
+def test_changing_root_keys_needs_a_signature_from_both_old_and_new_keys(
     versions: list[Version],
 ) -> None:
-    """ROOT-9, ROOT-10, AUTH-4."""
+    """ROOT-9, ROOT-10, AUTH-4, AUTH-16."""
     trust: Trust | None = None
     for version in versions:
         body = make_next_root(trust, make_role("root", version.keys, version.threshold))
@@ -283,14 +227,12 @@ def test_changing_root_keys_needs_enough_signatures_from_both_old_and_new_keys(
 
 
 @pytest.mark.parametrize("version", NON_ROOT_CASES.values(), ids=NON_ROOT_CASES)
-def test_after_key_rotation_a_charter_needs_enough_signatures_from_the_new_keys(
+def test_after_key_rotation_a_charter_needs_a_signature_from_the_new_keys(
     version: Version,
 ) -> None:
     """AUTH-4, AUTH-16."""
     old = make_first_trust()
-    body = make_next_root(
-        old, make_role("root", [1]), make_role("charter", version.keys, version.threshold)
-    )
+    body = make_next_root(old, make_role("root", [1]), make_role("charter", version.keys))
     trust = trust_root(
         verify_next_root(sign_document(body, old.network, KEYS[1]), old), old.network
     )
@@ -461,12 +403,13 @@ def test_steward_document_with_duplicate_signature_is_rejected() -> None:
 @pytest.mark.parametrize("part", ["document", "head"])
 def test_steward_document_with_unsorted_signatures_is_rejected(part: str) -> None:
     """ENV-6."""
-    trust = make_first_trust((1, 2), 2)
-    value = decode(sign_document(make_charter(trust), trust.network, KEYS[1], KEYS[2]))
-    assert get_document_violation(encode(value), trust) is None
+    trust = make_first_trust()
+    root = make_next_root(trust, make_role("root", [2]))
+    value = decode(sign_document(root, trust.network, KEYS[1], KEYS[2]))
+    assert get_root_violation(encode(value), trust) is None
     signed = value if part == "document" else value["head"]
     signed["signatures"].reverse()
-    assert get_document_violation(encode(value), trust) == "ENV-6"
+    assert get_root_violation(encode(value), trust) == "ENV-6"
 
 
 def test_steward_document_whose_two_signatures_are_swapped_between_signers_is_rejected() -> None:
@@ -640,35 +583,19 @@ def test_root_document_of_another_network_is_rejected() -> None:
 # Unusable and expired roots
 
 
-def test_signatures_by_keys_of_another_role_do_not_count_toward_required_number() -> None:
-    """AUTH-4, AUTH-16."""
-    trust = make_first_trust((1, 2, 3), 2)
-    body = make_next_root(trust, make_role("root", [1, 2, 3], 2), make_role("charter", [4, 5], 2))
-    data = sign_document(body, trust.network, KEYS[1], KEYS[2])
-    successor = trust_root(verify_next_root(data, trust), trust.network)
-    for key_numbers, rule in (
-        ([4], "AUTH-16"),
-        ([1, 2, 3], "AUTH-4"),
-        ([1, 4, 5], "AUTH-4"),
-        ([4, 5], ""),
-    ):
-        signed = sign_document(make_charter(trust), trust.network, *get_signers(key_numbers))
-        assert (get_document_violation(signed, successor) or "") == rule
-
-
-def test_role_that_requires_more_signatures_than_it_has_keys_is_rejected() -> None:
+def test_role_without_keys_is_rejected() -> None:
     """ROOT-6."""
     trust = make_first_trust()
     for name in ("root", "charter", "mayor"):
         other = [] if name == "root" else [make_role("root", [1])]
-        bad = make_next_root(trust, *other, make_role(name, [1, 2], 3))
+        bad = make_next_root(trust, *other, make_role(name, []))
         assert get_root_violation(sign_document(bad, trust.network, KEYS[1]), trust) == "ROOT-6"
 
 
 def test_root_document_with_duplicate_key_is_rejected() -> None:
-    """ROOT-6: otherwise one key could satisfy a threshold of two."""
+    """ROOT-6."""
     trust = make_first_trust()
-    twice = Role(role="root", keys=(KEYS[1].key, KEYS[1].key), threshold=2)
+    twice = Role(role="root", keys=(KEYS[1].key, KEYS[1].key))
     assert (
         get_root_violation(
             sign_document(make_next_root(trust, twice), trust.network, KEYS[1]), trust

@@ -32,9 +32,7 @@ from soma_protocol.governance.trust import (
     may_delegate,
 )
 from soma_protocol.governance.verify import (
-    find_missing_signatures,
     sign_document,
-    verify_partial_document,
 )
 from soma_protocol.signing import Signer
 from tests.support.protocol_checks import verify_non_root_document
@@ -155,18 +153,11 @@ def test_steward_cannot_delegate_more_rights_than_it_has(
         )
 
 
-def test_delegation_can_require_several_signers_but_not_more_than_it_names() -> None:
-    """AUTH-15, AUTH-12."""
-    two_of_two = build_trust(make_delegation("eu", EVE, FAY, threshold=2))
-    halt = Order(network=NETWORK, order="halt", scope="lab.eu", salt=SALT, at=AT)
-    resume = replace(halt, order="resume")
-    assert get_broken_rule(two_of_two, halt, EVE) is None
-    assert get_broken_rule(two_of_two, resume, EVE) == "AUTH-16"
-    assert get_broken_rule(two_of_two, resume, EVE, FAY) is None
-    part = verify_partial_document(sign_document(resume, NETWORK, EVE), two_of_two)
-    assert find_missing_signatures(part, two_of_two).needed == 1
-    unreachable = make_delegation("eu", EVE, FAY, threshold=3)
-    assert get_broken_rule(BASE, unreachable.delegation, KAY) == "AUTH-12"
+def test_delegation_with_a_threshold_is_refused_and_grants_nothing_if_already_stored() -> None:
+    """AUTH-16."""
+    two_of_two = make_delegation("eu", EVE, FAY, threshold=2)
+    assert get_broken_rule(BASE, two_of_two.delegation, KAY) == "AUTH-16"
+    assert get_broken_rule(build_trust(two_of_two), make_roster("lab.eu", 1), EVE) == "AUTH-4"
 
 
 def test_steward_cannot_combine_limits_of_two_separate_grants_when_delegating() -> None:
@@ -175,8 +166,8 @@ def test_steward_cannot_combine_limits_of_two_separate_grants_when_delegating() 
         BASE,
         grants=(
             *BASE.grants,
-            *(Grant(role, "eu", frozenset((EVE.key,)), 1, 10, None, 1) for role in ALL),
-            *(Grant(role, "eu", frozenset((EVE.key,)), 1, 99, AT + 5, 1) for role in ALL),
+            *(Grant(role, "eu", frozenset((EVE.key,)), 10, None, 1) for role in ALL),
+            *(Grant(role, "eu", frozenset((EVE.key,)), 99, AT + 5, 1) for role in ALL),
         ),
     )
     for members_max, until, allowed in ((10, None, True), (99, AT + 5, True), (11, None, False)):
@@ -218,7 +209,7 @@ def test_roster_with_more_active_members_than_its_signer_may_admit_is_rejected()
         None,
         "AUTH-14",
     ]
-    assert get_broken_rule(trust, make_roster("lab.eu", 3), EVE, KAY) is None
+    assert get_broken_rule(trust, make_roster("lab.eu", 3), KAY) is None
     with_retired = make_roster("lab.eu", 3)
     retired_key = replace(with_retired.members[0].keys[0], state="retired")
     with_retired = replace(
@@ -349,18 +340,6 @@ def test_key_revocation_removes_rights_only_within_its_scope(
         assert trust.may_sign("halt", target, EVE.key) == (target in remaining)
 
 
-def test_revoked_key_does_not_count_toward_required_number_of_signatures() -> None:
-    """AUTH-19, AUTH-16."""
-    three = make_delegation("eu", EVE, FAY, GUS, threshold=2)
-    trust = build_trust(three, revoked=(make_revocation(GUS, "eu"),))
-    body = make_roster("lab.eu", 1)
-    assert get_broken_rule(trust, body, EVE, FAY) is None
-    assert get_broken_rule(trust, body, EVE) == "AUTH-16"
-    assert get_broken_rule(trust, body, EVE, GUS) == "AUTH-4"
-    part = verify_partial_document(sign_document(body, NETWORK, EVE), trust)
-    assert find_missing_signatures(part, trust).needed == 1
-
-
 def test_revoking_a_key_removes_delegated_rights_but_not_those_from_the_root_document() -> None:
     """AUTH-19: only a new root can remove a root steward."""
     trust = build_trust(make_delegation("eu", KAY), revoked=(make_revocation(KAY, "*"),))
@@ -374,7 +353,7 @@ def test_revoking_a_key_removes_delegated_rights_but_not_those_from_the_root_doc
     "body",
     [
         make_delegation("eu", EVE, EVE).delegation,
-        make_delegation("eu", EVE, threshold=2).delegation,
+        make_delegation("eu").delegation,
         make_delegation("eu", EVE, roles=("root", "order")).delegation,
         Order(network=NETWORK, order="pause", scope="eu", salt=SALT, at=AT),
         Order(network=NETWORK, order="halt", scope="eu", salt=SALT, at=AT, duration_ms=5),

@@ -13,7 +13,7 @@ from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import Charter, Goal, Member, MemberKey, Role, Root, Steward
 from soma_protocol.governance.trust import (
     BODY_TYPES,
-    SIGNING_RULES,
+    SIGNING_ROLES,
     StewardBody,
     build_root_trust,
     document_type_for_action,
@@ -136,7 +136,7 @@ def test_first_root_document_verifies_and_its_digest_is_the_network_id() -> None
 
 def test_every_steward_document_type_has_a_body_class_signing_rule_and_test_sample() -> None:
     assert BODY_TYPES.keys() == ALLOWED_SIGNERS.keys() == BODIES.keys()
-    assert {document_type_for_action(action) for action in SIGNING_RULES} == BODY_TYPES.keys()
+    assert {document_type_for_action(action) for action in SIGNING_ROLES} == BODY_TYPES.keys()
 
 
 @pytest.mark.parametrize("signer_name", SIGNERS)
@@ -269,10 +269,10 @@ def test_unsorted_roster_is_rejected() -> None:
     assert verify(sign_document(sorted_roster, NETWORK, STEWARD)).body == sorted_roster
 
 
-def test_every_cosigner_of_a_document_must_be_authorized_and_also_sign_its_summary() -> None:
-    """AUTH-4, AUTH-6."""
+def test_order_with_two_signatures_is_refused() -> None:
+    """AUTH-4, AUTH-6, AUTH-16."""
     both = sign_document(HALT, NETWORK, DEPUTY, STEWARD)
-    assert verify(both).keys == {DEPUTY.key, STEWARD.key}
+    assert get_broken_rule(both) == "AUTH-16"
     assert get_broken_rule(sign_document(HALT, NETWORK, DEPUTY, CORE)) == "AUTH-4"
     value = {**decode(both), "head": decode(ORDER_DATA)["head"]}
     assert get_broken_rule(encode(value)) == "AUTH-6"
@@ -426,9 +426,8 @@ ROOT_ROLE = {"role": "root", "keys": [STEWARD.key]}
         [{**ROOT_ROLE, "role": "charter"}],
         [{**ROOT_ROLE, "scope": "eu"}],
         [{**ROOT_ROLE, "keys": []}],
-        [{**ROOT_ROLE, "threshold": 2}],
         [ROOT_ROLE, {"role": "roster", "keys": [CORE.key]}],
-        [ROOT_ROLE, {"role": "order", "keys": [STEWARD.key, STEWARD.key], "threshold": 2}],
+        [ROOT_ROLE, {"role": "order", "keys": [STEWARD.key, STEWARD.key]}],
     ],
     ids=lambda roles: repr(roles)[:50],
 )

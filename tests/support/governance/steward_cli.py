@@ -30,18 +30,6 @@ def create_steward(peer: PeerCli, name: str) -> str:
     return first_line
 
 
-def require_two_of_three(peer: PeerCli) -> None:
-    """Make kay, ann and bob the root's stewards, with a threshold of two signatures."""
-    added = [arg for name in (ANN, BOB) for arg in ("--add", create_steward(peer, name))]
-    assert (
-        "one more signature from ann, bob"
-        in peer("steward", "rotate", *added, "--threshold", "2", code=6).stderr
-    )
-    rows = run_as(peer, ANN, "charter", "sign", "--json").json
-    assert [row["document"] for row in rows] == ["stewards of the whole network, version 2"]
-    assert [row["waits_for"] for row in rows] == [None]
-
-
 def run_in_terminal(
     peer: PeerCli, args: tuple[str, ...], answers: list[tuple[str, str]]
 ) -> tuple[int, str]:

@@ -99,11 +99,11 @@ class Stewards:
         number, digest = self.last.get((type_, scope), (0, None))
         return {"version": number + 1, "prev": digest}
 
-    def next_root(self, names: Iterable[str], threshold: int = 1, **overrides: Any) -> Root:
+    def next_root(self, names: Iterable[str], **overrides: Any) -> Root:
         """Build the next root, in which the named stewards hold every role."""
         stewards = tuple(Steward(name=name, key=self.keys[name].key) for name in names)
         keys = tuple(sorted(steward.key for steward in stewards))
-        roles = tuple(Role(role=role, keys=keys, threshold=threshold) for role in ROLES)
+        roles = tuple(Role(role=role, keys=keys) for role in ROLES)
         values: dict[str, Any] = {
             **self.common_fields(),
             "version": self.root.version + 1,
@@ -114,11 +114,9 @@ class Stewards:
         }
         return Root(**values)
 
-    def rotate(
-        self, names: Iterable[str], threshold: int, *signer_names: str, **overrides: Any
-    ) -> str:
+    def rotate(self, names: Iterable[str], *signer_names: str, **overrides: Any) -> str:
         """Sign and publish the next root, make it the current one, and return its path."""
-        body = self.next_root(names, threshold, **overrides)
+        body = self.next_root(names, **overrides)
         data = self.sign_to_bytes(body, *signer_names)
         self.root = body
         _, self.hash = get_path_and_digest(data)

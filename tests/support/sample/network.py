@@ -133,7 +133,7 @@ class DemoNetwork:
 
     def invite(self, name: str, ttl_ms: int, squad: str) -> str:
         """Have the steward invite a peer to a squad, and return the invitation code."""
-        code, _ = create_invitation(self.signing, name, ttl_ms, squad=squad)
+        code = create_invitation(self.signing, name, ttl_ms, squad=squad)
         return str(code)
 
     def close(self) -> None:

@@ -152,7 +152,7 @@ def _invite_workers(
     squad: str | None,
 ) -> None:
     """Create a pool, and print only its token to standard output."""
-    token, pending_error = pools.create_pool(signing, name, size, lifetime_ms, lease_ms, squad)
+    token = pools.create_pool(signing, name, size, lifetime_ms, lease_ms, squad)
     roster = include_invited(load_draft_roster(signing))
     coordinator = roster.get_squad_coordinator(squad or signing.identity.name)
     assert coordinator is not None
@@ -177,8 +177,6 @@ def _invite_workers(
         "coordinator": coordinator,
     }
     output.print_committed(invocation, value, lambda: [output.Verbatim(str(token))])
-    if pending_error is not None:
-        raise pending_error
 
 
 def _invite_member(
@@ -193,7 +191,7 @@ def _invite_member(
 ) -> None:
     """Sign a ticket, and print the command that uses it."""
     lifetime_ms = parse_duration_ms(time, "--for")
-    code, pending_error = invitations.create_invitation(
+    code = invitations.create_invitation(
         signing,
         name,
         lifetime_ms,
@@ -217,8 +215,6 @@ def _invite_member(
         )
     output.print_note(f"on the other machine, within {time}:")
     output.print_committed(invocation, value, lambda: [output.Verbatim(join_command)])
-    if pending_error is not None:
-        raise pending_error
 
 
 def _ask_for_destination(invocation: Invocation, name: str) -> str:

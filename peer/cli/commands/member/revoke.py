@@ -12,7 +12,6 @@ from peer.cli.commands.member import group
 from peer.cli.confirmation import shorten_paths
 from peer.cli.invocation import Invocation
 from peer.cli.signing import (
-    format_pending_signatures,
     open_signing,
     parse_scope,
     passphrase_option,
@@ -116,7 +115,6 @@ def command(
         *_format_reverted_orders(before, after),
         *_format_names_to_review(names),
         *_format_orphaned_squads(squads),
-        *format_pending_signatures(signing),
     ]
     if is_steward:
         lines += _format_surviving_changes(signing, subject, keys)

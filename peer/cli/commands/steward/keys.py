@@ -13,7 +13,6 @@ from peer.cli.invocation import Invocation
 from peer.cli.networks import load_network_summary
 from peer.cli.signing import (
     ask_new_passphrase,
-    format_pending_signatures,
     hold_signing_lock,
     is_passphrase_given,
     make_key_portable,
@@ -24,7 +23,6 @@ from peer.cli.signing import (
     open_signing,
     open_signing_with_ring,
     parse_scope,
-    parse_threshold,
     passphrase_option,
     print_signing_preview,
     read_passphrase,
@@ -218,7 +216,7 @@ def restore_key(invocation: Invocation, dir: str) -> None:
 
 @group.command("root", examples=["peer steward root", "peer steward root --json"])
 def show_root(invocation: Invocation) -> None:
-    """Show the stewards and how many signatures each role requires."""
+    """Show the stewards and the delegations."""
     summary = load_network_summary(invocation)
     names = ("network", "root", "root_version", "root_until", "stewards", "grants")
     output.print_result(
@@ -229,8 +227,8 @@ def show_root(invocation: Invocation) -> None:
 @group.command(
     "rotate",
     examples=[
-        "peer steward rotate --add ann:KEY --add bob:KEY --threshold 2",
-        "peer steward rotate --remove bob --threshold charter=1",
+        "peer steward rotate --add ann:KEY --add bob:KEY",
+        "peer steward rotate --remove bob",
         "peer steward rotate --new-key",
         "peer steward rotate --until 365d",
     ],
@@ -244,13 +242,6 @@ def show_root(invocation: Invocation) -> None:
 )
 @click.option(
     "--remove", "removed", multiple=True, metavar="NAME", help="Remove a steward; repeatable"
-)
-@click.option(
-    "--threshold",
-    "thresholds",
-    multiple=True,
-    metavar="[ROLE=]N",
-    help="Required signatures, for all roles or for one; repeatable",
 )
 @click.option("--new-key", is_flag=True, help="Replace your own steward key")
 @click.option("--cluster-key", is_flag=True, help="Only replace the cluster's encryption key")
@@ -272,24 +263,22 @@ def rotate_stewards(
     *,
     added: tuple[str, ...],
     removed: tuple[str, ...],
-    thresholds: tuple[str, ...],
     new_key: bool,
     cluster_key: bool,
     until: str | None,
     keep: tuple[str, ...],
     passphrase_file: str | None,
 ) -> None:
-    """Change the stewards, the signature thresholds or your own key.
+    """Change the stewards or your own key.
 
-    This creates the next version of the root, the document that names the stewards. It must meet
-    the thresholds of both the old and the new root; the other stewards sign it with `peer charter
-    sign`.
+    This signs the next version of the root, the document that names the stewards. Each of them
+    signs alone. Only another steward can remove you.
 
     The documents of a removed key stay in effect, because the new root lists them. Its delegations
     end unless you confirm them at a terminal or name them with --keep. If the key was stolen, use
     `peer steward reset` instead.
     """
-    changes_root = bool(added or removed or thresholds or new_key or until)
+    changes_root = bool(added or removed or new_key or until)
     if cluster_key:
         if changes_root or keep:
             raise UsageError("--cluster-key changes nothing else; remove the other options")
@@ -303,7 +292,6 @@ def rotate_stewards(
     change = RootChange(
         add=_parse_steward_keys(added),
         remove=[parse_name(name) for name in removed],
-        thresholds=dict(parse_threshold(threshold) for threshold in thresholds),
         until=None if until is None else _parse_expiry(until),
         keep_delegation=partial(_confirm_delegation, [parse_scope(scope) for scope in keep]),
     )
@@ -313,14 +301,11 @@ def rotate_stewards(
     value = {
         "root": body.version,
         "stewards": [steward.name for steward in body.stewards],
-        "thresholds": {role.role: role.threshold for role in body.roles},
     }
     summary = (
         f"root {body.version} (list of stewards) is now in effect; peers see it at their next tick"
     )
-    output.print_committed(
-        invocation, value, lambda: [summary, *format_pending_signatures(signing)]
-    )
+    output.print_committed(invocation, value, lambda: [summary])
 
 
 @group.command(
@@ -348,9 +333,6 @@ def rotate_stewards(
     help=f"Role to delegate; {', '.join(DEFAULT_DELEGATED_ROLES)} if none is named; repeatable",
 )
 @click.option(
-    "--threshold", type=click.IntRange(1), default=1, metavar="N", help="Required signatures"
-)
-@click.option(
     "--members-max", type=click.IntRange(0), metavar="N", help="Maximum members per cluster"
 )
 @click.option("--until", metavar="TIME", help="Lifetime of the delegation, such as 90d")
@@ -363,7 +345,6 @@ def delegate_scope(
     scope_: str,
     stewards: tuple[str, ...],
     roles: tuple[str, ...],
-    threshold: int,
     members_max: int | None,
     until: str | None,
     revoke: bool,
@@ -390,7 +371,6 @@ def delegate_scope(
         scope,
         delegates,
         () if revoke else roles or DEFAULT_DELEGATED_ROLES,
-        threshold=threshold,
         members_max=members_max,
         until=expires_ms,
     )
@@ -406,7 +386,7 @@ def delegate_scope(
     output.print_committed(
         invocation,
         value,
-        lambda: [f"{output.bold(scope)}: {summary}", *format_pending_signatures(signing)],
+        lambda: [f"{output.bold(scope)}: {summary}"],
     )
 
 

@@ -16,7 +16,6 @@ from peer.cli.signing import (
     make_key_portable,
     open_key_ring,
     open_signing_with_ring,
-    parse_threshold,
     passphrase_option,
     print_signing_preview,
     root_key_option,
@@ -60,13 +59,6 @@ from soma_protocol.errors import HumanNeededError, UsageError
     metavar="ID",
     help="Drop this change, or `all` that are not kept; repeatable",
 )
-@click.option(
-    "--threshold",
-    "thresholds",
-    multiple=True,
-    metavar="[ROLE=]N",
-    help="Required signatures after the reset; repeatable",
-)
 @click.option("--dry-run", is_flag=True, help="List the changes and their ids, and sign nothing")
 @root_key_option
 @passphrase_option
@@ -77,7 +69,6 @@ def reset_stewards(
     since: str | None,
     keep: tuple[str, ...],
     drop: tuple[str, ...],
-    thresholds: tuple[str, ...],
     dry_run: bool,
     passphrase_file: str | None,
 ) -> None:
@@ -89,10 +80,10 @@ def reset_stewards(
     else is dropped unless you --keep it.
 
     If WHO is you, you get a new key. A reset needs a root key, and cannot stop a thief who has
-    enough root keys to sign one too; see `peer steward offline`.
+    one too; see `peer steward offline`.
     """
     since_ms = None if since is None else _parse_past_time_ms(since)
-    change = RootChange(thresholds=dict(map(parse_threshold, thresholds)))
+    change = RootChange()
     ring = open_key_ring(invocation, passphrase_file)
     # The thief may have moved the network to a folder that no longer works.
     signing = open_signing_with_ring(invocation, ring, read_only=dry_run, allow_offline=True)
