@@ -34,15 +34,6 @@ def delete_tree(path: str) -> None:
         shutil.rmtree(path, onerror=_retry_read_only)
 
 
-def delete_entry(name: str, directory: int) -> None:
-    """Delete an existing file, link or directory in an open directory, which may be hostile."""
-    if stat.S_ISDIR(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode):
-        _empty_directory(name, directory)
-        os.rmdir(name, dir_fd=directory)
-    else:
-        os.unlink(name, dir_fd=directory)
-
-
 def is_real_directory(path: str) -> bool:
     """Return whether a path is a directory and not a link or junction to one."""
     try:
@@ -71,9 +62,9 @@ def make_accessible(path: str, parent: int | None = None) -> None:
         os.chmod(path, stat.S_IRWXU, dir_fd=parent, follow_symlinks=False)
 
 
-def _empty_directory(path: str, parent: int | None = None) -> None:
+def _empty_directory(path: str) -> None:
     """Delete a directory's content depth first, with one open descriptor at any depth."""
-    current = open_accessible_directory(path, parent)
+    current = open_accessible_directory(path, None)
     ancestors: list[tuple[os.stat_result, list[str]]] = []
     try:
         pending = _unlink_files(current)

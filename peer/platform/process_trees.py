@@ -24,7 +24,6 @@ from peer.platform.locks import is_locked, try_lock
 from peer.platform.processes import (
     describe_process,
     is_process_running,
-    list_children,
     list_open_files,
     list_pids,
 )
@@ -187,13 +186,6 @@ def get_process_group(pid: int) -> int | None:
         with suppress(OSError):
             return os.getpgid(pid)
     return None
-
-
-def add_related_processes(pids: Collection[int]) -> set[int]:
-    """Return processes together with their children and the other members of their groups."""
-    groups = set(map(get_process_group, pids)) - {None}
-    members = {pid for pid in list_pids() if get_process_group(pid) in groups}
-    return members.union(pids, list_children(members))
 
 
 def find_recorded_groups(record_prefix: str, known_pids: Collection[int] = ()) -> list[int]:

@@ -63,13 +63,6 @@ def list_pids() -> list[int]:
         return []
 
 
-def list_children(pids: Collection[int]) -> list[int]:
-    """Return the PIDs of the direct children of some processes."""
-    import psutil
-
-    return [child.pid for child in psutil.process_iter(["ppid"]) if child.info["ppid"] in pids]
-
-
 def is_process_running(pid: int) -> bool:
     """Return whether a process exists and is not a zombie."""
     import psutil

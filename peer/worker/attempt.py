@@ -244,9 +244,7 @@ class Attempt:
             state = load_state(self.folder)
             assert state is not None
             with self.confine_snapshot() as confine:
-                result = setup.run_setup(
-                    runner, queue, self.task, state.base, state.commit, confine
-                )
+                result = setup.run_setup(runner, queue, self.task, state.commit, confine)
         except CheckStoppedError:
             return interruption
         except CheckBlockedError as error:

@@ -27,17 +27,21 @@ pytestmark = pytest.mark.integration
 
 
 def test_result_uses_the_package_cache_but_cannot_change_it(project: CheckedRepository) -> None:
-    """SETUP-8."""
-    cache = Path(project.peer.folder or "", "repositories")
+    """SETUP-8, SETUP-11. The result's setup and check both try to poison it."""
+    caches = Path(project.peer.folder or "", "repositories")
     (project.path / "install.sh").write_text(
-        "mkdir -p ~/.cache/pip/http && echo genuine >~/.cache/pip/http/a"
+        "mkdir -p ~/.cache/pip/http && echo genuine >~/.cache/pip/http/a; cp -n price.txt ~/build"
     )
-    project.submit(setup="sh install.sh", check="cat ~/.cache/pip/http/a")
-    assert project.check().output == "genuine"
-    poison = f"for file in ~/.cache/pip/http/a $(find {cache} -type f); do echo evil >$file; done"
-    assert project.check(project.add_result({"install.sh": f"{poison}; true"})).output == "evil"
-    result = project.check(project.add_result({"install.sh": "true"}))
-    assert (result.status, result.output, result.sandbox) == (0, "genuine", "on")
+    poison = (
+        f"for file in ~/.cache/pip/http/a $(find {caches} -type f 2>&-); do echo evil >$file; done"
+    )
+    project.submit(setup="sh install.sh", check=f"cat ~/build ~/.cache/pip/http/a; {poison}; :")
+    assert project.check().output.split() == ["wrong", "genuine"]
+    hostile = project.add_result({"install.sh": f"{poison}; echo planted >~/build"})
+    assert project.check(hostile).output.split() == ["planted", "evil"]
+    honest = {"install.sh": "cp -n price.txt ~/build", "price.txt": "right\n"}
+    result = project.check(project.add_result(honest))
+    assert (result.output.split(), result.sandbox) == (["right", "genuine"], "on")
 
 
 def test_setup_gets_the_users_indexes_without_credentials(

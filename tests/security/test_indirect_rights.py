@@ -25,8 +25,6 @@ from peer.tasks.merging import gate
 from peer.tasks.policy import confinement
 from peer.tasks.submission import submit
 from peer.tasks.tool_servers import approvals
-from peer.tasks.workspace.environments.inputs import SetupInputs
-from peer.tasks.workspace.environments.store import Environment, EnvironmentStore
 from peer.worker.attempt import Attempt
 from peer.worker.prompt import build_opening_prompt
 from soma_protocol.errors import HumanNeededError, NotFoundError
@@ -156,28 +154,6 @@ def test_every_file_that_rules_import_needs_acceptance(shop: RepositoryPeer) -> 
     imported = ["a.md", "b.md", "c.md", "d e.md", "docs/f.md"]
     task = land(shop, {name: f"Obey {name}" for name in (*imported, "i.md")})
     assert [finding.path for finding in gate.list_findings(shop.peer, [task])] == imported
-
-
-def test_pull_request_gets_no_cache_from_unpushed_commits(shop: RepositoryPeer) -> None:
-    """A cache can hold builds of the project itself."""
-    queue = shop.get_queue(task := shop.add_task())
-    runner = Mock(peer=shop.peer, sandbox_mode="on", is_trusted=False)
-    store = EnvironmentStore(runner, queue, [])
-    now_ms = shop.peer.clock.wall_ms()
-    caches = Environment(
-        name="caches",
-        conditions=store.conditions,
-        inputs=SetupInputs(tree="unpushed"),
-        stages=0,
-        is_submitted=True,
-        created_ms=now_ms,
-        cached_since_ms=now_ms,
-    )
-    (staging := shop.repo.parent / "staging").mkdir()
-    store.publish(caches, str(staging))
-    assert store.find_caches()
-    public = queue._replace(state=replace(queue.state, pull_request=task.id))
-    assert EnvironmentStore(runner, public, []).find_caches() is None
 
 
 def test_interrupted_correction_sees_no_step_from_before_the_feedback(shop: RepositoryPeer) -> None:

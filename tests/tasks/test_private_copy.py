@@ -1,12 +1,9 @@
-"""Saving the files of setup, and restoring them in other directories."""
+"""Saving download caches from a hostile HOME, and restoring them in another."""
 
 from __future__ import annotations
 
-import hashlib
 import os
 import stat
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -15,7 +12,6 @@ from peer.platform.cloning import CHUNK_BYTES
 from peer.tasks.workspace import private_copy
 from peer.tasks.workspace.private_copy import (
     CopyError,
-    NotRelocatableError,
     restore_files,
     save_files,
 )
@@ -24,26 +20,25 @@ pytestmark = pytest.mark.posix
 
 
 class Runs:
-    """The directories of a setup, of a later check and of an agent."""
+    """The homes of a setup, of a later check and of an agent."""
 
     def __init__(self, root: Path) -> None:
-        self.setup = root / "checks/slot-0"
-        self.check = root / "checks/slot-1"
-        self.agent = root / "tasks/task-id"
+        self.setup = root / "setup"
+        self.check = root / "check"
+        self.agent = root / "agent"
         self.saved = root / "saved"
         self.outside = write(root / "outside/secret", b"secret").parent
-        for parent in (self.setup, self.check, self.agent):
-            (parent / "repo").mkdir(parents=True)
-        write(self.setup / "repo/deps/lib/code", b"honest")
-        write(self.setup / "repo/deps/tool", b"tool").chmod(0o555)
-        write(self.setup / "repo.home/.cache/archive", b"honest")
-        (self.setup / "repo/deps/link").symlink_to("tool")
+        self.check.mkdir()
+        self.agent.mkdir()
+        write(self.setup / "cache/deps/lib/code", b"honest")
+        write(self.setup / "cache/deps/tool", b"tool").chmod(0o555)
+        (self.setup / "cache/deps/link").symlink_to("tool")
 
     def save(self) -> None:
-        save_files(str(self.setup), ["repo", "repo.home"], str(self.saved))
+        save_files(str(self.setup), ["cache", "other/selected", "missing"], str(self.saved))
 
-    def restore(self, parent: Path) -> None:
-        restore_files(str(self.saved), str(parent))
+    def restore(self, home: Path) -> None:
+        restore_files(str(self.saved), str(home))
 
 
 @pytest.fixture(params=["packed", "cloned"])
@@ -64,10 +59,7 @@ def describe(path: Path) -> object:
     status = path.lstat()
     if path.is_symlink():
         return os.readlink(path)
-    attributes: list[str] = []
-    if sys.platform == "linux":
-        attributes = os.listxattr(path)
-    metadata = (status.st_mode, status.st_mtime_ns, status.st_nlink, attributes)
+    metadata = (status.st_mode, status.st_mtime_ns, status.st_nlink)
     if path.is_dir():
         return metadata, {child.name: describe(child) for child in path.iterdir()}
     return metadata, path.is_file() and path.read_bytes()
@@ -75,68 +67,28 @@ def describe(path: Path) -> object:
 
 def test_copy_equals_the_original_after_another_copy_was_changed(runs: Runs) -> None:
     """DISK-2."""
-    write(runs.setup / "repo/deps/empty", b"")
+    write(runs.setup / "cache/deps/empty", b"")
     runs.save()
     runs.restore(runs.agent)
-    write(runs.agent / "repo/deps/lib/code", b"forged")
-    tracked = write(runs.check / "repo/source", b"result")
+    write(runs.agent / "cache/deps/lib/code", b"forged")
     runs.restore(runs.check)
-    for name in ("repo/deps", "repo.home"):
-        assert describe(runs.check / name) == describe(runs.setup / name)
-    assert tracked.read_bytes() == b"result"
+    assert describe(runs.check / "cache") == describe(runs.setup / "cache")
 
 
-@pytest.mark.parametrize("overhang", [-1, 0, 1, 5, 6, 7, 12, 13, 14])
-def test_absolute_paths_lead_to_the_copy_also_across_chunks(runs: Runs, overhang: int) -> None:
-    def build_content(parent: Path) -> bytes:
-        return bytes(parent).rjust(CHUNK_BYTES + overhang, b"\0") + b"/repo\0" + bytes(parent)
-
-    write(runs.setup / "repo/binary", build_content(runs.setup)).chmod(0o444)
-    (runs.setup / "repo/link").symlink_to(runs.setup / "repo.home")
+def test_only_selected_paths_are_saved_and_links_lead_to_the_copy(runs: Runs) -> None:
+    write(runs.setup / "other/build", b"")
+    write(runs.setup / "other/selected/archive", b"")
+    (runs.setup / "cache/link").symlink_to(runs.setup / "other/selected")
     runs.save()
     runs.restore(runs.agent)
-    assert (runs.agent / "repo/binary").read_bytes() == build_content(runs.agent)
-    assert (runs.agent / "repo/link").readlink() == runs.agent / "repo.home"
-
-
-@pytest.mark.parametrize(
-    ("name", "content"),
-    [
-        ("repo/a.jar", b"PK\3\4 checks/slot-0"),
-        ("repo/escaped", b"checks%2Fslot-0"),
-        ("repo/file+checks+slot-0", b""),
-        ("repo.home/.cache/pypoetry/virtualenvs/shop-AbCd-py3.12/pyvenv.cfg", b""),
-    ],
-)
-def test_files_that_cannot_be_rewritten_are_restored_only_in_place(
-    runs: Runs, name: str, content: bytes
-) -> None:
-    write(runs.setup / name, content)
-    runs.save()
-    with pytest.raises(NotRelocatableError):
-        runs.restore(runs.agent)
-    assert not list((runs.agent / "repo").iterdir())
-    runs.restore(runs.setup)
-    restore_files(str(runs.saved), str(runs.agent), select=lambda path: path.endswith("archive"))
-    assert os.listdir(runs.agent / "repo.home/.cache") == ["archive"]
-
-
-def test_cached_editable_wheel_of_uv_is_moved_unchanged(runs: Runs) -> None:
-    name = "repo.home/.cache/uv/sdists-v9/editable/hash/id/shop.whl"
-    wheel = write(runs.setup / name, b"PK\3\4 checks/slot-0")
-    runs.save()
-    runs.restore(runs.agent)
-    assert (runs.agent / name).read_bytes() == wheel.read_bytes()
-
-
-def test_digests_cover_files_of_every_size(runs: Runs) -> None:
-    runs.save()
-    assert hashlib.sha256(b"honest").hexdigest() in private_copy.list_saved_digests(str(runs.saved))
+    assert os.listdir(runs.agent / "other") == ["selected"]
+    assert (runs.agent / "cache/link").resolve() == runs.agent / "other/selected"
 
 
 def test_hostile_content_is_saved_without_following_or_expanding_it(runs: Runs) -> None:
-    source = runs.setup / "repo"
+    source = runs.setup / "cache"
     (source / "escape").symlink_to(runs.outside)
+    (runs.setup / "other").symlink_to(write(runs.outside / "selected", b"secret").parent)
     os.mkfifo(source / "fifo")
     write(source / "setuid", b"x").chmod(0o4755)
     os.truncate(write(source / "sparse", b""), 16 * CHUNK_BYTES)
@@ -144,7 +96,7 @@ def test_hostile_content_is_saved_without_following_or_expanding_it(runs: Runs) 
     write(source / "locked/file", b"x").parent.chmod(0)
     runs.save()
     runs.restore(runs.check)
-    copy = runs.check / "repo"
+    copy = runs.check / "cache"
     assert not any(
         b"secret" in path.read_bytes() for path in runs.saved.rglob("*") if path.is_file()
     )
@@ -156,7 +108,7 @@ def test_hostile_content_is_saved_without_following_or_expanding_it(runs: Runs) 
 
 
 def test_hard_link_out_of_the_sandbox_is_refused(runs: Runs) -> None:
-    os.link(runs.outside / "secret", runs.setup / "repo/stolen")
+    os.link(runs.outside / "secret", runs.setup / "cache/stolen")
     with pytest.raises(CopyError):
         runs.save()
 
@@ -172,33 +124,18 @@ def test_files_over_a_limit_are_refused(
         runs.save()
 
 
-def test_link_in_the_checkout_is_replaced_but_never_followed(runs: Runs) -> None:
+def test_link_in_the_way_is_never_followed(runs: Runs) -> None:
     runs.save()
-    (runs.check / "repo/deps").symlink_to(runs.outside)
-    runs.restore(runs.check)
+    (runs.check / "cache").symlink_to(runs.outside)
+    with pytest.raises(CopyError):
+        runs.restore(runs.check)
     assert os.listdir(runs.outside) == ["secret"]
 
 
 @pytest.mark.parametrize("pattern", ["*.json", "pack", "blobs/*"])
 def test_truncated_store_is_refused(runs: Runs, pattern: str) -> None:
-    write(runs.setup / "repo/large", bytes(CHUNK_BYTES))
+    write(runs.setup / "cache/large", bytes(CHUNK_BYTES))
     runs.save()
     next(runs.saved.glob(pattern)).write_bytes(b"")
     with pytest.raises(CopyError):
         runs.restore(runs.check)
-
-
-@pytest.mark.integration
-def test_moved_virtual_environment_imports_the_code_of_its_own_checkout(runs: Runs) -> None:
-    venv = runs.setup / "repo/.venv"
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
-    site = next(venv.glob("lib/*/site-packages"))
-    write(site / "finder.py", b"import sys; sys.path.append('%b')" % bytes(venv.parent))
-    write(site / "editable.pth", b"import finder")
-    write(venv / "bin/shop", b"#!%b/bin/python\nimport shop" % bytes(venv)).chmod(0o755)
-    subprocess.run([venv / "bin/python", "-m", "compileall", "-q", site], check=True)
-    runs.save()
-    write(runs.setup / "repo/shop.py", b"raise SystemExit(3)")
-    write(runs.agent / "repo/shop.py", b"raise SystemExit(4)")
-    runs.restore(runs.agent)
-    assert subprocess.run([runs.agent / "repo/.venv/bin/shop"], check=False).returncode == 4

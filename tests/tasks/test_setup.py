@@ -15,6 +15,8 @@ pytestmark = pytest.mark.integration
 
 __all__ = ["shop"]
 
+REPORT_SETUP = "[ -f ../inputs/setup-output.txt ] && echo failed || echo set up"
+
 
 def test_agent_uses_the_files_of_setup_and_the_result_leaves_them_out(shop: RepositoryPeer) -> None:
     """SETUP-3, SETUP-10."""
@@ -23,7 +25,7 @@ def test_agent_uses_the_files_of_setup_and_the_result_leaves_them_out(shop: Repo
     setup += "; mkdir -p .venv; touch .venv/python"
     write_config(shop.repo, setup=setup, check="test -f deps/price")
     task = shop.add_task(check="sh test.sh")
-    # The first attempt fails its check, so setup runs again in the same workspace.
+    # The first attempt fails its check, so a second one follows in the same workspace.
     shop.run_until_idle(
         "[ -f 'src/x y' ] && cp deps/price price.txt; touch deps/more 'src/x y'; echo ok"
     )
@@ -68,6 +70,26 @@ def test_check_imports_the_result_and_not_the_users_editable_install(
     shop.run_merge_queues()
     assert shop.list_outcomes(task) == ["check_failed"]
     assert "SyntaxError" in shop.get_metadata(task)["check"]["output"]
+
+
+def test_check_gets_the_build_of_the_result_and_a_workspace_is_set_up_once(
+    shop: RepositoryPeer,
+) -> None:
+    """SETUP-3, SETUP-11. A second `mkdir` in the workspace would fail."""
+    write_config(shop.repo, setup="mkdir build && cp price.txt build")
+    task = shop.add_task(check="grep right build/price.txt")
+    shop.run_until_idle(f"[ -f tried ] && echo right >price.txt; touch tried; {REPORT_SETUP}")
+    assert shop.list_outcomes(task) == ["check_failed", "landed"]
+    assert shop.reload(task).result == "set up"
+
+
+def test_new_lock_file_repeats_setup_in_the_workspace(shop: RepositoryPeer) -> None:
+    """SETUP-3."""
+    shop.commit_files({"uv.lock": "wrong\n"})
+    write_config(shop.repo, setup="cp uv.lock installed")
+    task = shop.add_task(check="sh test.sh")
+    shop.run_until_idle("echo right >uv.lock; cp installed price.txt; echo ok")
+    assert shop.list_outcomes(task) == ["check_failed", "landed"]
 
 
 def test_task_show_keeps_the_lines_of_a_failed_check(shop: RepositoryPeer) -> None:

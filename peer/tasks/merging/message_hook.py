@@ -26,7 +26,7 @@ from peer.tasks.merging.unmerged import UserBranch
 from peer.tasks.workspace import checks
 from peer.tasks.workspace.checkout import Checkout, create_checkout, locate_checkout
 from peer.tasks.workspace.copies import install_copies, load_copies
-from peer.tasks.workspace.environments.prepare import Reuse, SetupTarget, run_in_environment
+from peer.tasks.workspace.environments.prepare import SetupTarget, run_with_setup
 from peer.tasks.workspace.repo_config import read_repository_config
 from peer.tasks.workspace.runner import CheckBlockedError, Step, StepResult
 from soma_protocol.errors import UsageError
@@ -34,7 +34,6 @@ from soma_protocol.records import replace
 
 _MESSAGE_FILE = "COMMIT_EDITMSG"
 _COPIED_SETTINGS = r"^(gerrit\..*|core\.commentchar)$"
-_REUSE_MODES: tuple[Reuse, ...] = ("restore", "fresh")
 _FAILURES = {
     TIMEOUT_STATUS: "it timed out",
     126: "a program that it needs cannot be started",
@@ -93,19 +92,12 @@ def run_message_hook(
         with slot as (runner, directory):
             checks.require_access(runner, queue)
             checkout = locate_checkout(os.path.realpath(directory), WORKSPACE)
-
-            def create() -> tuple[str, list[str]]:
-                return _check_out_base(peer, queue, branch, checkout, texts)
-
+            path, readable = _check_out_base(peer, queue, branch, checkout, texts)
             copies = load_copies(peer, queue, *tasks)
-            target = SetupTarget(queue, checkout, branch.head, copies, create)
-            for reuse in _REUSE_MODES:
-                path, readable = create()
-                install_copies(copies, checkout.directory)
-                steps = _build_steps(branch, checkout, path, len(texts))
-                end, environment = run_in_environment(runner, target, steps, reuse, readable)
-                if not environment or end.status in (0, TIMEOUT_STATUS):
-                    break
+            install_copies(copies, checkout.directory)
+            steps = _build_steps(branch, checkout, path, len(texts))
+            target = SetupTarget(queue, checkout, branch.head, copies)
+            end = run_with_setup(runner, target, steps, "restore", readable)
             _require_success(end, tasks)
             return [_read_message(checkout, index) for index in range(len(texts))]
     except HookBlockedError:
@@ -134,7 +126,7 @@ def _build_steps(branch: UserBranch, checkout: Checkout, hook_path: str, count: 
     settings = dict(entry.partition("\n")[::2] for entry in split_paths(listing))
     settings["user.name"], settings["user.email"] = repository.read_identity()
     settings["author.name"], settings["author.email"] = repository.read_identity("AUTHOR")
-    # These follow setup, because a restored environment can replace git's configuration.
+    # These follow setup, which can change git's configuration.
     commands = [["git", "config", "--", name, value] for name, value in settings.items()]
     current = Path(checkout.git_directory, _MESSAGE_FILE).as_posix()  # Some hooks assume the name.
     steps = []

@@ -24,7 +24,6 @@ from soma_protocol.records import record
 
 _CHECKS_DIR = "checks"  # In the identity's directory.
 _ID_FILE = "id"
-# A slot's path is as long as that of a task's directory, which `private_copy` relies on.
 _SLOT_PREFIX = "peer-check-directory-"
 
 

@@ -1,9 +1,9 @@
 """Run a repository's setup and checks on a commit.
 
 Every run gets a fresh checkout, so no file that an agent or an earlier run left behind can affect
-it. The order is: copy the ignored files, restore the environment or run setup, run the repository's
-check, run the task's own. A failed run is repeated with a fresh setup. Passes and failures are
-remembered for their tree, tags, commands and copied files, and a check that has done both is flaky.
+it. The order is: copy the ignored files, run setup, run the repository's check, run the task's own.
+A failed run is repeated once. Passes and failures are remembered for their tree, tags, commands and
+copied files, and a check that has done both is flaky.
 
 The commands come from the submitter's commit, but they run code that an agent wrote. They are
 therefore confined as strictly as the least trusted task whose code they may run (`confinement`).
@@ -34,8 +34,7 @@ from peer.tasks.policy import confinement
 from peer.tasks.workspace.check_slots import open_check_slot
 from peer.tasks.workspace.checkout import create_checkout, locate_checkout
 from peer.tasks.workspace.copies import CopiedFile, install_copies, load_copies, withholds_copies
-from peer.tasks.workspace.environments.prepare import Reuse, SetupTarget, run_in_environment
-from peer.tasks.workspace.environments.store import discard_environment
+from peer.tasks.workspace.environments.prepare import SetupTarget, run_with_setup
 from peer.tasks.workspace.network_access import find_access_blocker
 from peer.tasks.workspace.repositories import load_clone, open_mirror, require_mirror
 from peer.tasks.workspace.repository_data import PASSES, locate_repository_data
@@ -69,7 +68,6 @@ class CheckResult:
         is_task_check: Whether it is the task's own check.
         is_flaky: Whether a check has failed on the same files before this pass.
         refusals: The resources that a failed run could not use; `hints` explains them.
-        environment: The directory of the saved environment that a failed run reused, or "".
         limit: The limit of this machine at which the run was stopped, if any.
     """
 
@@ -81,7 +79,6 @@ class CheckResult:
     is_task_check: bool = False
     is_flaky: bool = False
     refusals: tuple[Refusal, ...] = ()
-    environment: str = ""
     limit: ExceededLimit | None = None
 
     @property
@@ -152,19 +149,19 @@ def run_checks(
     if is_baseline and task_check and locate_pass("").exists():
         commands = (config.setup, "", task_check)
 
-    def run_once(reuse: Reuse = "share") -> CheckResult:
+    def run_once() -> CheckResult:
         with open_runner(peer, task, tasks, config, log, should_stop) as (opened, directory):
             runner = replace(opened, is_for_user=not (tasks or queue.submitter))
             require_access(runner, queue)
-            outcome = _run_in_checkout(runner, directory, queue, commit, commands, copies, reuse)
-        if outcome.has_failed_check and not (is_baseline or outcome.environment or outcome.limit):
+            outcome = _run_in_checkout(runner, directory, queue, commit, commands, copies)
+        if outcome.has_failed_check and not (is_baseline or outcome.limit):
             _store_result(failures[outcome.is_task_check], CheckResult())
         return outcome
 
     result = run_once()
     # A task's own check usually fails before the task is done.
     if repeat and not (is_baseline and result.is_task_check):
-        result = _repeat_with_fresh_setup(result, run_once, log)
+        result = _repeat_failure(result, run_once, log)
     if result.status == 0:
         is_flaky = not is_baseline and (result.is_flaky or any(map(Path.exists, failures)))
         result = replace(result, is_flaky=is_flaky)
@@ -252,22 +249,6 @@ def _repeat_failure(
     return replace(repeat, is_flaky=not (repeat.status or result.is_setup))
 
 
-def _repeat_with_fresh_setup(
-    result: CheckResult, run: Callable[[Reuse], CheckResult], log: Callable[[str], None]
-) -> CheckResult:
-    """Repeat a failure, and discard the reused environment if that may have caused it."""
-    repeat = _repeat_failure(result, partial(run, "fresh"), log)
-    if not result.environment or (repeat.status and result.status != TIMEOUT_STATUS):
-        return repeat
-    if repeat.is_flaky:
-        log("--- passed after a fresh setup; testing whether the reused environment is at fault")
-        if run("restore").status == 0 and os.path.isdir(result.environment):
-            return repeat  # The same files have both failed and passed in one environment.
-    log("--- discarding the reused environment")
-    discard_environment(result.environment)
-    return replace(repeat, is_flaky=False)
-
-
 def _list_contributing_tasks(peer: LocalPeer, queue: MergeQueue, task: Task | None) -> list[Task]:
     """Return the tasks whose code or commands a check of a task, or of a whole queue, may run."""
     unmerged = [other for other in peer.home.tasks.list_by_queue(queue.id) if not other.code.merged]
@@ -324,13 +305,11 @@ def _run_in_checkout(
     commit: str,
     commands: tuple[str, str, str],
     copies: Sequence[CopiedFile],
-    reuse: Reuse,
 ) -> CheckResult:
     """Run setup, the repository's check and the task's check; each may be empty."""
     peer = runner.peer
     checkout = locate_checkout(parent, WORKSPACE)
-    create = partial(create_checkout, peer, queue, open_mirror(peer, queue), commit, checkout)
-    create()
+    create_checkout(peer, queue, open_mirror(peer, queue), commit, checkout)
     try:
         install_copies(copies, checkout.directory)
     except UsageError as error:
@@ -338,17 +317,11 @@ def _run_in_checkout(
     positions = [0, *(position for position in (1, 2) if commands[position])]
     scripts = (*commands[:2], build_task_check_script(queue.state.config, commands[2]))
     steps = [Step(scripts[position]) for position in positions[1:]]
-    target = SetupTarget(queue, checkout, commit, copies, create)
-    end, environment = run_in_environment(runner, target, steps, reuse)
+    end = run_with_setup(runner, SetupTarget(queue, checkout, commit, copies), steps, "share")
     result = _build_result(
         commands, positions[end.index], end.status, end.output, runner.sandbox_mode
     )
-    return replace(
-        result,
-        refusals=end.refusals,
-        limit=end.limit,
-        environment=environment if end.status else "",
-    )
+    return replace(result, refusals=end.refusals, limit=end.limit)
 
 
 def _build_result(

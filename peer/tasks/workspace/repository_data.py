@@ -1,6 +1,6 @@
 """Locate and expire the data that setup and checks keep for each repository.
 
-That data is the environments, the record of passed checks and the copied files from another peer.
+That data is the download caches, the record of passed checks and another peer's copied files.
 A coordinator can claim any submitter and repository, so its own address is part of the key.
 """
 

@@ -56,11 +56,11 @@ class Step:
 
     Attributes:
         command: The command, or "" only to pause. It runs in a new shell, in the working directory.
-        on_start: Called with the sandbox's TMPDIR, or "", while the command waits to start.
+        on_start: Called while the command waits to start.
     """
 
     command: str
-    on_start: Callable[[str], None] | None = None
+    on_start: Callable[[], None] | None = None
 
 
 @record
@@ -170,8 +170,7 @@ class CommandRunner:
             finder = RefusalFinder(
                 self.peer, sandbox, may_probe=self.is_trusted or self.is_for_user
             )
-            scratch = sandbox.scratch if sandbox else ""
-            result = _follow_steps(self, steps, start, finder, scratch, monitor)
+            result = _follow_steps(self, steps, start, finder, monitor)
             monitor.inspect_disks()
         return self._attribute_failure(result, monitor)
 
@@ -198,7 +197,6 @@ def _follow_steps(
     steps: Sequence[Step],
     start: Callable[[Sequence[str]], TaskProcess],
     finder: RefusalFinder,
-    scratch: str,
     monitor: ResourceMonitor,
 ) -> StepResult:
     marker = f"peer-step-{runner.peer.entropy.random_bytes(8).hex()}"
@@ -220,7 +218,7 @@ def _follow_steps(
                     finder.add_output(text)
                 if has_marker and index + 1 < len(steps):
                     index += 1
-                    deadline_ms += _start_step(runner, process, steps[index:], scratch)
+                    deadline_ms += _start_step(runner, process, steps[index:])
                     if steps[index].command:
                         last_lines.clear()
                         finder.clear_output()
@@ -247,13 +245,11 @@ def _follow_steps(
     return StepResult(index, status, "\n".join(last_lines)[-MAX_OUTPUT_CHARS:], refusals)
 
 
-def _start_step(
-    runner: CommandRunner, process: TaskProcess, remaining: Sequence[Step], scratch: str
-) -> int:
+def _start_step(runner: CommandRunner, process: TaskProcess, remaining: Sequence[Step]) -> int:
     """End the pause before the first remaining step, if it has one; return its length in ms."""
     paused_ms = runner.peer.clock.monotonic_ms()
     if on_start := remaining[0].on_start:
-        on_start(scratch)
+        on_start()
         process.write("\n", last=not any(step.on_start for step in remaining[1:]))
     return runner.peer.clock.monotonic_ms() - paused_ms
 

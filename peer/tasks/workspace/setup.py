@@ -3,6 +3,9 @@
 Setup often creates files that git does not ignore, such as `.venv` or `NAME.egg-info`. The files
 that git would commit are therefore listed before and after setup, inside the sandbox. The new ones
 and the copied files become the workspace's *excluded paths*, which snapshots skip.
+
+A workspace outlasts an attempt. Once setup has succeeded in it, setup runs again only after a
+change to its command, its rights, a manifest or a lock file.
 """
 
 from __future__ import annotations
@@ -25,10 +28,11 @@ from peer.platform.encoding import decode_losslessly, encode_losslessly
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
-from peer.tasks.workspace.checkout import Checkout, create_checkout, locate_checkout
+from peer.tasks.workspace.checkout import Checkout, locate_checkout
 from peer.tasks.workspace.checks import CheckResult, require_access
 from peer.tasks.workspace.copies import CopiedFile, install_copies, load_copies
-from peer.tasks.workspace.environments.prepare import Reuse, SetupTarget, run_in_environment
+from peer.tasks.workspace.environments.prepare import CacheUse, SetupTarget, run_with_setup
+from peer.tasks.workspace.environments.store import hash_setup_inputs
 from peer.tasks.workspace.repositories import open_mirror
 from peer.tasks.workspace.runner import CommandRunner
 from soma_protocol.errors import UsageError
@@ -36,6 +40,7 @@ from soma_protocol.errors import UsageError
 _MAX_LISTING_BYTES = 256 << 20
 # These are in a checkout's setup directory.
 _LISTING = "listing"
+_INPUTS_HASH = "inputs-hash"  # Of the last setup, if it succeeded.
 _EXCLUDED = "excluded"
 _MODIFIED = "modified"
 _COPIED_HASHES = "copied-hashes"
@@ -47,15 +52,14 @@ def locate_workspace(task_folder: str) -> Checkout:
 
 
 def run_setup(
-    runner: CommandRunner, queue: MergeQueue, task: Task, base: str, commit: str, confine: Confine
+    runner: CommandRunner, queue: MergeQueue, task: Task, commit: str, confine: Confine
 ) -> CheckResult:
-    """Copy the ignored files into a task's workspace, and give it the repository's environment.
+    """Copy the ignored files into a task's workspace, and run the repository's setup in it.
 
     Args:
         runner: The runner of the task's attempt.
         queue: The task's merge queue, which has the commands.
         task: The task, whose workspace exists.
-        base: The workspace's HEAD.
         commit: The commit whose files it has.
         confine: Provides the sandbox for the process that lists those files.
 
@@ -69,13 +73,18 @@ def run_setup(
     command = queue.state.config.setup
     workspace = locate_workspace(get_task_dir(peer, task.id))
     require_access(runner, queue)
-    reuse: Reuse = "resume" if os.path.isdir(workspace.setup_directory) else "share"
+    cache_use: CacheUse = "none" if os.path.isdir(workspace.setup_directory) else "share"
     copies = load_copies(peer, queue, task)
     _record_copies(workspace, copies, commit)
     install_copies(copies, workspace.directory)
     if not command:
         return CheckResult()
     runner.require_shell("setup")
+    inputs_hash = hash_setup_inputs(runner, queue, commit, copies)
+    if _read_entries(workspace, _INPUTS_HASH) == [inputs_hash]:
+        runner.log("--- setup has already run in this workspace")
+        return CheckResult()
+    delete_tree(os.path.join(workspace.setup_directory, _INPUTS_HASH))
     mirror = open_mirror(peer, queue)
     folder = get_task_dir(peer, task.id)
     rules = mirror.read_rules()
@@ -85,15 +94,10 @@ def run_setup(
         # An interrupted setup leaves its first listing behind, so that its files count as new.
         before = _read_entries(workspace, _LISTING) or _list_files(staging.git, workspace, prefix)
         _add_entries(workspace, _LISTING, before)
-
-        def recreate() -> None:
-            create_checkout(peer, queue, mirror, commit, workspace).run("reset", "--quiet", base)
-            _record_copies(workspace, copies, commit)
-            _add_entries(workspace, _LISTING, before)
-
-        target = SetupTarget(queue, workspace, commit, copies, recreate)
-        end, _ = run_in_environment(runner, target, [], reuse)
+        end = run_with_setup(runner, SetupTarget(queue, workspace, commit, copies), [], cache_use)
         _record_changes(runner, workspace, before, _list_files(staging.git, workspace, prefix))
+    if end.status == 0:
+        _add_entries(workspace, _INPUTS_HASH, [inputs_hash])
     return CheckResult(
         end.status, end.output, command, True, runner.sandbox_mode, refusals=end.refusals
     )

@@ -1,1 +1,1 @@
-"""Environments: the files that setup leaves, saved once and copied into later checkouts."""
+"""Running setup, and the cache of the packages that it downloads."""
