@@ -47,7 +47,7 @@ _AGENT_COMMANDS = {
     "network link": "list",
     "squad": "list skill",
     "squad skill": "list show",
-    "status": "attention metrics report show spend",
+    "status": "attention report show spend",
     "steward": "approvals verify",
     "task": "announce answer cancel claim diff done drain fail fetch list log plan retry show tell",
 }

@@ -59,7 +59,6 @@ class KeyFamily(Generic[KeyT]):
 EPOCH = TextKey("epoch")
 EARLIER_EPOCHS = TextKey("earlier_epochs")  # Separated by spaces, oldest first.
 PURGE_PENDING = IntKey("purge_pending")  # A flag: erased text may still be in the file.
-COUNTER = KeyFamily(IntKey, "counter")  # By counter name.
 LAST_BRIDGE = KeyFamily(TextKey, "last_bridge")  # By the remote peer whose mail it brought.
 
 # Owned by peer.membership.
@@ -79,7 +78,6 @@ LAST_TICK_AT = IntKey("last_tick_at")  # Unlike `TICK_ENDED_AT`, also set by a f
 LAST_TICK_DURATION_MS = IntKey("last_tick_duration_ms")
 LAST_TICK_RESULT = TextKey("last_tick_result")
 LAST_TICK_ERROR = TextKey("last_tick_error")
-LAST_SUCCESS_AT = IntKey("last_success_at")
 LAST_SCHEDULE_SLOT = TextKey("last_schedule_slot")  # A local time.
 LAST_RETENTION_DAY = IntKey("last_retention_day")
 FEED_EXTRA_PAGES = IntKey("feed_extra_pages")  # Allowed beyond the limit, for lasting items.

@@ -1,12 +1,8 @@
-"""Cheap counts over a home's database, for metrics and status output.
-
-Cumulative counters are kept in the key-value table. They never decrease while the home exists.
-"""
+"""Cheap counts over a home's database, for ticks and status output."""
 
 from __future__ import annotations
 
 import zlib
-from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from peer.storage import state_keys
@@ -299,34 +295,6 @@ def get_open_page_positions(db: Database, audience: str) -> dict[int, OpenPagePo
         audience,
     )
     return {row_id: OpenPagePosition(rank, bool(in_outbox)) for row_id, rank, in_outbox in rows}
-
-
-def count_built_pages(db: Database) -> dict[str, int]:
-    """Count all pages that the local peer ever built, as `messages` and `feed`."""
-    rows = db.read("SELECT audience = 'all', sum(seq) FROM outgoing_stream GROUP BY 1")
-    pages: dict[int, int] = dict(rows)
-    return {"messages": pages.get(0, 0), "feed": pages.get(1, 0)}
-
-
-def count_unprocessed_items(db: Database) -> int:
-    """Count the received items that are stored but not yet processed."""
-    return _query_count(db, "SELECT count(*) FROM item WHERE state = 'new'")
-
-
-def increment_counters(state: KeyValueStore, increments: Mapping[str, int]) -> None:
-    """Add to named cumulative counters. Must be called inside a transaction."""
-    state.put_all(
-        {
-            state_keys.COUNTER[name]: get_counter(state, name) + amount
-            for name, amount in increments.items()
-            if amount
-        }
-    )
-
-
-def get_counter(state: KeyValueStore, name: str) -> int:
-    """Return the value of a cumulative counter, or 0 if it was never incremented."""
-    return state.get(state_keys.COUNTER[name])
 
 
 def _query_count(db: Database, sql: str) -> int:

@@ -1,4 +1,4 @@
-"""Run a tick with monitoring: the log, counters, the metrics textfile and pings.
+"""Run a tick with monitoring: the log, the stored outcome and pings.
 
 `peer tick` and `peer run` both use this module. Monitoring never fails a tick or delays it for
 longer than `ping.timeout_s`; its own errors are logged as warnings. Files are written under the
@@ -57,7 +57,7 @@ COUNTER_NAMES = ("received", "processed", "quarantined", "delivered", "published
 def run_monitored_tick(
     peer: LocalPeer, *, wait: bool = True, is_retry: bool = False, is_alone: bool = False
 ) -> TickReport:
-    """Run one tick and record its outcome in the log, the metrics and the monitoring pings.
+    """Run one tick and record its outcome in the log, the home and the monitoring pings.
 
     Returns and raises the same as `peer.tick.phases.run_tick`.
 
@@ -129,7 +129,6 @@ def record_outage(peer: LocalPeer, text: str) -> None:
     recorder = _make_recorder(peer)
     recorder.monitors.log.write("warning", "outage", text=_escape_surrogates(text))
     recorder.try_write(lambda: _begin_outage(peer, text, is_logged=False))
-    recorder.write_textfile(locked=False)
 
 
 def record_failed_tick(peer: LocalPeer, error_type: str, text: str, **log_fields: object) -> None:
@@ -145,7 +144,6 @@ def record_failed_tick(peer: LocalPeer, error_type: str, text: str, **log_fields
     """
     recorder = _make_recorder(peer)
     recorder.record_failure(error_type, text, **log_fields)
-    recorder.write_textfile(locked=False)
 
 
 def record_hang(
@@ -172,7 +170,6 @@ def record_hang(
             was_checked = True
             if is_new:
                 recorder.record_failure(STALLED, text)
-                recorder.write_textfile(locked=monitors is not None)
     except HomeError:
         if not was_checked:  # Without the database, the log and the ping are still possible.
             active_monitors.report_error(STALLED, text, ShareError.exit_code)
@@ -324,7 +321,7 @@ class _TickRecorder:
             result = "failed" if error else "paused"
         duration_ms = self.peer.clock.monotonic_ms() - self._started_ms
         outage = self._get_outage()
-        self._update_counters(result, text, duration_ms, error)
+        self._store_outcome(result, text, duration_ms, error)
         log_fields: dict[str, object] = {}
         if outage is not None and error is None:
             log_fields["outage_s"] = max(self.peer.clock.wall_ms() - outage.since_ms, 0) // 1000
@@ -334,7 +331,6 @@ class _TickRecorder:
             self.monitors.report_error(type(error).__name__, text, exit_code)
         elif text:
             self.monitors.report_error("HumanNeededError", text, 6)
-        self.write_textfile()
         if not text:
             self.monitors.ping("success")
 
@@ -348,7 +344,7 @@ class _TickRecorder:
             self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
             return
         self.monitors.report_error(error_type, text, ShareError.exit_code, **log_fields)
-        self._update_counters("failed", text, 0, ShareError(text))
+        self._store_outcome("failed", text, 0, ShareError(text))
 
     def _is_expected(self, error: BaseException | None) -> bool:
         return self.peer.identity.is_removable and isinstance(error, ShareUnavailableError)
@@ -359,26 +355,20 @@ class _TickRecorder:
         except HomeError:
             return None
 
-    def _update_counters(
+    def _store_outcome(
         self, result: str, text: str, duration_ms: int, error: BaseException | None
     ) -> None:
-        """Store the counters and outcome for `status` and `metrics`, without an fsync."""
+        """Store the outcome for `peer status`, without an fsync."""
         home = self.peer.home
-        report = self._report
         now_ms = self.peer.clock.wall_ms()
-        increments = {name: int(getattr(report, name)) for name in COUNTER_NAMES}
-        increments |= {"problems": len(report.problems), f"ticks-{result}": 1}
         last_tick: dict[state_keys.Key[Any], str | int] = {
             state_keys.LAST_TICK_AT: now_ms,
             state_keys.LAST_TICK_DURATION_MS: duration_ms,
             state_keys.LAST_TICK_RESULT: result,
             state_keys.LAST_TICK_ERROR: text,
         }
-        if not text:
-            last_tick[state_keys.LAST_SUCCESS_AT] = now_ms
 
         def write() -> None:
-            statistics.increment_counters(home.state, increments)
             home.state.put_all(last_tick)
             if error is None:
                 home.problems.resolve_all("outage", self.peer.clock.wall_ms())
@@ -393,7 +383,7 @@ class _TickRecorder:
             with self.peer.home.transaction(durable=False):
                 write()
         except HomeError as error:
-            self._warn("metrics", f"cannot store this tick's metrics: {error}")
+            self.monitors.log.write("warning", "outcome", text=f"cannot store the outcome: {error}")
 
     def _log_tick(self, result: str, duration_ms: int, **log_fields: object) -> None:
         report = self._report
@@ -418,36 +408,6 @@ class _TickRecorder:
             log.write("warning", "problem", tick=tick_number, text=problem)
         if (omitted := len(report.problems) - MAX_LOGGED_PROBLEMS) > 0:
             log.write("warning", "problem", tick=tick_number, text=f"and {omitted} more problems")
-
-    def write_textfile(self, *, locked: bool = True) -> None:
-        """Write the metrics textfile. If the tick lock is held elsewhere, leave it to that tick."""
-        if locked or not self.peer.settings.metrics.textfile:
-            self._write_textfile()
-            return
-        try:
-            with lock.try_acquire(self.peer.folder) as acquired:
-                if acquired:
-                    self._write_textfile()
-        except HomeError as error:
-            self._warn("metrics", f"cannot write metrics.textfile: {error}")
-
-    def _write_textfile(self) -> None:
-        path = self.peer.settings.metrics.textfile
-        if not path:
-            return
-        from peer.health.metrics import write_textfile
-
-        try:
-            write_textfile(
-                self.peer, os.path.join(self.peer.folder or "", os.path.expanduser(path))
-            )
-        except OSError as error:
-            self._warn("metrics", f"cannot write metrics.textfile: {error.strerror or error}")
-        except HomeError as error:
-            self._warn("metrics", f"cannot write metrics.textfile: {error}")
-
-    def _warn(self, event: str, text: str) -> None:
-        self.monitors.log.write("warning", event, text=text)
 
     def _on_hang(self, text: str) -> None:
         """Report that the shared folder hung during this tick, just before the process exits."""

@@ -164,7 +164,6 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
         "member show",
         "inbox",
         "message outbox",
-        "status metrics",
         "status attention",
         "config schedule remove",
         "config show",

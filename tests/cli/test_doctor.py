@@ -273,44 +273,6 @@ def test_doctor_does_not_chmod_a_home_that_holds_other_files(cli: PeerCli) -> No
     assert (check["severity"], check["fixable"]) == ("warn", False)
 
 
-@pytest.mark.integration
-def test_doctor_fix_leaves_only_the_metrics_file_readable_by_other_users(cli: PeerCli) -> None:
-    core = cli.get_peer_dir("core")
-    cli("config", "set", "metrics.textfile", "core.prom", "--as", "core")
-    cli("tick", "--as", "core")
-    for directory in (cli.home, cli.home / "peers", core):
-        directory.chmod(0o711)
-    (core / "settings.toml").chmod(0o644)
-    cli("doctor", "--fix")
-    assert {get_mode(directory) for directory in (cli.home, cli.home / "peers", core)} == {0o711}
-    assert get_mode(core / "core.prom") == 0o644
-    assert {get_mode(path) for path in core.iterdir() if path.name != "core.prom"} <= {0o600, 0o700}
-    core.chmod(0o755)
-    cli("doctor", "--fix")
-    assert get_mode(core) == 0o711
-    cli("config", "set", "metrics.textfile", "--default", "--as", "core")
-    cli("doctor", "--fix")
-    assert (get_mode(core), get_mode(cli.home), get_mode(core / "core.prom")) == (
-        0o700,
-        0o700,
-        0o600,
-    )
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("location", ["nowhere/core.prom", "nowhere", "nowhere/"])
-def test_doctor_warns_if_metrics_directory_is_missing(cli: PeerCli, location: str) -> None:
-    cli("config", "set", "metrics.textfile", str(cli.base / location), "--as", "core")
-    result = cli("doctor", "--as", "core", "--json")
-    (check,) = [entry for entry in result.json["checks"] if entry["check"] == "core: metrics"]
-    assert check["severity"] == "warn"
-    assert str(cli.base / "nowhere") in check["text"]
-    (cli.base / "nowhere").mkdir()
-    cli("tick", "--as", "core")
-    assert [path.suffix for path in (cli.base / "nowhere").iterdir()] == [".prom"]
-    assert "core: metrics" not in list_check_names(cli("doctor", "--as", "core", "--json"), "warn")
-
-
 def test_permission_check_is_skipped_on_non_posix_systems(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:

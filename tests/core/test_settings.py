@@ -64,10 +64,10 @@ def test_editing_a_setting_preserves_rest_of_file(folder: str) -> None:
 
 def test_editing_a_setting_preserves_comment_with_quotes_and_hashes(folder: str) -> None:
     path = Path(folder) / settings.SETTINGS_FILE
-    path.write_text('[metrics]\ntextfile = "/a#b"  # it is "c#d"\n')
-    settings_editor.save_setting(folder, "metrics.textfile", 'q"\\#')
-    assert read_settings_file(folder) == '[metrics]\ntextfile = "q\\"\\\\#"  # it is "c#d"\n'
-    assert settings.load_settings(folder, {}).metrics.textfile == 'q"\\#'
+    path.write_text('[api]\nkey = "/a#b"  # it is "c#d"\n')
+    settings_editor.save_setting(folder, "api.key", 'q"\\#')
+    assert read_settings_file(folder) == '[api]\nkey = "q\\"\\\\#"  # it is "c#d"\n'
+    assert settings.load_settings(folder, {}).api.key == 'q"\\#'
 
 
 def test_editing_a_setting_preserves_unicode_line_breaks_in_comments(folder: str) -> None:
@@ -146,20 +146,9 @@ def test_invalid_setting_from_environment_or_command_line_is_rejected(tmp_path: 
         with pytest.raises(UsageError, match="`peer config show`"):
             settings.parse_setting(unknown_name, "3")
     with pytest.raises(UsageError, match="control characters"):
-        settings_editor.save_setting(str(tmp_path), "metrics.textfile", "a\nb")
+        settings_editor.save_setting(str(tmp_path), "api.key", "a\nb")
     with pytest.raises(UsageError, match=r"nothing\.at_all.*`peer config show`"):
         settings_editor.unset_setting(str(tmp_path), "nothing.at_all")
-
-
-@pytest.mark.parametrize("value", ["x.txt", "/srv/prom.d", "a.prom.new", "core.PROM"])
-def test_metrics_textfile_without_prom_suffix_is_rejected(value: str) -> None:
-    with pytest.raises(UsageError, match=r" \.prom\b"):
-        settings.parse_setting("metrics.textfile", value)
-
-
-@pytest.mark.parametrize("value", ["", "core.prom", "/srv/node", "/srv/prom.d/", "/a.b/textfile"])
-def test_metrics_textfile_accepts_prom_file_or_folder(value: str) -> None:
-    assert settings.parse_setting("metrics.textfile", value) == value
 
 
 @pytest.mark.parametrize(
@@ -203,12 +192,12 @@ def test_lenient_load_keeps_valid_settings_of_damaged_file(tmp_path: Path) -> No
         '[run]\nx = "é\n',
         "[ping]\ntype = 3\n",
     ):
-        file.write_text(f'[log]\nfiles = 3\nlevel = "loud"\n{damaged}[metrics]\ntextfile = "a"\n')
+        file.write_text(f'[log]\nfiles = 3\nlevel = "loud"\n{damaged}[api]\nkey = "a"\n')
         loaded = load_settings_leniently(
             str(tmp_path), {"PEER_RUN_POLL_S": "9", "PEER_LOG_KILOBYTES": "many"}
         )
         assert (loaded.log.files, loaded.log.level, loaded.log.kilobytes) == (3, "info", 1024)
-        assert (loaded.metrics.textfile, loaded.run.poll_s) == ("a", 9)
+        assert (loaded.api.key, loaded.run.poll_s) == ("a", 9)
     file.write_bytes(b"[log]\nfiles = 3\n[log]\nfiles = 4\n# \xff")
     assert load_settings_leniently(str(tmp_path), {}) == settings.Settings()
 

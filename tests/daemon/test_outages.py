@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.config.settings import MetricsSettings, PingSettings, ScheduleSettings, Settings
+from peer.core.config.settings import PingSettings, ScheduleSettings, Settings
 from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
@@ -21,7 +21,6 @@ from peer.daemon.bootstrap import run_daemon
 from peer.daemon.embedded import make_event_handler
 from peer.daemon.outages import record_hang, record_killed_daemon
 from peer.daemon.supervisor import DaemonSpec, Supervisor
-from peer.health import metrics
 from peer.health.log import LogEntry, read_recent_entries
 from peer.storage import state_keys
 from peer.tick import phases
@@ -68,15 +67,6 @@ def read_log(peer: LocalPeer, *events: str) -> list[LogEntry]:
     ]
 
 
-def count_failed_ticks(peer: LocalPeer) -> int:
-    return homes.get_counter(peer, "ticks-failed")
-
-
-def get_metric(peer: LocalPeer, name: str) -> float:
-    (metric,) = [family for family in metrics.collect_metrics(peer) if family.name == name]
-    return metric.samples[0][1]
-
-
 def list_failed_slots(peer: LocalPeer) -> list[str]:
     return [entry["slot"][-5:] for entry in read_log(peer, "failure")]
 
@@ -85,19 +75,16 @@ def list_failed_slots(peer: LocalPeer) -> list[str]:
 def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
     network: FolderNetwork, pings: list[str]
 ) -> None:
-    """The log, counters, metrics, status and pings agree, and one tick catches up (RUN-7)."""
+    """The log, status and pings agree, and one tick catches up (RUN-7)."""
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
     core = harness.peer
-    before = count_failed_ticks(harness.peer)
     harness.actions[12 * MINUTE_MS] = make_share_mover(network)  # 07:13
     harness.actions[35 * MINUTE_MS] = make_share_mover(network, back=True)
     ticks = harness.run_for(34 * MINUTE_MS)
     assert [time_ms // MINUTE_MS for _, time_ms in ticks] == [0, 9]
     assert list_failed_slots(core) == ["07:20", "07:30"]
     assert {entry["exit"] for entry in read_log(core, "failure")} == {5}
-    assert count_failed_ticks(core) - before == 2
     assert pings == [*["start", "success"] * 2, "failure", "failure"]
-    assert (get_metric(core, "last_tick_success"), get_metric(core, "share_unavailable")) == (0, 1)
     status = build_status(core)
     assert status.last_tick_result == "failed"
     assert (status.outage_since or "").startswith("2026-11-21T06:13:0")  # UTC
@@ -106,9 +93,7 @@ def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
     ticks = harness.run_for(10 * MINUTE_MS)
     assert [reason for reason, _ in ticks] == ["share", "schedule"]
     assert ticks[1][1] == 39 * MINUTE_MS
-    assert count_failed_ticks(core) - before == 2
     assert build_status(core).outage_since is None
-    assert (get_metric(core, "last_tick_success"), get_metric(core, "share_unavailable")) == (1, 0)
     (outage_s,) = [entry["outage_s"] for entry in read_log(core, "tick") if "outage_s" in entry]
     assert 22 * 60 <= outage_s <= 24 * 60
     assert homes.get_value(core, state_keys.LAST_SCHEDULE_SLOT) == "2026-11-21T07:40"
@@ -141,7 +126,7 @@ def test_read_only_shared_folder_records_one_failure_per_scheduled_tick_not_per_
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
     harness.actions[5 * MINUTE_MS] = lambda: monkeypatch.setattr(phases, "_run_phases", refuse)
     harness.run_for(30 * MINUTE_MS)  # This covers the slots at 07:10, 07:20 and 07:30.
-    assert len(read_log(harness.peer, "failure")) == count_failed_ticks(harness.peer) == 3
+    assert len(read_log(harness.peer, "failure")) == 3
     assert Counter(pings) == {"start": 2, "success": 1, "failure": 3}
 
 
@@ -177,15 +162,13 @@ def simulate_hang(
 
 
 def test_daemon_hang_between_ticks_is_recorded_once_per_scheduled_tick(
-    network: FolderNetwork, pings: list[str], tmp_path: Path
+    network: FolderNetwork, pings: list[str]
 ) -> None:
     """The watchdog thread opens its own connection to the home (RUN-7)."""
     core = network.peers["core"]
-    prom = tmp_path / "core.prom"
     network.tick("core")
     core.settings = Settings(
         schedule=ScheduleSettings(cron=CRON, zone="Europe/Berlin", spread_s=0),
-        metrics=MetricsSettings(textfile=str(prom)),
     )
     simulate_hang(core)
     simulate_hang(core)
@@ -194,12 +177,6 @@ def test_daemon_hang_between_ticks_is_recorded_once_per_scheduled_tick(
     assert pings == ["failure"]
     assert build_status(core).last_tick_result == "failed"
     assert build_status(core).outage_since is not None
-    (sample,) = [
-        line
-        for line in prom.read_text().splitlines()
-        if line.startswith("soma_peer_share_unavailable{")
-    ]
-    assert sample.endswith(" 1")
     network.clock.advance(10 * MINUTE_MS)
     simulate_hang(core)
     simulate_hang(core)

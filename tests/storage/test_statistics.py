@@ -52,15 +52,7 @@ PARTIAL_INDEX_SCANS = [
 ]
 
 
-@pytest.mark.parametrize(
-    "count",
-    [
-        statistics.count_unacknowledged_messages,
-        statistics.count_unprocessed_items,
-        statistics.count_built_pages,
-    ],
-)
-def test_count_queries_do_not_scan_the_whole_item_table(network: Network, count: object) -> None:
+def test_count_queries_do_not_scan_the_whole_item_table(network: Network) -> None:
     """A home keeps items for a year, and every tick runs these queries."""
     plans: list[str] = []
     read = network.peers["core"].home.db.read
@@ -73,7 +65,7 @@ def test_count_queries_do_not_scan_the_whole_item_table(network: Network, count:
         def read_one(self, sql: str, *values: object) -> tuple[object, ...] | None:
             return next(iter(self.read(sql, *values)), None)
 
-    count(PlanRecorder())  # type: ignore[operator]
+    statistics.count_unacknowledged_messages(PlanRecorder())
     assert plans
     assert not [
         plan for plan in plans if plan.startswith("SCAN item") and plan not in PARTIAL_INDEX_SCANS
@@ -99,12 +91,3 @@ def test_statistics_list_expired_task_leases_by_their_code(
             home.tasks.mark_lease_expired(task)
     expected = [(task.row_id, "scout@lab.eu", 2_000)] if is_listed else []
     assert statistics.list_expired_leases(home.db, 1_500) == expected
-
-
-def test_statistics_counters_add_up_their_increments(network: Network) -> None:
-    core = network.peers["core"]
-    with core.home.transaction():
-        statistics.increment_counters(core.home.state, {"received": 2, "processed": 0})
-        statistics.increment_counters(core.home.state, {"received": 3})
-    assert statistics.get_counter(core.home.state, "received") == 5
-    assert statistics.get_counter(core.home.state, "processed") == 0

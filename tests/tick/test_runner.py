@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from peer.core import lock
-from peer.core.config.settings import LogSettings, MetricsSettings, PingSettings, Settings
+from peer.core.config.settings import LogSettings, PingSettings, Settings
 from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import start_watchdog
 from peer.core.tick_report import TickReport
@@ -94,7 +94,6 @@ def test_tick_logs_only_a_limited_number_of_its_problems_as_warnings(
     assert texts[0] == "problem 0"
     assert len(texts) == MAX_LOGGED_PROBLEMS + 1
     assert "5 more" in texts[-1]
-    assert homes.get_counter(core, "problems") == MAX_LOGGED_PROBLEMS + 5
 
 
 def test_error_that_aborts_tick_is_logged_stored_and_raised(network: FolderNetwork) -> None:
@@ -139,7 +138,6 @@ def test_concurrent_tick_reports_busy_without_pinging_monitor_or_updating_counte
         assert run_monitored_tick(core).state == "busy"
     assert [entry["event"] for entry in read_log(core)] == ["busy"]
     assert ping_server.requests == []
-    assert homes.get_counter(core, "ticks-ok") == 0
 
 
 # Pings
@@ -173,7 +171,6 @@ def test_paused_peer_pings_failure_url_instead_of_success(
     assert run_monitored_tick(core).required_action is not None
     assert [path for _, path, _ in ping_server.requests] == ["/start", "/failure"]
     assert "heartbeat 9" in ping_server.requests[1][2]
-    assert homes.get_counter(core, "ticks-paused") == 1
 
 
 def test_failed_or_hanging_ping_is_logged_without_its_url(
@@ -206,31 +203,27 @@ def test_tick_with_wait_false_returns_before_ping_finishes(network: FolderNetwor
 # Monitoring failures
 
 
-def test_full_disk_for_log_and_metrics_does_not_fail_the_tick(
-    network: FolderNetwork, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+def test_full_disk_for_log_does_not_fail_the_tick(
+    network: FolderNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     core = network.peers["core"]
-    core.settings = Settings(metrics=MetricsSettings(textfile=str(tmp_path / "core.prom")))
 
     def full(descriptor: int, data: bytes) -> int:
         raise OSError(28, "No space left on device")
 
     monkeypatch.setattr("peer.health.log.os.write", full)
-    monkeypatch.setattr("peer.health.metrics.os.fsync", lambda descriptor: full(descriptor, b""))
     # Skip the phases, because the shared folder uses the same patched functions.
     monkeypatch.setattr(phases, "_run_phases", lambda peer, report, is_alone: None)
     assert run_monitored_tick(core).state == "idle"
-    assert not (tmp_path / "core.prom").exists()
 
 
 def test_tick_with_read_only_home_raises_and_logs_the_error(network: FolderNetwork) -> None:
     core = network.peers["core"]
     network.run_rounds()
     homes.forbid_writing(core)
-    core.settings = Settings(metrics=MetricsSettings(textfile="core.prom"))
     with pytest.raises(Exception, match=r"readonly|cannot be written"):
         run_monitored_tick(core)
-    assert [entry["event"] for entry in read_log(core)][-3:] == ["metrics", "tick", "failure"]
+    assert [entry["event"] for entry in read_log(core)][-3:] == ["outcome", "tick", "failure"]
 
 
 def test_hung_shared_folder_is_logged_and_pinged_only_during_a_tick(

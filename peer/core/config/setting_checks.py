@@ -73,15 +73,6 @@ def check_time_zone(value: str) -> None:
     check_zone(value)
 
 
-def check_textfile_path(value: str) -> None:
-    """Check only the name, so that an unmounted drive cannot prevent a tick."""
-    if os.path.splitext(value)[1] not in ("", ".prom") and not value.endswith(("/", os.sep)):
-        raise ValueError(
-            "node-exporter reads only files that end in .prom; use such a file name, or a folder "
-            "name that ends in /"
-        )
-
-
 def check_price(value: str) -> None:
     """Accept the prices of input and output tokens, such as `3/15`, or an empty value."""
     if value and not re.fullmatch(r"\d+(\.\d+)?/\d+(\.\d+)?", value):

@@ -31,7 +31,6 @@ from peer.core.config.setting_checks import (
     check_price,
     check_repository_path,
     check_required_command,
-    check_textfile_path,
     check_time_zone,
     check_url,
     check_variable_names,
@@ -112,7 +111,6 @@ _PRIVILEGED_PREFIXES = (
     "PEER_NOTIFY_",
     "PEER_TELEGRAM_",
     "PEER_PING_",
-    "PEER_METRICS_",
     "PEER_CHECKS_COMMAND",
 )
 _SCHEDULE_CHECK_TIME_MS = 946_684_800_000  # The year 2000. Windows has no local time at 0.
@@ -197,18 +195,6 @@ class LogSettings:
         1024, "size in KiB at which the log file is rotated", in_range(16, 1 << 20)
     )
     files: int = define_setting(5, "number of log files to keep", in_range(1, 100))
-
-
-@record(kw_only=True)
-class MetricsSettings:
-    """The `[metrics]` settings for exporting Prometheus metrics."""
-
-    textfile: str = define_setting(
-        "",
-        "a .prom file for node-exporter's textfile collector, written after each tick, or a "
-        "folder for one file per peer; relative to the peer's directory; empty disables it",
-        check_textfile_path,
-    )
 
 
 @record(kw_only=True)
@@ -467,7 +453,6 @@ class Settings:
     schedule: ScheduleSettings = ScheduleSettings()
     run: RunSettings = RunSettings()
     log: LogSettings = LogSettings()
-    metrics: MetricsSettings = MetricsSettings()
     ping: PingSettings = PingSettings()
     messages: MessageSettings = MessageSettings()
     checks: CheckSettings = CheckSettings()

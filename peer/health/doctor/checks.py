@@ -24,7 +24,7 @@ from peer.core.local_peer import open_peer
 from peer.core.shared_folder import open_share, start_watchdog
 from peer.delivery.key_state import CLONE_FIX
 from peer.governance.verify_documents import verify_network_marker
-from peer.health.doctor import drives, fixes, nats, textfile
+from peer.health.doctor import drives, fixes, nats
 from peer.health.doctor.findings import (
     Finding,
     Findings,
@@ -97,7 +97,6 @@ def run_diagnostics(
         *_check_home_folder(home),
         *_check_steward_keys(home, clock),
     ]
-    metrics_paths = textfile.list_metrics_paths(home)
     findings += [finding_from_error("identity", error) for error in errors]
     local_peers = list(local_peers)
     machines = [entry for entry in local_peers if not find_host_folder(entry[0])]
@@ -107,8 +106,7 @@ def run_diagnostics(
     for folder, identity in local_peers:
         findings += _check_key(folder, identity)
         findings += _check_settings(folder, identity)
-        findings += fixes.check_identity_permissions(identity.name, folder, metrics_paths)
-        findings += textfile.check_metrics_path(identity.name, folder)
+        findings += fixes.check_identity_permissions(identity.name, folder)
         findings += _check_database(folder, identity, clock)
         findings += _check_home_drive(home, identity)
         findings += _check_share(identity, clock, folder)
@@ -155,9 +153,7 @@ def _check_home_folder(home: str) -> Findings:
         advice = "run `peer setup`, or the command that `peer member invite` printed elsewhere"
         yield finding_warn("home", f"no peer is set up yet: {home} does not exist", advice)
         return
-    if permission_findings := [
-        *fixes.check_home_permissions(home, textfile.list_metrics_paths(home))
-    ]:
+    if permission_findings := [*fixes.check_home_permissions(home)]:
         yield from permission_findings
     elif (remedy := diagnose_unwritable_disk(home)) is not None:
         yield finding_critical("home", f"the disk that holds {home} is not writable", remedy)

@@ -10,13 +10,12 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import partial
 
 from peer.core import keys
 from peer.core.clock import Clock
 from peer.delivery.card import publish_card
-from peer.health.doctor import textfile
 from peer.health.doctor.findings import Findings, finding_critical, finding_ok, finding_warn
 from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import quote_argument
@@ -42,46 +41,36 @@ _ROLE_FOLDERS = ("peers", "stewards")
 _HOME_FOLDERS = {*_ROLE_FOLDERS, "connections", "former", "git", "linger", "nats", "plugins"}
 
 
-def check_home_permissions(home: str, metrics_paths: Sequence[str] = ()) -> Findings:
-    """Check that only the owner can access the home's top-level directories.
-
-    Args:
-        home: The home directory.
-        metrics_paths: The metrics files or directories that other accounts may read.
-    """
+def check_home_permissions(home: str) -> Findings:
+    """Check that only the owner can access the home's top-level directories."""
     if not HAS_PERMISSION_BITS:
         return
     for path in (home, *(os.path.join(home, role) for role in _ROLE_FOLDERS)):
         if not os.path.isdir(path) or (path != home and os.path.islink(path)):
             continue
         status = os.stat(path)
-        allowed_bits = textfile.get_allowed_mode_bits(path, metrics_paths)
         mode = stat.S_IMODE(status.st_mode)
-        if not mode & 0o077 & ~allowed_bits:
+        if not mode & 0o077:
             continue
         if status.st_uid != get_user_id():
             yield finding_warn(
                 "home", f"{path} is owned by another user", "run the command as the file's owner"
             )
             continue
-        safe_mode = 0o700 | mode & allowed_bits
         # Do not change the mode of a directory that the user also keeps other files in.
         is_dedicated = path != home or set(os.listdir(home)) <= _HOME_FOLDERS
-        fix = partial(os.chmod, path, safe_mode) if is_dedicated else None
+        fix = partial(os.chmod, path, 0o700) if is_dedicated else None
         make_finding = finding_critical if mode & 0o022 else finding_warn
         text = f"other users can {'write to' if mode & 0o022 else 'access'} {path}"
-        yield make_finding("home", text, f"`chmod {safe_mode:o} {quote_argument(path)}`", fix)
+        yield make_finding("home", text, f"`chmod 700 {quote_argument(path)}`", fix)
 
 
-def check_identity_permissions(
-    name: str, folder: str, metrics_paths: Sequence[str] = ()
-) -> Findings:
+def check_identity_permissions(name: str, folder: str) -> Findings:
     """Check that only the owner can read or write the files in an identity's directory.
 
     Args:
         name: The identity's name, used to label the findings.
         folder: The identity's directory.
-        metrics_paths: The metrics files or directories that other accounts may read.
     """
     check = f"{name}: permissions"
     if not HAS_PERMISSION_BITS:
@@ -96,17 +85,12 @@ def check_identity_permissions(
             check, f"{foreign[0]} is owned by another user", _format_chown_command(folder)
         )
         return
-    exposed = [
-        path
-        for path in paths
-        if _get_mode(path) & 0o077 & ~textfile.get_allowed_mode_bits(path, metrics_paths)
-    ]
+    exposed = [path for path in paths if _get_mode(path) & 0o077]
     if not exposed:
         yield finding_ok(check, "only the owner can read and write the files")
         return
     for path in exposed:
         safe_mode = 0o700 if os.path.isdir(path) else 0o600
-        safe_mode |= _get_mode(path) & textfile.get_allowed_mode_bits(path, metrics_paths)
         text = f"other users can read {path}"
         if os.path.basename(path).startswith(keys.KEY_FILE):
             text += (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from peer.storage import state_keys, statistics
+from peer.storage import state_keys
 from peer.storage.mail.retention import AgeCutoff
 from peer.storage.problems import Problem, ProblemKind
 from peer.storage.sessions.agent_sessions import AgentSession
@@ -140,11 +140,6 @@ def add_proof(owner: HomeOwner, offender: str, kind: str, key: str, now_ms: int)
 def get_age_days(owner: HomeOwner) -> int:
     """Return the home's age in days."""
     return _get_home(owner).state.age_days
-
-
-def get_counter(owner: HomeOwner, name: str) -> int:
-    """Return a cumulative counter."""
-    return statistics.get_counter(_get_home(owner).state, name)
 
 
 def list_failed_checks(owner: HomeOwner) -> list[Problem]:

@@ -1,4 +1,4 @@
-"""`peer status log` and `peer status metrics`."""
+"""`peer status log`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import os
 from pathlib import Path
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -58,27 +57,7 @@ def test_log_escapes_control_characters(peer: PeerCli) -> None:
     assert "\x1b" not in peer("status", "log", "--as", "librarian").stdout
 
 
-def test_metrics_are_printed_and_written_to_textfile(peer: PeerCli) -> None:
-    target = peer.base / "collected"
-    target.mkdir()
-    peer("tick", "--all", env={"PEER_METRICS_TEXTFILE": str(target)})
-    assert len(list(target.glob("soma-*.prom"))) == 3
-    text = peer("status", "metrics", "--as", "core").stdout
-    ticks = [
-        sample.value
-        for family in text_string_to_metric_families(text)
-        for sample in family.samples
-        if sample.name == "soma_peer_ticks_total" and sample.labels["result"] == "ok"
-    ]
-    assert ticks == [1]
-    rows = peer("status", "metrics", "--as", "core", "--json").json
-    values = {(row["name"], *row["labels"].values()): row["value"] for row in rows}
-    assert values["soma_peer_neighbours", "alive"] == 2
-    peer("status", "metrics", code=2)
-
-
-def test_log_and_metrics_work_without_shared_folder(peer: PeerCli) -> None:
+def test_log_works_without_shared_folder(peer: PeerCli) -> None:
     peer("tick", "--as", "core")
     os.rename(peer.share, f"{peer.share}.away")
     assert peer("status", "log", "--as", "core").stdout
-    assert "soma_peer_" in peer("status", "metrics", "--as", "core").stdout
