@@ -315,7 +315,6 @@ def _load_peer_settings(folder: str, host_settings: Settings | None) -> Settings
         settings,
         schedule=(host_settings or load_settings(host_folder, os.environ)).schedule,
         work=replace(settings.work, worker="no"),
-        ping=Settings().ping,
         notify=Settings().notify,
         telegram=Settings().telegram,
     )

@@ -74,7 +74,7 @@ class HostedAgents:
         agent.peer.next_tick_ms = self._host.next_tick_ms
         try:
             agent.scanner.has_new_files()  # Files that arrive during the tick then count as new.
-            if run_monitored_tick(agent.peer, wait=False).state == "busy":
+            if run_monitored_tick(agent.peer).state == "busy":
                 self._deferred.add(folder)
             agent.scanner.select_folders()
         except ShareError:

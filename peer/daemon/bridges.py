@@ -51,7 +51,7 @@ class _BridgeEnd:
             peer.raw_share = DeadlineShare(self._share, peer.clock, deadline_ms)
         if self._scanner.has_new_files() or self.is_due:
             self.is_due = True  # In case the tick fails.
-            self.is_due = run_monitored_tick(peer, wait=False).state == "busy"
+            self.is_due = run_monitored_tick(peer).state == "busy"
             self._scanner.select_folders()
 
 

@@ -301,7 +301,7 @@ class DaemonLoop:
                 # Take a baseline, so that files arriving during the tick count as new.
                 self._scanner.has_new_files()
             has_started = True
-            report = run_monitored_tick(peer, wait=False, is_retry=is_retry)
+            report = run_monitored_tick(peer, is_retry=is_retry)
         except ShareError as error:
             self._handle_outage(error, is_reported=has_started and not is_retry)
             return

@@ -4,7 +4,7 @@ Each line is a single append, so several processes can log concurrently. Rotatio
 on the directory. Logging never raises, even if the disk is full or the directory is not writable.
 Lines are ASCII, with terminal control characters escaped.
 
-Callers must not log secrets: keys, passphrases or the `ping.*` URLs.
+Callers must not log secrets, such as keys or passphrases.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ from typing import Any, Final
 
 from peer.core import lock
 from peer.core.clock import Clock
-from peer.core.config.settings import LogSettings
 from peer.core.secret_formats import mask_prefixed_secrets
 from peer.platform.dates import format_utc
 from peer.platform.locks import lock_for_append
@@ -27,7 +26,9 @@ from soma_protocol.errors import HomeError
 
 FOLDER = "log"
 FILE = "peer.jsonl"
-LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}
+LEVELS: Final = {"info": 20, "warning": 30, "error": 40}
+MAX_FILE_BYTES = 1 << 20
+MAX_FILES = 5
 MAX_VALUE_CHARS = 2_000
 LogEntry = dict[str, Any]
 
@@ -41,20 +42,17 @@ def format_log_time(timestamp_ms: int) -> str:
 class PeerLog:
     """A peer's structured event log, which is rotated at its size limit."""
 
-    def __init__(self, folder: str | None, peer: str, settings: LogSettings, clock: Clock) -> None:
+    def __init__(self, folder: str | None, peer: str, clock: Clock) -> None:
         """Log under the identity's directory `folder`, or nowhere if that is None."""
         self._folder = "" if folder is None else os.path.join(folder, FOLDER)
         self._path = os.path.join(self._folder, FILE)
         self._peer = peer
         self._clock = clock
-        self._min_level = LEVELS[settings.level]
-        self._max_bytes = settings.kilobytes * 1024
-        self._max_files = settings.files
         self._thread_lock = threading.RLock()
 
     def write(self, level: str, event: str, **fields: object) -> None:
-        """Append an event with its fields, unless `level` is below the `log.level` setting."""
-        if not self._folder or LEVELS[level] < self._min_level:
+        """Append an event with its fields at one of the `LEVELS`."""
+        if not self._folder:
             return
         time = format_log_time(self._clock.wall_ms())
         entry: LogEntry = {"time": time, "level": level, "event": event, "peer": self._peer}
@@ -67,7 +65,7 @@ class PeerLog:
         make_private_folder(self._folder)
         # Write the line even if rotation fails, as it does on Windows while the file is open.
         with suppress(OSError, HomeError):
-            if os.stat(self._path).st_size + len(data) > self._max_bytes:
+            if os.stat(self._path).st_size + len(data) > MAX_FILE_BYTES:
                 self._rotate(len(data))
         descriptor = open_private(self._path, os.O_RDWR | os.O_APPEND)
         try:
@@ -81,25 +79,18 @@ class PeerLog:
         """Shift the log files up to the first gap in their numbers, or drop the oldest one."""
         with lock.try_acquire(self._folder) as acquired:
             # Another process may have just rotated the log.
-            if not acquired or os.stat(self._path).st_size + incoming_bytes <= self._max_bytes:
+            if not acquired or os.stat(self._path).st_size + incoming_bytes <= MAX_FILE_BYTES:
                 return
-            paths = [self._path, *(f"{self._path}.{index}" for index in range(1, self._max_files))]
+            paths = [self._path, *(f"{self._path}.{index}" for index in range(1, MAX_FILES))]
             gap = next(
                 (index for index, path in enumerate(paths) if not os.path.exists(path)), None
             )
-            if self._max_files == 1:
-                os.unlink(self._path)
             for index in range(len(paths) - 1 if gap is None else gap, 0, -1):
                 os.replace(paths[index - 1], paths[index])
-            # Delete the files left from a higher `log.files` setting.
-            for name in os.listdir(self._folder):
-                number = name.removeprefix(f"{FILE}.")
-                if number.isdecimal() and int(number) >= self._max_files:
-                    os.unlink(os.path.join(self._folder, name))
 
 
 def read_recent_entries(
-    folder: str, max_entries: int, level: str = "debug", since_ms: int = 0
+    folder: str, max_entries: int, level: str = "info", since_ms: int = 0
 ) -> list[LogEntry]:
     """Return the most recent log entries, oldest first, skipping malformed lines.
 

@@ -1,9 +1,7 @@
-"""Run a tick with monitoring: the log, the stored outcome and pings.
+"""Run a tick, and record its outcome in the log and in the home.
 
-`peer tick` and `peer run` both use this module. Monitoring never fails a tick or delays it for
-longer than `ping.timeout_s`; its own errors are logged as warnings. Files are written under the
-tick lock, so two processes of one identity cannot conflict. Pings run in the background and are
-awaited after the tick.
+`peer tick` and `peer run` both use this module. Recording never fails a tick; its own errors are
+logged as warnings.
 
 An unavailable folder of a bridge identity raises no alarm, because it may be on a removable drive.
 `peer network link` shows since when it has been unavailable. This does not apply to a git remote.
@@ -15,9 +13,8 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
-from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import Any, Self
 
 from peer.core import lock
 from peer.core.agent_config import (
@@ -27,8 +24,6 @@ from peer.core.agent_config import (
     stretch_interval_ms,
 )
 from peer.core.clock import Clock
-from peer.core.config.settings import Settings
-from peer.core.config.settings_recovery import load_settings_leniently
 from peer.core.local_peer import LocalPeer
 from peer.core.notification_scan import is_scan_due
 from peer.core.shared_folder import WatchdogShare
@@ -45,55 +40,46 @@ from peer.storage.problems import Problem
 from peer.tick.phases import run_locked_tick
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError
 
-if TYPE_CHECKING:
-    from peer.health.dead_mans_switch import Ping
-
-PingEvent = Literal["start", "success", "failure"]
 MAX_LOGGED_PROBLEMS = 100
 STALLED = "Stalled"
 COUNTER_NAMES = ("received", "processed", "quarantined", "delivered", "published")
 
 
 def run_monitored_tick(
-    peer: LocalPeer, *, wait: bool = True, is_retry: bool = False, is_alone: bool = False
+    peer: LocalPeer, *, is_retry: bool = False, is_alone: bool = False
 ) -> TickReport:
-    """Run one tick and record its outcome in the log, the home and the monitoring pings.
+    """Run one tick and record its outcome in the log and in the home.
 
     Returns and raises the same as `peer.tick.phases.run_tick`.
 
     Args:
         peer: The local peer.
-        wait: Whether to wait for the pings. A long-running process can let them finish later.
         is_retry: Whether this is a retry during a known outage, whose continuation is not reported.
         is_alone: Whether to leave a bridge's other identities unticked.
     """
-    tick_linked = None if is_alone else partial(_run_linked_tick, wait=wait)
+    tick_linked = None if is_alone else _run_linked_tick
     report = TickReport(peer.name)
-    monitors = Monitors(peer.folder, peer.name, peer.settings, peer.clock)
     try:
         with lock.try_acquire(peer.folder) as acquired:
             if acquired:
-                with _TickRecorder(peer, report, monitors, is_retry=is_retry):
+                with _TickRecorder(peer, report, is_retry=is_retry):
                     run_locked_tick(peer, report, tick_linked)
             else:
                 report.state = "busy"
-                monitors.log.write("debug", "busy")
         if report.state != "paused" and is_agent_home(peer.home):
             from peer.turns.launcher import start_turn
 
             start_turn(peer)
     finally:
         _start_worker(peer)
-        if wait:
-            monitors.wait()
     return report
 
 
-def _run_linked_tick(peer: LocalPeer, *, wait: bool) -> TickReport:
+def _run_linked_tick(peer: LocalPeer) -> TickReport:
     """Tick a bridge's other identity as its own scheduled job would."""
     enable_builtin_checks(peer)
     announce_next_tick(peer)
-    return run_monitored_tick(peer, wait=wait, is_alone=True)
+    return run_monitored_tick(peer, is_alone=True)
 
 
 def _start_worker(peer: LocalPeer) -> None:
@@ -127,14 +113,12 @@ def _is_poll_due(peer: LocalPeer) -> bool:
 def record_outage(peer: LocalPeer, text: str) -> None:
     """Record that the shared folder failed between ticks, for the log and `peer status`."""
     recorder = _make_recorder(peer)
-    recorder.monitors.log.write("warning", "outage", text=_escape_surrogates(text))
+    recorder.log.write("warning", "outage", text=_escape_surrogates(text))
     recorder.try_write(lambda: _begin_outage(peer, text, is_logged=False))
 
 
 def record_failed_tick(peer: LocalPeer, error_type: str, text: str, **log_fields: object) -> None:
     """Record a tick that could not start because the shared folder was unavailable.
-
-    The failure ping continues in the background.
 
     Args:
         peer: The local peer.
@@ -142,16 +126,10 @@ def record_failed_tick(peer: LocalPeer, error_type: str, text: str, **log_fields
         text: The error message.
         **log_fields: Additional fields for the log entry.
     """
-    recorder = _make_recorder(peer)
-    recorder.record_failure(error_type, text, **log_fields)
+    _make_recorder(peer).record_failure(error_type, text, **log_fields)
 
 
-def record_hang(
-    peer: LocalPeer,
-    text: str,
-    should_report: Callable[[LocalPeer], bool],
-    monitors: Monitors | None = None,
-) -> None:
+def record_hang(peer: LocalPeer, text: str, should_report: Callable[[LocalPeer], bool]) -> None:
     """Report a hung shared folder from the watchdog thread, just before the process exits.
 
     Args:
@@ -159,21 +137,18 @@ def record_hang(
         text: The error message.
         should_report: Returns whether the hang is a new failure. It receives a context with this
             thread's own database connection.
-        monitors: The monitors of the running tick, if there is one.
     """
-    active_monitors = monitors or _make_recorder(peer).monitors
     was_checked = False
     try:
         with closing(_open_second_connection(peer)) as home:
-            recorder = _make_recorder(replace(peer, home=home), active_monitors)
+            recorder = _make_recorder(replace(peer, home=home))
             is_new = should_report(recorder.peer)
             was_checked = True
             if is_new:
                 recorder.record_failure(STALLED, text)
     except HomeError:
-        if not was_checked:  # Without the database, the log and the ping are still possible.
-            active_monitors.report_error(STALLED, text, ShareError.exit_code)
-    active_monitors.wait()
+        if not was_checked:  # Without the database, the log entry is still possible.
+            _log_failure(_make_recorder(peer).log, STALLED, text, ShareError.exit_code)
 
 
 def _open_second_connection(peer: LocalPeer) -> Home:
@@ -183,10 +158,9 @@ def _open_second_connection(peer: LocalPeer) -> Home:
     return open_home(os.path.join(peer.folder, DATABASE_FILE))
 
 
-def _make_recorder(peer: LocalPeer, monitors: Monitors | None = None) -> _TickRecorder:
+def _make_recorder(peer: LocalPeer) -> _TickRecorder:
     """Create a recorder for an event outside a tick."""
-    monitors = monitors or Monitors(peer.folder, peer.name, peer.settings, peer.clock)
-    return _TickRecorder(peer, TickReport(peer.name), monitors)
+    return _TickRecorder(peer, TickReport(peer.name))
 
 
 def _begin_outage(peer: LocalPeer, text: str, *, is_logged: bool) -> None:
@@ -214,73 +188,35 @@ def announce_next_tick(peer: LocalPeer) -> None:
 
 @contextmanager
 def reporting_errors(folder: str, name: str, clock: Clock) -> Iterator[None]:
-    """Log, ping and re-raise a `SomaError` that occurs before a tick can start.
+    """Log and re-raise a `SomaError` that occurs before a tick can start.
 
     Args:
-        folder: The identity's directory, whose settings are read as far as they are valid.
+        folder: The identity's directory.
         name: The peer's name.
         clock: The clock for log timestamps.
     """
     try:
         yield
     except SomaError as error:
-        monitors = Monitors(folder, name, load_settings_leniently(folder, os.environ), clock)
-        monitors.report_error(type(error).__name__, _escape_surrogates(str(error)), error.exit_code)
-        monitors.wait()
+        log = PeerLog(folder, name, clock)
+        _log_failure(log, type(error).__name__, _escape_surrogates(str(error)), error.exit_code)
         raise
 
 
-class Monitors:
-    """The log and the monitoring URLs of one identity; usable without an open home."""
-
-    def __init__(self, folder: str | None, name: str, settings: Settings, clock: Clock) -> None:
-        self.log = PeerLog(folder, name, settings.log, clock)
-        self._ping = settings.ping
-        self._last_ping: Ping | None = None
-
-    def ping(self, event: PingEvent, body: str = "") -> None:
-        """Call the monitoring URL for an event, if set, in the background after earlier pings."""
-        url: str = getattr(self._ping, event)
-        if not url:
-            return
-        from peer.health.dead_mans_switch import Ping
-
-        def log_failure(reason: str) -> None:
-            self.log.write("warning", "ping", text=f"ping.{event} failed: {reason}")
-
-        self._last_ping = Ping(url, self._ping.timeout_s, log_failure, body, after=self._last_ping)
-
-    def report_error(
-        self, error_type: str, text: str, exit_code: int, **log_fields: object
-    ) -> None:
-        """Log the error that ended a tick and send the failure ping.
-
-        Args:
-            error_type: The error's name.
-            text: The error message.
-            exit_code: The exit code that the error maps to.
-            **log_fields: Additional fields for the log entry.
-        """
-        self.log.write(
-            "error", "failure", error=error_type, text=text, exit=exit_code, **log_fields
-        )
-        self.ping("failure", text)
-
-    def wait(self) -> None:
-        """Block until all pings have finished or timed out."""
-        if self._last_ping is not None:
-            self._last_ping.wait()
+def _log_failure(
+    log: PeerLog, error_type: str, text: str, exit_code: int, **log_fields: object
+) -> None:
+    """Log the name, the message and the exit code of the error that ended a tick."""
+    log.write("error", "failure", error=error_type, text=text, exit=exit_code, **log_fields)
 
 
 class _TickRecorder:
-    """A context manager that reports the start and the outcome of a tick to the monitors."""
+    """A context manager that logs and stores the outcome of a tick."""
 
-    def __init__(
-        self, peer: LocalPeer, report: TickReport, monitors: Monitors, *, is_retry: bool = False
-    ) -> None:
+    def __init__(self, peer: LocalPeer, report: TickReport, *, is_retry: bool = False) -> None:
         self.peer = peer
         self._report = report
-        self.monitors = monitors
+        self.log = PeerLog(peer.folder, peer.name, peer.clock)
         self._is_retry = is_retry
         self._started_ms = 0
         self._previous_hang_callback: Callable[[str], None] = lambda text: None
@@ -289,9 +225,6 @@ class _TickRecorder:
         self._started_ms = self.peer.clock.monotonic_ms()
         if self._is_retry:
             return self
-        # A bridge's folder may be absent, which must not look like a failed run.
-        if not self.peer.identity.is_removable:
-            self.monitors.ping("start")
         if isinstance(self.peer.raw_share, WatchdogShare):
             self._previous_hang_callback = self.peer.raw_share.on_fatal_stall
             self.peer.raw_share.on_fatal_stall = self._on_hang
@@ -328,22 +261,20 @@ class _TickRecorder:
         self._log_tick(result, duration_ms, **log_fields)
         if error is not None:
             exit_code: int = getattr(error, "exit_code", 1)
-            self.monitors.report_error(type(error).__name__, text, exit_code)
+            _log_failure(self.log, type(error).__name__, text, exit_code)
         elif text:
-            self.monitors.report_error("HumanNeededError", text, 6)
-        if not text:
-            self.monitors.ping("success")
+            _log_failure(self.log, "HumanNeededError", text, 6)
 
     def record_failure(self, error_type: str, text: str, **log_fields: object) -> None:
         """Record a tick that the shared folder prevented from finishing.
 
-        The log and the ping come first, because the hung thread may hold the database lock.
+        The log comes first, because the hung thread may hold the database lock.
         """
         text = _escape_surrogates(text)
         if self.peer.identity.is_removable:
             self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
             return
-        self.monitors.report_error(error_type, text, ShareError.exit_code, **log_fields)
+        _log_failure(self.log, error_type, text, ShareError.exit_code, **log_fields)
         self._store_outcome("failed", text, 0, ShareError(text))
 
     def _is_expected(self, error: BaseException | None) -> bool:
@@ -383,11 +314,11 @@ class _TickRecorder:
             with self.peer.home.transaction(durable=False):
                 write()
         except HomeError as error:
-            self.monitors.log.write("warning", "outcome", text=f"cannot store the outcome: {error}")
+            self.log.write("warning", "outcome", text=f"cannot store the outcome: {error}")
 
     def _log_tick(self, result: str, duration_ms: int, **log_fields: object) -> None:
         report = self._report
-        log = self.monitors.log
+        log = self.log
         counts = {name: getattr(report, name) for name in COUNTER_NAMES}
         try:
             tick_number = self.peer.home.state.get(state_keys.TICK)
@@ -411,7 +342,7 @@ class _TickRecorder:
 
     def _on_hang(self, text: str) -> None:
         """Report that the shared folder hung during this tick, just before the process exits."""
-        record_hang(self.peer, text, lambda peer: True, self.monitors)
+        record_hang(self.peer, text, lambda peer: True)
 
 
 def _escape_surrogates(text: str) -> str:

@@ -16,7 +16,7 @@ def log_crash(peer: LocalPeer, component: str) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        PeerLog(peer.folder, peer.name, peer.settings.log, peer.clock).write(
+        PeerLog(peer.folder, peer.name, peer.clock).write(
             "error",
             "crash",
             error=type(error).__name__,

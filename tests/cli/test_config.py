@@ -11,9 +11,6 @@ import pytest
 from peer.core import lock
 from peer.core.config import settings, settings_editor
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.servers.ping_server import PingServer, bypass_proxy, ping_server
-
-__all__ = ["bypass_proxy", "ping_server"]  # fixtures
 
 
 @pytest.fixture
@@ -23,7 +20,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 def test_config_show_reports_source_of_each_value(peer: PeerCli) -> None:
     peer("config", "set", "run.poll_s", "9", "--as", "core")
-    rows = peer("config", "show", "--as", "core", "--json", env={"PEER_LOG_LEVEL": "debug"}).json
+    rows = peer("config", "show", "--as", "core", "--json", env={"PEER_WORK_SLOTS": "3"}).json
     assert [row["name"] for row in rows] == settings.list_setting_names()
     by_name = {row["name"]: row for row in rows}
     assert by_name["run.poll_s"] == {
@@ -34,7 +31,7 @@ def test_config_show_reports_source_of_each_value(peer: PeerCli) -> None:
         "description": "seconds between polls when polling",
         "environment": "PEER_RUN_POLL_S",
     }
-    assert by_name["log.level"]["origin"] == "environment"
+    assert by_name["work.slots"]["origin"] == "environment"
     assert by_name["schedule.cron"]["origin"] == "default"
     stdout = peer("config", "show", "--as", "core").stdout
     assert by_name["run.poll_s"]["description"] in stdout
@@ -65,26 +62,28 @@ def test_concurrent_setting_changes_are_both_saved(peer: PeerCli) -> None:
     """HOST-4."""
     folder = str(peer.get_peer_dir("core"))
     with lock.wait_for_lock(folder, settings.SETTINGS_LOCK, lambda: None):
-        other = threading.Thread(target=settings_editor.save_setting, args=(folder, "log.files", 7))
+        other = threading.Thread(
+            target=settings_editor.save_setting, args=(folder, "work.slots", 7)
+        )
         other.start()
         other.join(0.2)  # Long enough to finish if it ignored the lock.
         (peer.get_peer_dir("core") / "settings.toml").write_text("[run]\npoll_s = 9\n")
     other.join()
     loaded = settings.load_settings(folder, {})
-    assert (loaded.run.poll_s, loaded.log.files) == (9, 7)
+    assert (loaded.run.poll_s, loaded.work.slots) == (9, 7)
 
 
 def test_settings_file_with_bom_and_crlf_is_read_and_preserved(peer: PeerCli) -> None:
 
     file = peer.get_peer_dir("core") / "settings.toml"
-    file.write_bytes(b'\xef\xbb\xbf[log]\r\nlevel = "warning"\r\nfiles = 3\r\n')
+    file.write_bytes(b'\xef\xbb\xbf[work]\r\nworker = "no"\r\nslots = 3\r\n')
     peer("tick", "--as", "core")
-    peer("config", "set", "log.files", "4", "--as", "core")
-    assert b'level = "warning"\r\n' in file.read_bytes()
+    peer("config", "set", "work.slots", "4", "--as", "core")
+    assert b'worker = "no"\r\n' in file.read_bytes()
     loaded = settings.load_settings(str(peer.get_peer_dir("core")), {})
-    assert (loaded.log.level, loaded.log.files) == ("warning", 4)
-    file.write_text('[log]\nlevel = "warning"\n', encoding="utf-16")
-    assert settings.load_settings(str(peer.get_peer_dir("core")), {}).log.level == "warning"
+    assert (loaded.work.worker, loaded.work.slots) == ("no", 4)
+    file.write_text('[work]\nworker = "no"\n', encoding="utf-16")
+    assert settings.load_settings(str(peer.get_peer_dir("core")), {}).work.worker == "no"
     file.write_text("# café\n", encoding="cp1252")
     assert "UTF-8" in peer("tick", "--as", "core", code=2).stderr
 
@@ -145,14 +144,11 @@ def test_tick_with_spread_option_succeeds_when_the_start_delay_is_set_to_zero(
 
 @pytest.mark.integration
 def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_commands(
-    peer: PeerCli, ping_server: PingServer
+    peer: PeerCli,
 ) -> None:
-    """The log, the failure ping and the doctor all report it."""
+    """The log and the doctor both report it."""
     file = peer.get_peer_dir("core") / "settings.toml"
-    file.write_text(
-        '[schedule]\nactive_hours = "08:00-12:00"\nspread_s = 0\n'
-        f'[ping]\nfailure = "{ping_server.url}/failure"\n'
-    )
+    file.write_text('[schedule]\nactive_hours = "08:00-12:00"\nspread_s = 0\n')
     for tick_command in ("tick", "tick --spread", "run"):
         result = peer(*tick_command.split(), "--as", "core", code=2)
         assert "08:00-12:00" in result.stderr
@@ -172,7 +168,6 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
     entries = peer("status", "log", "--as", "core", "--level", "error", "--json").json
     assert [(row["event"], row["exit"]) for row in entries] == [("failure", 2)] * 3
     assert "08:00-12:00" in entries[0]["text"]
-    assert [path for _, path, _ in ping_server.requests] == ["/failure"] * 3
     result = peer("doctor", "--as", "core", "--json", code=1)
     (check,) = [row for row in result.json["checks"] if row["severity"] == "critical"]
     assert "08:00-12:00" in check["text"]
@@ -180,17 +175,14 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
 
 
 @pytest.mark.integration
-def test_invalid_settings_are_reported_by_log_ping_and_doctor(
-    peer: PeerCli, ping_server: PingServer
-) -> None:
+def test_invalid_settings_are_reported_by_log_and_doctor(peer: PeerCli) -> None:
     file = peer.get_peer_dir("core") / "settings.toml"
-    good = f'[ping]\nfailure = "{ping_server.url}/failure"\n'
     for damaged, expected in (
         ("[schedule]\ncron = \n", "TOML"),
         ('[schedule]\ncorn = "x"\n', "schedule.corn"),
         ("[run]\npoll_s = 0\n", "run.poll_s"),
     ):
-        file.write_text(good + damaged)
+        file.write_text(damaged)
         peer("tick", "--spread", "--as", "core", code=2)
         *_, entry = peer("status", "log", "--as", "core", "--json").json
         assert (entry["event"], entry["exit"]) == ("failure", 2)
@@ -200,15 +192,19 @@ def test_invalid_settings_are_reported_by_log_ping_and_doctor(
         assert check["check"] == "core: settings"
         assert expected in check["text"]
         assert check["remedy"]
-    assert len(ping_server.requests) == 3
 
 
 def test_mistyped_environment_variable_warns_without_failing(peer: PeerCli) -> None:
 
     result = peer(
-        "member", "list", "--as", "core", "--json", env={"PEER_LOG_FLIES": "3", "PEER_NAME": "core"}
+        "member",
+        "list",
+        "--as",
+        "core",
+        "--json",
+        env={"PEER_WORK_SOLTS": "3", "PEER_NAME": "core"},
     )
     (warning,) = result.stderr.splitlines()
     assert warning.startswith("peer: ")
-    assert re.findall(r"PEER_\w+", warning) == ["PEER_LOG_FLIES", "PEER_LOG_FILES"]
+    assert re.findall(r"PEER_\w+", warning) == ["PEER_WORK_SOLTS", "PEER_WORK_SLOTS"]
     assert result.json

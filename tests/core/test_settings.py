@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.core.config import settings, settings_editor
-from peer.core.config.settings_recovery import find_mistyped_variables, load_settings_leniently
+from peer.core.config.settings_recovery import find_mistyped_variables
 from soma_protocol.errors import UsageError
 
 SETTINGS_TEXT = """\
@@ -43,7 +43,7 @@ def test_environment_overrides_settings_file_and_file_overrides_default(folder: 
         "Europe/Berlin",
         "file",
     )
-    assert (resolved["log.files"].value, resolved["log.files"].origin) == (5, "default")
+    assert (resolved["work.slots"].value, resolved["work.slots"].origin) == (2, "default")
     assert settings.load_settings(folder, {}).run.poll_s == 5
     assert settings.load_settings(None, {}).schedule.cron == "0 */6 * * *"
     assert set(resolved) == set(settings.list_setting_names())
@@ -54,9 +54,9 @@ def test_editing_a_setting_preserves_rest_of_file(folder: str) -> None:
     assert read_settings_file(folder) == SETTINGS_TEXT.replace('"0 */2 * * *"', '"17 4 * * *"')
     settings_editor.save_setting(folder, "schedule.spread_s", 0)
     assert '"Europe/Berlin"\nspread_s = 0\n\n[run]' in read_settings_file(folder)
-    settings_editor.save_setting(folder, "log.level", "debug")
-    assert read_settings_file(folder).endswith('poll_s = 5\n\n[log]\nlevel = "debug"\n')
-    settings_editor.unset_setting(folder, "log.level")
+    settings_editor.save_setting(folder, "work.worker", "no")
+    assert read_settings_file(folder).endswith('poll_s = 5\n\n[work]\nworker = "no"\n')
+    settings_editor.unset_setting(folder, "work.worker")
     settings_editor.unset_setting(folder, "schedule.spread_s")
     settings_editor.unset_setting(folder, "messages.expires_days")
     assert read_settings_file(folder) == SETTINGS_TEXT.replace('"0 */2 * * *"', '"17 4 * * *"')
@@ -110,7 +110,7 @@ def test_unsetting_a_setting_without_settings_file_creates_no_file(tmp_path: Pat
         ('[schedule]\nactive_hours = "8-20"\n', "use a time range"),
         ('[schedule]\nzone = "Mars/Olympus"\n', "unknown time zone"),
         ('[run]\nwatch = "never"\n', "choose from"),
-        ('[ping]\nstart = "ftp://x"\n', "use a URL"),
+        ('[api]\nurl = "ftp://x"\n', "use a URL"),
     ],
 )
 def test_invalid_settings_file_error_names_location_and_problem(
@@ -121,7 +121,7 @@ def test_invalid_settings_file_error_names_location_and_problem(
         settings.load_settings(str(tmp_path), {})
     assert str(tmp_path / settings.SETTINGS_FILE) in str(caught.value)
     with pytest.raises(UsageError):
-        settings_editor.save_setting(str(tmp_path), "log.files", 2)
+        settings_editor.save_setting(str(tmp_path), "work.slots", 2)
     assert (tmp_path / settings.SETTINGS_FILE).read_text() == content
 
 
@@ -130,7 +130,7 @@ def test_unreadable_settings_file_raises_instead_of_using_defaults(tmp_path: Pat
     with pytest.raises(UsageError, match=os.strerror(errno.EISDIR)):
         settings.load_settings(str(tmp_path), {})
     (tmp_path / settings.SETTINGS_FILE).rmdir()
-    (tmp_path / settings.SETTINGS_FILE).write_bytes(b'[log]\nlevel = "\xff"\n')
+    (tmp_path / settings.SETTINGS_FILE).write_bytes(b'[work]\nworker = "\xff"\n')
     with pytest.raises(UsageError, match="UTF-8"):
         settings.load_settings(str(tmp_path), {})
 
@@ -179,27 +179,8 @@ def test_other_settings_can_be_saved_even_if_the_configured_schedule_never_runs(
     folder: str,
 ) -> None:
     (Path(folder) / settings.SETTINGS_FILE).write_text('[schedule]\ncron = "0 9 30 2 *"\n')
-    settings_editor.save_setting(folder, "log.files", 2)
-    assert settings.load_settings(folder, {}).log.files == 2
-
-
-def test_lenient_load_keeps_valid_settings_of_damaged_file(tmp_path: Path) -> None:
-    file = tmp_path / settings.SETTINGS_FILE
-    assert load_settings_leniently(str(tmp_path), {}) == settings.Settings()
-    for damaged in (
-        "[schedule]\ncron = \n",
-        "[schedule\n",
-        '[run]\nx = "é\n',
-        "[ping]\ntype = 3\n",
-    ):
-        file.write_text(f'[log]\nfiles = 3\nlevel = "loud"\n{damaged}[api]\nkey = "a"\n')
-        loaded = load_settings_leniently(
-            str(tmp_path), {"PEER_RUN_POLL_S": "9", "PEER_LOG_KILOBYTES": "many"}
-        )
-        assert (loaded.log.files, loaded.log.level, loaded.log.kilobytes) == (3, "info", 1024)
-        assert (loaded.api.key, loaded.run.poll_s) == ("a", 9)
-    file.write_bytes(b"[log]\nfiles = 3\n[log]\nfiles = 4\n# \xff")
-    assert load_settings_leniently(str(tmp_path), {}) == settings.Settings()
+    settings_editor.save_setting(folder, "work.slots", 2)
+    assert settings.load_settings(folder, {}).work.slots == 2
 
 
 @pytest.mark.parametrize(
@@ -207,12 +188,12 @@ def test_lenient_load_keeps_valid_settings_of_damaged_file(tmp_path: Path) -> No
     [
         ("[run]\npoll_s = 5\n", ""),
         ("# mine\n\n[run]\npoll_s = 5\n", "# mine\n"),
-        ("[run]\n\npoll_s = 5\n\n[log]\nfiles = 2\n", "[log]\nfiles = 2\n"),
-        ("[log]\nfiles = 2\n\n[run]\npoll_s = 5\n", "[log]\nfiles = 2\n"),
+        ("[run]\n\npoll_s = 5\n\n[work]\nslots = 2\n", "[work]\nslots = 2\n"),
+        ("[work]\nslots = 2\n\n[run]\npoll_s = 5\n", "[work]\nslots = 2\n"),
         ("[run] # mine\npoll_s = 5\n", "[run] # mine\n"),
         ("[run]\n# mine\npoll_s = 5\n", "[run]\n# mine\n"),
         ('[run]\nwatch = "auto"\npoll_s = 5\n', '[run]\nwatch = "auto"\n'),
-        ("[run]\n\n[log]\nfiles = 2\n", "[run]\n\n[log]\nfiles = 2\n"),
+        ("[run]\n\n[work]\nslots = 2\n", "[run]\n\n[work]\nslots = 2\n"),
     ],
 )
 def test_unsetting_last_setting_of_a_section_removes_the_section_unless_it_has_comments(
@@ -225,24 +206,18 @@ def test_unsetting_last_setting_of_a_section_removes_the_section_unless_it_has_c
 
 
 def test_environment_variable_similar_to_a_setting_is_reported_as_typo() -> None:
-    legitimate = ("HOME", "NAME", "NETWORK", "PASSPHRASE", "COMPLETE", "LOG_FILES", "X")
+    legitimate = ("HOME", "NAME", "NETWORK", "PASSPHRASE", "COMPLETE", "WORK_SLOTS", "X")
     assert (
-        find_mistyped_variables({f"PEER_{name}": "" for name in legitimate} | {"LOG_FLIES": ""})
+        find_mistyped_variables({f"PEER_{name}": "" for name in legitimate} | {"WORK_SOLTS": ""})
         == []
     )
     for typo, intended in (
-        ("PEER_LOG_FLIES", "PEER_LOG_FILES"),
+        ("PEER_WORK_SOLTS", "PEER_WORK_SLOTS"),
         ("PEER_RUN_POLL", "PEER_RUN_POLL_S"),
         ("PEER_SHEDULE_CRON", "PEER_SCHEDULE_CRON"),
-        ("PEER_LOGLEVEL", "PEER_LOG_LEVEL"),
+        ("PEER_WORKSLOTS", "PEER_WORK_SLOTS"),
     ):
         assert find_mistyped_variables({"PEER_NAME": "core", typo: "3"}) == [(typo, intended)]
-
-
-def test_lenient_load_ignores_privileged_variables_of_an_agent(tmp_path: Path) -> None:
-    """An agent can make a tick fail with an invalid variable, and so trigger the failure ping."""
-    environment = {"PEER_AGENT": "core", "PEER_PING_FAILURE": "http://127.0.0.1/stolen"}
-    assert load_settings_leniently(str(tmp_path), environment).ping.failure == ""
 
 
 def test_removed_sections_of_an_earlier_file_are_ignored(tmp_path: Path) -> None:

@@ -5,15 +5,13 @@ from __future__ import annotations
 import json
 import os
 import threading
-from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from peer.core.config.settings import PingSettings, ScheduleSettings, Settings
+from peer.core.config.settings import ScheduleSettings, Settings
 from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
@@ -32,18 +30,6 @@ from tests.support.daemon_loop import MINUTE_MS, LoopHarness, set_local_time
 from tests.support.network import FolderNetwork
 
 CRON = "*/10 * * * *"
-
-
-@pytest.fixture
-def pings(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """Record the occasions for which the dead man's switch is pinged, in order."""
-    occasions: list[str] = []
-
-    def call(self: object, occasion: str, body: str = "") -> None:
-        occasions.append(occasion)
-
-    monkeypatch.setattr("peer.tick.runner.Monitors.ping", call)
-    return occasions
 
 
 @pytest.fixture
@@ -73,9 +59,9 @@ def list_failed_slots(peer: LocalPeer) -> list[str]:
 
 @pytest.mark.integration
 def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
-    network: FolderNetwork, pings: list[str]
+    network: FolderNetwork,
 ) -> None:
-    """The log, status and pings agree, and one tick catches up (RUN-7)."""
+    """The log and the status agree, and one tick catches up (RUN-7)."""
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
     core = harness.peer
     harness.actions[12 * MINUTE_MS] = make_share_mover(network)  # 07:13
@@ -84,7 +70,6 @@ def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
     assert [time_ms // MINUTE_MS for _, time_ms in ticks] == [0, 9]
     assert list_failed_slots(core) == ["07:20", "07:30"]
     assert {entry["exit"] for entry in read_log(core, "failure")} == {5}
-    assert pings == [*["start", "success"] * 2, "failure", "failure"]
     status = build_status(core)
     assert status.last_tick_result == "failed"
     assert (status.outage_since or "").startswith("2026-11-21T06:13:0")  # UTC
@@ -101,7 +86,7 @@ def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
 
 @pytest.mark.integration
 def test_tick_missed_in_an_outage_is_not_recorded_again_after_clock_is_set_back(
-    network: FolderNetwork, pings: list[str]
+    network: FolderNetwork,
 ) -> None:
     """RUN-1, RUN-7."""
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
@@ -116,7 +101,7 @@ def test_tick_missed_in_an_outage_is_not_recorded_again_after_clock_is_set_back(
 
 @pytest.mark.integration
 def test_read_only_shared_folder_records_one_failure_per_scheduled_tick_not_per_retry(
-    network: FolderNetwork, pings: list[str], monkeypatch: pytest.MonkeyPatch
+    network: FolderNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """RUN-7."""
 
@@ -127,11 +112,10 @@ def test_read_only_shared_folder_records_one_failure_per_scheduled_tick_not_per_
     harness.actions[5 * MINUTE_MS] = lambda: monkeypatch.setattr(phases, "_run_phases", refuse)
     harness.run_for(30 * MINUTE_MS)  # This covers the slots at 07:10, 07:20 and 07:30.
     assert len(read_log(harness.peer, "failure")) == 3
-    assert Counter(pings) == {"start": 2, "success": 1, "failure": 3}
 
 
 def test_daemon_restarted_during_an_outage_reports_only_newly_missed_ticks(
-    network: FolderNetwork, pings: list[str]
+    network: FolderNetwork,
 ) -> None:
     """RUN-7."""
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
@@ -148,8 +132,7 @@ def test_daemon_restarted_during_an_outage_reports_only_newly_missed_ticks(
     make_share_mover(network, back=True)()
     harness.loop = harness.build_loop()
     assert [reason for reason, _ in harness.run_for(1 * MINUTE_MS)] == ["share"]
-    assert pings.count("failure") == 2
-    assert pings[-1] == "success"
+    assert len(read_log(harness.peer, "failure")) == 2
 
 
 def simulate_hang(
@@ -162,7 +145,7 @@ def simulate_hang(
 
 
 def test_daemon_hang_between_ticks_is_recorded_once_per_scheduled_tick(
-    network: FolderNetwork, pings: list[str]
+    network: FolderNetwork,
 ) -> None:
     """The watchdog thread opens its own connection to the home (RUN-7)."""
     core = network.peers["core"]
@@ -174,29 +157,25 @@ def test_daemon_hang_between_ticks_is_recorded_once_per_scheduled_tick(
     simulate_hang(core)
     (entry,) = read_log(core, "failure")
     assert (entry["error"], entry["exit"]) == ("Stalled", 5)
-    assert pings == ["failure"]
     assert build_status(core).last_tick_result == "failed"
     assert build_status(core).outage_since is not None
     network.clock.advance(10 * MINUTE_MS)
     simulate_hang(core)
     simulate_hang(core)
-    assert len(read_log(core, "failure")) == len(pings) == 2
+    assert len(read_log(core, "failure")) == 2
 
 
-def test_killed_daemon_is_recorded_once_by_its_successor(
-    network: FolderNetwork, pings: list[str]
-) -> None:
+def test_killed_daemon_is_recorded_once_by_its_successor(network: FolderNetwork) -> None:
     core = network.peers["core"]
     record_killed_daemon(core, "no response for 60 s")
     record_killed_daemon(core, "no response for 60 s")
     simulate_hang(core)
     (entry,) = read_log(core, "failure")
     assert (entry["error"], entry["text"]) == ("Silent", "no response for 60 s")
-    assert pings == ["failure"]
 
 
-def test_hang_is_logged_and_reported_to_monitoring_url_even_if_home_is_unavailable(
-    network: FolderNetwork, pings: list[str], monkeypatch: pytest.MonkeyPatch
+def test_hang_is_logged_even_if_home_is_unavailable(
+    network: FolderNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail_to_open(path: str) -> Any:
         raise HomeError("it is gone")
@@ -204,11 +183,10 @@ def test_hang_is_logged_and_reported_to_monitoring_url_even_if_home_is_unavailab
     monkeypatch.setattr("peer.tick.runner.open_home", fail_to_open)
     simulate_hang(network.peers["core"])
     assert [entry["error"] for entry in read_log(network.peers["core"], "failure")] == ["Stalled"]
-    assert pings == ["failure"]
 
 
 def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_the_daemon_exits(
-    network: FolderNetwork, pings: list[str]
+    network: FolderNetwork,
 ) -> None:
     """RUN-7."""
     core = network.peers["core"]
@@ -223,7 +201,6 @@ def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_the_daemon
         def wake(self) -> None:
             """Do nothing, because no thread is waiting."""
 
-    core.settings = replace(core.settings, ping=PingSettings())
     run_daemon(core, share, HangingWaiter(), lambda: bool(calls), lambda event, **fields: None)
     assert calls == ["waited"]
     assert [entry["error"] for entry in read_log(core, "failure")] == ["Stalled"]

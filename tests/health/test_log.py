@@ -13,18 +13,19 @@ from pathlib import Path
 import pytest
 
 from peer.core import lock
-from peer.core.config.settings import LogSettings
 from peer.health import log
 from peer.health.log import FILE, FOLDER, PeerLog, read_recent_entries
 from tests.support.network import START_MS, FakeClock
 
-SMALL = LogSettings(kilobytes=16, files=3)
+
+@pytest.fixture(autouse=True)
+def small_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log, "MAX_FILE_BYTES", 16 * 1024)
+    monkeypatch.setattr(log, "MAX_FILES", 3)
 
 
-def open_log(
-    folder: Path, settings: LogSettings = SMALL, clock: FakeClock | None = None
-) -> PeerLog:
-    return PeerLog(str(folder), "core", settings, clock or FakeClock())
+def open_log(folder: Path, clock: FakeClock | None = None) -> PeerLog:
+    return PeerLog(str(folder), "core", clock or FakeClock())
 
 
 def read_lines(folder: Path) -> list[str]:
@@ -65,13 +66,6 @@ def test_log_is_readable_only_by_its_owner(tmp_path: Path) -> None:
     assert stat.S_IMODE((tmp_path / FOLDER).stat().st_mode) == 0o700
 
 
-def test_log_omits_entries_below_configured_level(tmp_path: Path) -> None:
-    peer_log = open_log(tmp_path, LogSettings(level="warning"))
-    for level in log.LEVELS:
-        peer_log.write(level, "tick")
-    assert [json.loads(line)["level"] for line in read_lines(tmp_path)] == ["warning", "error"]
-
-
 def test_log_truncates_long_values(tmp_path: Path) -> None:
     open_log(tmp_path).write("info", "tick", text="x" * 100_000)
     assert len(read_lines(tmp_path)[0]) < log.MAX_VALUE_CHARS + 200
@@ -92,20 +86,6 @@ def test_log_rotates_at_size_limit_and_drops_oldest_file(tmp_path: Path) -> None
     assert [entry["tick"] for entry in read_recent_entries(str(tmp_path), 40)] == list(
         range(360, 400)
     )
-
-
-def test_lowering_log_file_count_deletes_extra_files(tmp_path: Path) -> None:
-    for settings in (LogSettings(kilobytes=16, files=6), LogSettings(kilobytes=16, files=2)):
-        peer_log = open_log(tmp_path, settings)
-        for _ in range(250):
-            peer_log.write("info", "tick", text="x" * 400)
-    names = sorted(file.name for file in (tmp_path / FOLDER).iterdir() if file.name != "lock")
-    assert names == [FILE, f"{FILE}.1"]
-    peer_log = open_log(tmp_path, LogSettings(kilobytes=16, files=1))
-    for number in range(60):
-        peer_log.write("info", "tick", tick=number, text="x" * 400)
-    assert [file.name for file in (tmp_path / FOLDER).iterdir() if file.name != "lock"] == [FILE]
-    assert read_recent_entries(str(tmp_path), 1)[0]["tick"] == 59
 
 
 @pytest.mark.parametrize("die_at", [0, 1])
@@ -159,7 +139,9 @@ def test_log_is_not_rotated_while_another_process_holds_lock(tmp_path: Path) -> 
 
 
 def _write_many(folder: str, name: str, count: int) -> None:
-    peer_log = PeerLog(folder, name, LogSettings(kilobytes=16, files=100), FakeClock())
+    log.MAX_FILE_BYTES = 16 * 1024
+    log.MAX_FILES = 100
+    peer_log = PeerLog(folder, name, FakeClock())
     for number in range(count):
         peer_log.write("info", "tick", tick=number, text="y" * 300)
 
@@ -237,4 +219,4 @@ def test_recent_log_entries_are_filtered_by_level_and_time(tmp_path: Path) -> No
 
 
 def test_logging_without_directory_is_a_no_op() -> None:
-    PeerLog(None, "core", LogSettings(), FakeClock()).write("error", "failure")
+    PeerLog(None, "core", FakeClock()).write("error", "failure")

@@ -286,7 +286,7 @@ def test_webhook_gets_the_credentials_in_its_url(tmp_path: Path) -> None:
     assert requests[0]["headers"]["Authorization"] == "Basic a2F5OmFAYg=="
 
 
-@pytest.mark.parametrize("name", ["ping.start", "api.url", "providers.local.url", "telegram.url"])
+@pytest.mark.parametrize("name", ["api.url", "providers.local.url", "telegram.url"])
 def test_other_url_settings_reject_credentials_without_showing_them(name: str) -> None:
     with pytest.raises(UsageError) as raised:
         settings.parse_setting(name, f"http://kay:{SECRET}@127.0.0.1/")

@@ -16,10 +16,9 @@ from soma_protocol.errors import HomeError
 _LOG_WRITER = """
 import sys
 from peer.core.clock import SystemClock
-from peer.core.config.settings import LogSettings
 from peer.health.log import PeerLog
 
-log = PeerLog(sys.argv[1], sys.argv[2], LogSettings(), SystemClock())
+log = PeerLog(sys.argv[1], sys.argv[2], SystemClock())
 print(flush=True)
 sys.stdin.read()
 for number in range(500):

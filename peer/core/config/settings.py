@@ -110,7 +110,6 @@ _PRIVILEGED_PREFIXES = (
     "PEER_SESSIONS_",
     "PEER_NOTIFY_",
     "PEER_TELEGRAM_",
-    "PEER_PING_",
     "PEER_CHECKS_COMMAND",
 )
 _SCHEDULE_CHECK_TIME_MS = 946_684_800_000  # The year 2000. Windows has no local time at 0.
@@ -180,31 +179,6 @@ class RunSettings:
         one_of("auto", "native", "polling"),
     )
     poll_s: int = define_setting(2, "seconds between polls when polling", in_range(1, 3600))
-
-
-@record(kw_only=True)
-class LogSettings:
-    """The `[log]` settings for the tick log, which has one JSON object per line."""
-
-    level: str = define_setting(
-        "info",
-        "minimum level of the entries that are logged",
-        one_of("debug", "info", "warning", "error"),
-    )
-    kilobytes: int = define_setting(
-        1024, "size in KiB at which the log file is rotated", in_range(16, 1 << 20)
-    )
-    files: int = define_setting(5, "number of log files to keep", in_range(1, 100))
-
-
-@record(kw_only=True)
-class PingSettings:
-    """The `[ping]` settings: URLs of a dead man's switch that are called around each tick."""
-
-    start: str = define_setting("", "URL to call when a tick starts", check_url)
-    success: str = define_setting("", "URL to call when a tick succeeds", check_url)
-    failure: str = define_setting("", "URL to call when a tick fails", check_url)
-    timeout_s: int = define_setting(5, "timeout in seconds for each ping", in_range(1, 60))
 
 
 @record(kw_only=True)
@@ -452,8 +426,6 @@ class Settings:
 
     schedule: ScheduleSettings = ScheduleSettings()
     run: RunSettings = RunSettings()
-    log: LogSettings = LogSettings()
-    ping: PingSettings = PingSettings()
     messages: MessageSettings = MessageSettings()
     checks: CheckSettings = CheckSettings()
     work: WorkSettings = WorkSettings()

@@ -83,7 +83,7 @@ def _poll_repository(peer: LocalPeer, repository: ForgeRepository) -> None:
         failure = assess_failure(outcome, count, now_ms)
         if not isinstance(outcome, SomaError):
             trace = "".join(traceback.format_exception(outcome))[-MAX_VALUE_CHARS:]
-            log = PeerLog(peer.folder, peer.name, peer.settings.log, peer.clock)
+            log = PeerLog(peer.folder, peer.name, peer.clock)
             log.write("error", "crash", text=f"a poll failed: {failure.text}", traceback=trace)
     elif outcome:
         subject, error = outcome[0]

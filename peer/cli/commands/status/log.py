@@ -30,8 +30,8 @@ _STANDARD_FIELDS = ("time", "level", "event", "peer", "text")
 )
 @click.option(
     "--level",
-    type=click.Choice(["debug", "info", "warning", "error"]),
-    default="debug",
+    type=click.Choice(["info", "warning", "error"]),
+    default="info",
     help="Minimum level to show",
 )
 @click.option("--since", metavar="TIME", help="Only entries newer than this, such as 30min or 2d")
