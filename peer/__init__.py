@@ -56,7 +56,6 @@ if TYPE_CHECKING:
     from soma_protocol.errors import TimedOutError as TimedOutError
     from soma_protocol.errors import UsageError as UsageError
     from soma_protocol.errors import WrongShareError as WrongShareError
-    from soma_protocol.health_issues import HealthIssue as HealthIssue
 
 _MODULES = {
     "peer.api.peer": ("Peer",),
@@ -105,7 +104,6 @@ _MODULES = {
         "UsageError",
         "WrongShareError",
     ),
-    "soma_protocol.health_issues": ("HealthIssue",),
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}
 

@@ -13,7 +13,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.core.local_peer import HealthCheck, LocalPeer
+    from peer.core.local_peer import LocalPeer
     from peer.storage import Home
     from peer.storage.paths import Identity
 
@@ -47,7 +47,6 @@ class PeerBase:
         self._thread = get_ident()
         self._home: Home | None = None if local is None else local.home
         self._local = local
-        self._checks: dict[str, HealthCheck] = {}
         self._caller = Caller()
 
     @property
@@ -115,7 +114,6 @@ class PeerBase:
                 home=home,
                 defer_key=self._defers_key,
             )
-            self._local.checks = dict(self._checks)
             self._local.caller = self._caller
         return self._local
 

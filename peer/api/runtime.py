@@ -1,16 +1,16 @@
-"""`Peer` methods that run ticks, register health checks, and report status."""
+"""`Peer` methods that run ticks and report status."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from threading import Event
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from peer.api.base import PeerBase
 from peer.core.agent_config import list_agent_folders
 from peer.core.caller import get_agent_name
 from soma_protocol import DAY_MS
-from soma_protocol.errors import HomeError, ShareUnavailableError, UsageError
+from soma_protocol.errors import HomeError, ShareUnavailableError
 
 if TYPE_CHECKING:
     from peer.core.text import Row
@@ -19,9 +19,7 @@ if TYPE_CHECKING:
     from peer.views.briefing import Briefing
     from peer.views.clusters import ClusterReport
     from peer.views.models import ActionItem, Approval, Goal, Neighbour, Session, Status
-    from soma_protocol.health_issues import HealthIssue
 
-C = TypeVar("C", bound="Callable[[], Iterable[HealthIssue]]")
 
 _CACHE_ENTRIES = 4_096  # The routes to many clusters share the rosters of their first hops.
 
@@ -110,32 +108,6 @@ class RuntimeApi(PeerBase):
             # The key, settings or database changed, so reopen the peer.
             self.close()
             enable_builtin_checks(self.local)
-
-    def check(self, name: str) -> Callable[[C], C]:
-        """Return a decorator that registers a custom health check under `name`.
-
-        The check takes no arguments and returns zero or more `HealthIssue` objects. It runs in the
-        ticking thread, at most once a minute. An exception counts as an issue. Each issue is
-        published as an alert when it appears, when it worsens or persists, and when it is resolved.
-
-        If another program ticks the same identity without this check, the issues stay open until
-        the check no longer finds them, or for three days.
-
-        Raises:
-            UsageError: The name is invalid or belongs to a built-in check.
-        """
-        from peer.core.validation import validate_check_name
-        from peer.health.self_checks import BUILTIN_CHECK_NAMES
-
-        if validate_check_name(name) in BUILTIN_CHECK_NAMES:
-            raise UsageError(f"{name} is the name of a built-in check; choose another name")
-
-        def register(function: C) -> C:
-            self._checks[name] = function
-            self.local.checks = {**self.local.checks, name: function}
-            return function
-
-        return register
 
     def goals(self) -> list[Goal]:
         """Return the goals that the stewards have set for this peer, as of the last refresh."""

@@ -107,19 +107,6 @@ def validate_goal_id(text: str, noun: str = "goal") -> str:
     return text
 
 
-def validate_check_name(text: str) -> str:
-    """Return the name of a health check, or raise UsageError if it is malformed.
-
-    The name is the prefix of the check's issue keys, so it cannot contain a slash.
-    """
-    if len(text) > limits.name_chars_max or not re.fullmatch(r"[a-z0-9][a-z0-9._-]*", text):
-        raise UsageError(
-            f"invalid check name {text[:80]!r}; use up to {limits.name_chars_max} characters from "
-            "a-z, 0-9 and . _ -, starting with a letter or digit"
-        )
-    return text
-
-
 def to_permille(confidence: float) -> int:
     """Convert a probability from 0 to 1 to thousandths, or raise UsageError if out of range."""
     if not 0 <= confidence <= 1:  # NaN fails this test too.

@@ -1,56 +1,39 @@
-"""Health checks that a peer runs on itself: disk space, missed ticks and a custom command.
+"""Health checks that a peer runs on itself: disk space and missed ticks.
 
-A check is a function without arguments that returns health issues. Programs add checks with
-`Peer.check`, and users with the `checks.command` setting. A check never makes a tick fail. The
-built-in checks have timeouts; a program's checks run in its own thread without one. An issue's text
-is published, so it must not contain local paths. `peer.health.alerts` publishes the issues.
+A check is a function without arguments that returns health issues. It never makes a tick fail. An
+issue's text is published, so it must not contain local paths. `peer.health.alerts` publishes the
+issues.
 """
 
 from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
-from itertools import islice
 from threading import Thread
 from typing import NamedTuple
 
 from peer.core.local_peer import HealthCheck, LocalPeer
 from peer.core.safe_call import call_safely
 from peer.platform.dates import format_utc
-from soma_protocol.health_issues import HealthIssue, sanitize_issue_text, validate_issue
+from soma_protocol.health_issues import HealthIssue, validate_issue
 
-BUILTIN_CHECK_NAMES = ("command", "disk", "ticks")
-MAX_ISSUES_PER_CHECK = 16
+DISK_CRITICAL_PERCENT = 97
+DISK_CRITICAL_FREE_MIB = 100
+MISSED_TICKS_THRESHOLD = 4
 MAX_COUNTED_SLOTS = 1_000
 SHARE_USAGE_TIMEOUT_S = 5.0
 _SHARE_DISK_KEY = "disk/share"
 _MIB = 1 << 20
-_PASSING_SEVERITIES = ("ok", "info")
 
 
 def enable_builtin_checks(peer: LocalPeer) -> None:
-    """Make the peer run the built-in checks in its ticks, in addition to its custom checks."""
-    peer.checks = builtin_checks(peer) | dict(peer.checks)
-
-
-def builtin_checks(peer: LocalPeer) -> dict[str, HealthCheck]:
-    """Return the health checks that every peer runs, by name."""
-    return {
+    """Make the peer run the built-in checks in its ticks."""
+    peer.checks = {
         "disk": lambda: check_disk_space(peer),
         "ticks": lambda: check_missed_ticks(peer),
-        "command": lambda: run_check_command(peer),
     }
-
-
-class CheckFailedError(Exception):
-    """A health check could not finish. `issues` holds those that it found before failing."""
-
-    def __init__(self, text: str, issues: Iterable[HealthIssue] = (), remedy: str = "") -> None:
-        super().__init__(text)
-        self.issues = tuple(issues)
-        self.remedy = remedy
 
 
 class CheckResult(NamedTuple):
@@ -68,42 +51,17 @@ class CheckResult(NamedTuple):
 
 def run_check(name: str, check: HealthCheck) -> CheckResult:
     """Run one health check, and report its failure as an issue instead of raising."""
-    outcome = call_safely(_collect_issues, name, check)
-    if isinstance(outcome, CheckFailedError):
-        issues = [_prefix_issue_key(name, issue) for issue in outcome.issues[:MAX_ISSUES_PER_CHECK]]
-        return _make_result(
-            [*issues, _make_failure_issue(name, str(outcome), outcome.remedy)], is_complete=False
-        )
+    outcome = call_safely(lambda: [_prefix_issue_key(name, issue) for issue in check()])
     if isinstance(outcome, Exception):
-        return _make_result(
-            [_make_failure_issue(name, f"raised {type(outcome).__name__}")], is_complete=False
-        )
-    if len(outcome) > MAX_ISSUES_PER_CHECK:
-        text = f"the health check {name} found more than {MAX_ISSUES_PER_CHECK} issues"
-        outcome[MAX_ISSUES_PER_CHECK:] = [HealthIssue(f"{name}/more", "warn", text)]
-    return _make_result(outcome, is_complete=True)
-
-
-def _collect_issues(name: str, check: HealthCheck) -> list[HealthIssue]:
-    return [_prefix_issue_key(name, issue) for issue in islice(check(), MAX_ISSUES_PER_CHECK + 1)]
+        text = f"the health check {name} failed: raised {type(outcome).__name__}"
+        failure = HealthIssue(f"{name}/failed", "warn", text)
+        return CheckResult({failure.key: failure}, is_complete=False)
+    return CheckResult({issue.key: issue for issue in outcome}, is_complete=True)
 
 
 def _prefix_issue_key(name: str, issue: HealthIssue) -> HealthIssue:
     """Prefix an issue's key with the name of its check, and validate the issue."""
     return validate_issue(replace(issue, key=f"{name}/{issue.key}" if issue.key else name))
-
-
-def _make_failure_issue(name: str, text: str, remedy: str = "") -> HealthIssue:
-    return HealthIssue(
-        f"{name}/failed",
-        "warn",
-        sanitize_issue_text(f"the health check {name} failed: {text}"),
-        remedy,
-    )
-
-
-def _make_result(issues: Iterable[HealthIssue], *, is_complete: bool) -> CheckResult:
-    return CheckResult({issue.key: issue for issue in issues}, is_complete)
 
 
 def check_disk_space(peer: LocalPeer) -> list[HealthIssue]:
@@ -165,15 +123,14 @@ def _get_disk_usage_with_timeout(path: str) -> DiskUsage | None:
 def _evaluate_disk(
     peer: LocalPeer, key: str, label: str, usage: DiskUsage, path: str
 ) -> list[HealthIssue]:
-    settings = peer.settings.checks
     # As in `df`, space reserved for root does not count as free.
     percent = -(-100 * usage.used // (usage.used + usage.free))
-    if percent < settings.disk_warn_percent:
+    if percent < peer.settings.checks.disk_warn_percent:
         return []
-    is_low = usage.free < settings.disk_free_mib * _MIB
-    is_critical = percent >= settings.disk_critical_percent or is_low
+    is_low = usage.free < DISK_CRITICAL_FREE_MIB * _MIB
+    is_critical = percent >= DISK_CRITICAL_PERCENT or is_low
     text = f"{label} is {percent} % full, {usage.free // _MIB} MiB are free"
-    remedy = f"free some space at {path}, or see the checks.disk_* limits in `peer config show`"
+    remedy = f"free some space at {path}, or raise the setting checks.disk_warn_percent"
     return [HealthIssue(key, "critical" if is_critical else "warn", text, remedy)]
 
 
@@ -190,14 +147,13 @@ def check_missed_ticks(peer: LocalPeer) -> list[HealthIssue]:
     Elapsed time comes from a monotonic clock, so a wrong date causes no false alert. The latest
     scheduled time belongs to the current tick and is not counted.
     """
-    threshold = peer.settings.checks.missed_ticks
     elapsed_ms = peer.since_last_tick_ms
     # A link-only peer is allowed to be offline.
-    if not threshold or elapsed_ms < 2 * peer.next_tick_ms or peer.identity.for_link:
+    if elapsed_ms < 2 * peer.next_tick_ms or peer.identity.for_link:
         return []
     now_ms = peer.clock.wall_ms()
     missed = _count_due_ticks(peer, now_ms - elapsed_ms, now_ms) - 1
-    if missed < threshold:
+    if missed < MISSED_TICKS_THRESHOLD:
         return []
     count = f"more than {MAX_COUNTED_SLOTS}" if missed >= MAX_COUNTED_SLOTS else str(missed)
     text = f"{count} ticks were missed since {_format_utc_minute(now_ms - elapsed_ms)}"
@@ -225,49 +181,3 @@ def _count_due_ticks(peer: LocalPeer, after_ms: int, until_ms: int) -> int:
         count += 1
         slot = timetable.next_slot(slot.at_ms, slot.local)
     return count
-
-
-def run_check_command(peer: LocalPeer) -> list[HealthIssue]:
-    """Run the `checks.command` setting and parse its `severity key text` lines as issues.
-
-    Empty lines and the severities `ok` and `info` are ignored.
-
-    Raises:
-        CheckFailedError: The command failed, timed out or printed a malformed line.
-    """
-    settings = peer.settings.checks
-    if not settings.command:
-        return []
-    from peer.core import subprocesses
-    from peer.platform.shell import split_command
-
-    environment = {**os.environ, "PEER_NAME": peer.name}
-    command = [os.path.expanduser(argument) for argument in split_command(settings.command)]
-    result = subprocesses.run_command(command, settings.timeout_s, peer.folder, environment)
-    issues = []
-    has_malformed_line = False
-    for line in filter(str.strip, result.output.splitlines()):
-        issue = _parse_issue_line(line)
-        if issue is None:
-            has_malformed_line = True
-        elif issue.severity != "info":
-            issues.append(issue)
-    remedy = "run the command manually; `peer config show` lists it as checks.command"
-    if result.error:
-        raise CheckFailedError(result.error, issues, remedy)
-    if has_malformed_line:
-        raise CheckFailedError(
-            "the command's output is not in the format `severity key text`", issues, remedy
-        )
-    return issues
-
-
-def _parse_issue_line(line: str) -> HealthIssue | None:
-    """Parse one output line, or return None if it is malformed. Passing lines become "info"."""
-    severity, key, text = [*line.split(None, 2), "", ""][:3]
-    if severity in _PASSING_SEVERITIES:
-        return HealthIssue("ok", "info", "")
-    try:
-        return validate_issue(HealthIssue(key, severity, text))  # type: ignore[arg-type]
-    except ValueError:
-        return None

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shlex
-import sys
 import time
 from collections.abc import Iterable
 from dataclasses import replace
@@ -13,12 +10,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from peer.core import subprocesses
-from peer.core.config.settings import CheckSettings, ScheduleSettings, Settings, parse_setting
+from peer.core.config.settings import CheckSettings, ScheduleSettings, Settings
 from peer.core.local_peer import LocalPeer
 from peer.health import self_checks
-from peer.health.self_checks import BUILTIN_CHECK_NAMES, CheckFailedError, run_check
-from soma_protocol.errors import HomeError, UsageError
+from peer.health.self_checks import run_check
+from soma_protocol.errors import HomeError
 from soma_protocol.health_issues import HealthIssue
 from tests.support import homes
 from tests.support.network import DAY_MS, SIX_HOURS_MS, Network, make_network
@@ -42,10 +38,9 @@ def configure_checks(peer: LocalPeer, **settings: str | int) -> None:
 
 
 def test_builtin_checks_find_no_issues_on_healthy_peer(core: LocalPeer) -> None:
-    checks = self_checks.builtin_checks(core)
-    assert sorted(checks) == sorted(BUILTIN_CHECK_NAMES)
+    self_checks.enable_builtin_checks(core)
     configure_checks(core, disk_warn_percent=0)
-    assert [list(check()) for check in checks.values()] == [[], [], []]
+    assert [list(check()) for check in core.checks.values()] == [[], []]
 
 
 def test_health_issue_keys_are_prefixed_with_the_name_of_their_check() -> None:
@@ -79,14 +74,6 @@ def test_home_directory_error_in_a_health_check_is_raised_to_the_caller() -> Non
 
     with pytest.raises(HomeError):
         run_check("model", check)
-
-
-def test_health_check_reports_at_most_16_issues_plus_an_overflow_notice() -> None:
-    """CHECK-6."""
-    endless = (HealthIssue(f"t{index}", "warn", "x") for index in range(10**9))
-    result = run_check("model", lambda: endless)
-    assert len(result.issues) == self_checks.MAX_ISSUES_PER_CHECK + 1
-    assert "16" in result.issues["model/more"].text
 
 
 def fake_disks(
@@ -220,9 +207,6 @@ def test_inactive_hours_do_not_count_as_missed_ticks(network: Network, core: Loc
     assert self_checks.check_missed_ticks(core) == [], (
         "there are four slots, including the current one"
     )
-    configure_checks(core, missed_ticks=0)
-    network.clock.advance(7 * DAY_MS)
-    assert self_checks.check_missed_ticks(core) == []
 
 
 @pytest.mark.integration
@@ -238,127 +222,3 @@ def test_missed_ticks_warning_mentions_the_folder_outage_and_caps_the_count_at_1
     assert "more than 1000" in issue.text
     assert issue.text.count("2026-") == 2, "the first missed tick and the outage are dated"
     assert "unavailable" in issue.text
-
-
-def run_program_as_check(
-    core: LocalPeer, tmp_path: Path, program: str, **settings: int
-) -> list[HealthIssue]:
-    """Run a Python program as the check command, and return its issues."""
-    core.folder = str(tmp_path)
-    configure_checks(core, command=shlex.join([sys.executable, "-c", program]), **settings)
-    return self_checks.run_check_command(core)
-
-
-@pytest.mark.integration
-def test_output_lines_of_a_health_check_script_become_health_issues(
-    core: LocalPeer, tmp_path: Path
-) -> None:
-    program = (
-        r"print('warn model answers take 40 s\n\nok disk\ninfo all well\ncritical gpu/0 is gone')"
-    )
-    assert run_program_as_check(core, tmp_path, program) == [
-        HealthIssue("model", "warn", "answers take 40 s"),
-        HealthIssue("gpu/0", "critical", "is gone"),
-    ]
-    assert run_program_as_check(core, tmp_path, "") == []
-    configure_checks(core)
-    assert self_checks.run_check_command(core) == []
-
-
-@pytest.mark.integration
-def test_check_command_gets_peer_name_and_runs_in_peer_directory(
-    core: LocalPeer, tmp_path: Path
-) -> None:
-    program = "import os; print('warn', os.environ['PEER_NAME'], os.path.basename(os.getcwd()))"
-    assert run_program_as_check(core, tmp_path, program) == [
-        HealthIssue("core", "warn", tmp_path.name)
-    ]
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize(
-    ("program", "message"),
-    [
-        ("print('warn a b'); raise SystemExit(3)", "exited with code 3"),
-        ("print('warn a b'); print('what?')", "not in the format `severity key text`"),
-        ("print('warn a b'); print('warn A b')", "not in the format"),
-        ("print('warn a b'); print('terrible a b')", "not in the format"),
-        ("print('warn a b', flush=True); import time; time.sleep(99)", "did not finish within 1 s"),
-        ("print('warn a b\\n' * 100_000)", "printed more than 16384 bytes"),
-        (
-            "import os, sys, time; print('warn a b', flush=True)\nos.close(1); time.sleep(99)",
-            "did not finish within 1 s",
-        ),
-        (
-            "import subprocess, sys; print('warn a b', flush=True)\n"
-            "subprocess.Popen([sys.executable, '-c', 'import time; time.sleep(99)'])",
-            "did not finish within 1 s",
-        ),
-    ],
-)
-def test_failed_health_check_script_is_reported_along_with_the_issues_it_printed(
-    core: LocalPeer, tmp_path: Path, program: str, message: str
-) -> None:
-    """This includes a child that keeps the output open, and endless output (CHECK-6)."""
-    started = time.monotonic()
-    with pytest.raises(CheckFailedError, match=message) as caught:
-        run_program_as_check(core, tmp_path, program, timeout_s=1)
-    assert time.monotonic() - started < 10
-    assert caught.value.issues[0] == HealthIssue("a", "warn", "b")
-    result = run_check("command", lambda: self_checks.run_check_command(core))
-    assert message in result.issues["command/failed"].text
-    assert "command/a" in result.issues
-    assert not result.is_complete
-
-
-@pytest.mark.integration
-def test_timed_out_check_command_leaves_no_child_process(core: LocalPeer, tmp_path: Path) -> None:
-    """CHECK-6."""
-    program = (
-        "import os, subprocess, sys, time\n"
-        "child = subprocess.Popen([sys.executable, '-c', 'import time; time.sleep(99)'])\n"
-        "open('pid', 'w').write(str(child.pid)); time.sleep(99)"
-    )
-    with pytest.raises(CheckFailedError):
-        run_program_as_check(core, tmp_path, program, timeout_s=1)
-    pid = int((tmp_path / "pid").read_text())
-    for _ in range(100):
-        if _has_exited(pid):
-            return
-        time.sleep(0.05)
-    raise AssertionError("its child still runs")
-
-
-def _has_exited(pid: int) -> bool:
-    """Return whether a process is gone or a zombie."""
-    try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except OSError:
-        return True
-    return state == "Z"
-
-
-def test_unrunnable_health_check_script_fails_with_a_reason(
-    core: LocalPeer, tmp_path: Path
-) -> None:
-    for text, reason in (("/nowhere/at-all --now", "No such file"), ("'a\0b'", "invalid command")):
-        core.folder = str(tmp_path)
-        configure_checks(core, command=text)
-        with pytest.raises(CheckFailedError, match=reason):
-            self_checks.run_check_command(core)
-    with pytest.raises(UsageError, match="unclosed quote"):
-        parse_setting("checks.command", "say 'hello")
-
-
-@pytest.mark.integration
-def test_invalid_bytes_in_check_output_are_sanitized() -> None:
-    """CHECK-6."""
-    completed = subprocesses.run_command(
-        [sys.executable, "-c", r"import os; os.write(1, b'warn a \xff\x1b[31m')"],
-        5,
-        None,
-        os.environ,
-    )
-    assert completed == subprocesses.CommandResult("warn a \ufffd\x1b[31m")
-    result = run_check("command", lambda: [HealthIssue("a", "warn", completed.output)])
-    assert result.issues["command/a"].text == "warn a \ufffd?[31m"

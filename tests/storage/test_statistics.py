@@ -65,7 +65,7 @@ def test_count_queries_do_not_scan_the_whole_item_table(network: Network) -> Non
         def read_one(self, sql: str, *values: object) -> tuple[object, ...] | None:
             return next(iter(self.read(sql, *values)), None)
 
-    statistics.count_unacknowledged_messages(PlanRecorder())
+    statistics.count_unacknowledged_messages(PlanRecorder())  # type: ignore[arg-type]
     assert plans
     assert not [
         plan for plan in plans if plan.startswith("SCAN item") and plan not in PARTIAL_INDEX_SCANS

@@ -110,7 +110,6 @@ _PRIVILEGED_PREFIXES = (
     "PEER_SESSIONS_",
     "PEER_NOTIFY_",
     "PEER_TELEGRAM_",
-    "PEER_CHECKS_COMMAND",
 )
 _SCHEDULE_CHECK_TIME_MS = 946_684_800_000  # The year 2000. Windows has no local time at 0.
 Origin = Literal["default", "file", "environment"]
@@ -201,31 +200,10 @@ class MessageSettings:
 class CheckSettings:
     """The `[checks]` settings for the health checks that a peer runs on itself at each tick."""
 
-    command: str = define_setting(
-        "",
-        "health check command that prints one issue per line; empty disables it",
-        check_command,
-    )
-    timeout_s: int = define_setting(
-        10, "timeout in seconds for the health check command", in_range(1, 60)
-    )
     disk_warn_percent: int = define_setting(
         90,
         "warn when the disk of the home or shared folder is this full; 0 disables disk checks",
         in_range(0, 100),
-    )
-    disk_critical_percent: int = define_setting(
-        97, "report a critical issue when a disk is this full", in_range(1, 100)
-    )
-    disk_free_mib: int = define_setting(
-        100,
-        "treat a disk warning as critical if fewer MiB than this are free",
-        in_range(0, 1 << 20),
-    )
-    missed_ticks: int = define_setting(
-        4,
-        "report a health issue after this many missed ticks; 0 disables the check",
-        in_range(0, 1000),
     )
 
 
