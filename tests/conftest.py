@@ -21,6 +21,7 @@ from huggingface_hub.constants import HF_HUB_CACHE
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
 from peer.core.caller import AGENT_MARKERS
+from peer.knowledge import embedding
 from peer.tasks.dispatch import launcher
 from soma_protocol.cache import enable_cache
 from tests.support import fork_server, scheduler_tools
@@ -133,8 +134,9 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         if os.name == "nt":
             for name in ("USERPROFILE", "APPDATA", "LOCALAPPDATA"):
                 patch.setenv(name, str(home))
-        # The tests only read the model that `make` downloaded.
-        patch.setenv("HF_HUB_CACHE", HF_HUB_CACHE)
+        # The fixture `embedding_model` undoes this for the tests that need the model.
+        patch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(home / "no-models"))
+        patch.setenv("HF_HUB_CACHE", str(home / "no-models"))
         patch.setenv("PATH", str(tools), prepend=os.pathsep)
         # No test may reach the user's keychain.
         patch.setenv("PYTHON_KEYRING_BACKEND", "keyring.backends.fail.Keyring")
@@ -169,13 +171,18 @@ def verification_cache(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True)
-def hidden_model(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Hide the embedding model from `make test`, which must give the same results without it."""
+def embedding_model(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Show the model that `make` downloaded to the tests marked `model` or `slow`.
+
+    Other tests must give the same results without it, and each of their processes would load it.
+    """
+    needs_model = request.node.get_closest_marker("model")
     with pytest.MonkeyPatch.context() as patch:
-        if not any(map(request.node.get_closest_marker, ("integration", "slow"))):
-            empty_cache = os.path.join(os.environ["HOME"], "no-models")
-            patch.setattr("huggingface_hub.constants.HF_HUB_CACHE", empty_cache)
-            patch.setenv("HF_HUB_CACHE", empty_cache)
+        if needs_model or request.node.get_closest_marker("slow"):
+            patch.setattr("huggingface_hub.constants.HF_HUB_CACHE", HF_HUB_CACHE)
+            patch.setenv("HF_HUB_CACHE", HF_HUB_CACHE)
+        if needs_model and embedding.list_missing_requirements():
+            pytest.skip("needs the extra `embed` and `make model`")
         yield
 
 

@@ -20,12 +20,7 @@ from soma_protocol.messages import Insight
 from tests.support.network import make_insight, make_network
 from tests.support.servers.postgres import PostgresServer, run_postgres
 
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.skipif(
-        bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
-    ),
-]
+pytestmark = [pytest.mark.integration, pytest.mark.model]
 
 QUERY = "storage exhausted"  # It shares no word with a note, so only an embedding can match.
 DISK = "no space is left on the disk"

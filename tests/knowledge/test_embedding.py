@@ -10,10 +10,6 @@ from peer.knowledge import embedding
 from peer.knowledge.embedding import nearest
 from soma_protocol.errors import SomaError
 
-requires_model = pytest.mark.skipif(
-    bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
-)
-
 # Every 24th of 384 values, as PyTorch computes them (sentence-transformers 6, normalised, one text
 # at a time).
 REFERENCE_VECTORS = {
@@ -129,7 +125,7 @@ REFERENCE_VECTORS = {
 
 
 @pytest.mark.integration
-@requires_model
+@pytest.mark.model
 def test_embeddings_match_pytorch_reference_values() -> None:
     import numpy as np
 
@@ -140,7 +136,7 @@ def test_embeddings_match_pytorch_reference_values() -> None:
 
 
 @pytest.mark.slow
-@requires_model
+@pytest.mark.model
 def test_embedding_of_text_is_the_same_alone_and_in_a_batch() -> None:
     import numpy as np
 
@@ -151,7 +147,7 @@ def test_embedding_of_text_is_the_same_alone_and_in_a_batch() -> None:
 
 
 @pytest.mark.integration
-@requires_model
+@pytest.mark.model
 def test_paraphrase_has_higher_cosine_than_unrelated_text() -> None:
     original, paraphrase, unrelated = embedding.load_embedder().embed(
         ["the drive is full", "no space is left on the disk", "a poem about the sea"]

@@ -294,9 +294,7 @@ class TestSemanticSearch:
             search_home(home, "copper", semantic=True)
 
     @pytest.mark.integration
-    @pytest.mark.skipif(
-        bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
-    )
+    @pytest.mark.model
     def test_semantic_search_finds_text_that_shares_no_word_with_query(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.knowledge import embedding, relevance
+from peer.knowledge import relevance
 from peer.knowledge.embedding import postgres
 from peer.knowledge.embedding.postgres import SharedIndex, SharedIndexError
 from peer.knowledge.recall import ignore_progress
@@ -24,12 +24,7 @@ from tests.support import network as in_memory
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.servers.postgres import PASSWORD, PostgresServer, run_postgres
 
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.skipif(
-        bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
-    ),
-]
+pytestmark = [pytest.mark.integration, pytest.mark.model]
 
 NAMES = ("core", "scout", "librarian")
 QUERY = "storage exhausted"

@@ -397,6 +397,8 @@ def _adopt_request(request: dict[str, Any], files: Sequence[int]) -> list[str]:
     os.environ.update(request["env"])
     tempfile.tempdir = None  # Recompute it from the new environment.
     time.tzset()
+    if hub := sys.modules.get("huggingface_hub.constants"):  # It reads the variable only once.
+        vars(hub)["HF_HUB_CACHE"] = os.environ.get("HF_HUB_CACHE", "")
     os.umask(request["umask"])
     os.chdir(request["cwd"])
     if command := request.get("detached_command"):

@@ -15,6 +15,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 
 @pytest.mark.integration
+@pytest.mark.model
 def test_shared_insight_automatically_answers_matching_question(peer: PeerCli) -> None:
     peer(
         *("knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"),

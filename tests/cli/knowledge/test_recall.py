@@ -110,7 +110,7 @@ def test_invalid_recall_options_exit_with_usage_error(peer: PeerCli) -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.skipif(bool(embedding.list_missing_requirements()), reason="needs the extra `embed`")
+@pytest.mark.model
 @pytest.mark.parametrize("damaged_file", embedding.FILES)
 def test_recall_with_damaged_embedding_model_warns_and_uses_full_text_search(
     peer: PeerCli, tmp_path: Path, damaged_file: str
@@ -143,7 +143,7 @@ def test_semantic_search_without_its_dependencies_prints_the_install_command(pee
 
 
 @pytest.mark.integration
-@pytest.mark.skipif(bool(embedding.list_missing_requirements()), reason="needs the extra `embed`")
+@pytest.mark.model
 def test_semantic_search_finds_paraphrase_with_no_shared_words(peer: PeerCli) -> None:
     answer = peer(
         "knowledge", "search", "--as", "core", "what carries warmth?", "--hybrid", "--json"
@@ -153,7 +153,7 @@ def test_semantic_search_finds_paraphrase_with_no_shared_words(peer: PeerCli) ->
 
 
 @pytest.mark.integration
-@pytest.mark.skipif(bool(embedding.list_missing_requirements()), reason="needs the extra `embed`")
+@pytest.mark.model
 def test_index_command_covers_all_peers_and_ticks_keep_the_index_current(peer: PeerCli) -> None:
     def count_indexed() -> list[int]:
         return [entry["indexed"] for entry in peer("knowledge", "index", "--json").json["peers"]]
