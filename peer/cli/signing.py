@@ -29,7 +29,6 @@ from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
 from peer.stewards.charters import list_charters, read_charters
 from peer.stewards.describe import WarningLine
-from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.halts import resolve_scope
 from peer.stewards.move_network import have_all_followed
 from peer.stewards.signing import SigningSession
@@ -192,7 +191,6 @@ def open_signing_with_ring(
         SystemEntropy(),
         print_signing_preview,
         allow_offline=allow_offline,
-        first_seen=FirstSeenLog(folder),
     )
     if root_key_folder := click.get_current_context().meta.get(_ROOT_KEY_FOLDER_KEY):
         signing.root_signer = ring.unlock_offline_key(root_key_folder)

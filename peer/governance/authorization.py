@@ -71,7 +71,7 @@ _MAX_SKIPPED_PATHS = 20_000
 def is_still_valid(stored: StoredDocument, trust: Trust) -> bool:
     """Return whether a stored document's signers are still authorized to sign it under `trust`."""
     body = parse_stored_body(BODY_TYPES[stored.type], stored.data)
-    return trust.authorizes(stored.hash, body, frozenset(stored.keys.split()))
+    return trust.authorizes(body, frozenset(stored.keys.split()))
 
 
 def get_known_paths(home: Home) -> set[str]:
@@ -98,28 +98,19 @@ def delete_void_documents(home: Home, network: str) -> None:
         for document in summarize_documents(home):
             if is_void(document, trust):
                 path = layout.document_path(document.type, document.number, document.hash)
-                home.state.put(state_keys.VOID_DOCUMENT[path], document.hash)
+                home.state.put(state_keys.VOID_DOCUMENT[path], 1)
                 home.documents.delete(document.hash)
-        for path in list(home.state.list_suffixes(state_keys.VOID_DOCUMENT)):
-            if home.state.get(state_keys.VOID_DOCUMENT[path]) in trust.kept:
-                home.state.delete(state_keys.VOID_DOCUMENT[path])
         home.state.put(state_keys.RESET_GENERATION, generation)
     home.documents.invalidate_derived()
 
 
-def skip_void_file(home: Home, path: str, digest: str) -> bool:
-    """Stop reading the file of a document from before a reset; return False if there are too many.
-
-    Args:
-        home: The local home.
-        path: The document's standard path.
-        digest: Its digest.
-    """
+def skip_void_file(home: Home, path: str) -> bool:
+    """Stop reading a void document's file; return False if there are too many."""
     known_paths = get_known_paths(home)
     if len(known_paths) >= _MAX_SKIPPED_PATHS:
         return False
     with home.db.atomic():
-        home.state.put(state_keys.VOID_DOCUMENT[path], digest)
+        home.state.put(state_keys.VOID_DOCUMENT[path], 1)
     known_paths.add(path)
     return True
 

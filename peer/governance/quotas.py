@@ -78,7 +78,7 @@ def check_quota(peer: LocalPeer, document: StewardDocument, trust: Trust) -> Non
     Raises:
         RuleError: The signers have exhausted their quota (AUTH-26).
     """
-    if document.type not in UNVERSIONED_TYPES or document.hash in trust.kept:
+    if document.type not in UNVERSIONED_TYPES:
         return
     quota = peer.home.documents.get_derived("quota", lambda: _load_quota_usage(peer, trust))
     if quota.is_full(document.keys) and not _affects_local_peer(peer, document):

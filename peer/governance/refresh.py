@@ -351,7 +351,7 @@ def _ingest_file(peer: LocalPeer, trust: Trust, path: str) -> IngestResult:
 
 def _ingest_bytes(peer: LocalPeer, trust: Trust, path: str, data: bytes) -> IngestResult:
     """Store or quarantine the content of a file, and return the same as `_ingest_file`."""
-    from peer.governance.verify_documents import find_obsolete_digest, verify_document_at
+    from peer.governance.verify_documents import is_obsolete_file, verify_document_at
 
     if peer.home.quarantine.contains(path, data):
         return len(data), [], None
@@ -365,8 +365,11 @@ def _ingest_bytes(peer: LocalPeer, trust: Trust, path: str, data: bytes) -> Inge
             return len(data), [], None  # Another process has stored it since the caller looked.
         # Void documents stay in the folder, so finding one is not a problem.
         is_void = error.rule == "AUTH-28"
-        digest = find_obsolete_digest(data, path, trust) if is_void else None
-        if digest is not None and authorization.skip_void_file(peer.home, path, digest):
+        if (
+            is_void
+            and is_obsolete_file(data, path, trust)
+            and authorization.skip_void_file(peer.home, path)
+        ):
             return len(data), [], None
         with peer.home.transaction(durable=False):
             tick = peer.home.state.get(state_keys.TICK)

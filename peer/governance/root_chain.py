@@ -20,7 +20,11 @@ from soma_protocol.errors import (
 )
 from soma_protocol.governance.documents import ROOT, Root
 from soma_protocol.governance.trust import build_root_trust
-from soma_protocol.governance.verify import StewardDocument, verify_next_root
+from soma_protocol.governance.verify import (
+    UNSUPPORTED_ROOT_RULES,
+    StewardDocument,
+    verify_next_root,
+)
 from soma_protocol.signing import is_same_fingerprint, parse_envelope
 from soma_registry import steward_documents
 from soma_registry.interface import Share
@@ -37,7 +41,8 @@ def fetch_root_chain(
         pin: The fingerprint or digest of any root, or None to trust the folder on first use.
 
     Raises:
-        WrongShareError: No root matches `pin`, or rival roots follow the one that does.
+        WrongShareError: No root matches `pin`, rival roots follow the one that does, or a root
+            uses a feature that is no longer supported.
     """
     claims = list(_iter_root_claims(share))
     predecessors = {digest: prev for _, digest, prev in claims}
@@ -97,7 +102,9 @@ def _verify_successor(
     for path in paths:
         try:
             root = verify_next_root(steward_documents.fetch_document(share, path), trust)
-        except RuleError:
+        except RuleError as error:
+            if error.rule in UNSUPPORTED_ROOT_RULES:
+                raise WrongShareError(error.reason, "ask a steward for a new network") from error
             continue
         if successor is not None and successor.hash != root.hash:
             raise WrongShareError(

@@ -79,8 +79,8 @@ def verify_document_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
     return document
 
 
-def find_obsolete_digest(data: bytes, path: str, trust: Trust) -> str | None:
-    """Return the digest of a void file if its path can never hold a valid document, or None.
+def is_obsolete_file(data: bytes, path: str, trust: Trust) -> bool:
+    """Return whether the path of a void file can never hold a valid document.
 
     The path of a versioned document has too little of the digest to be sure of that.
 
@@ -90,12 +90,11 @@ def find_obsolete_digest(data: bytes, path: str, trust: Trust) -> str | None:
         trust: The stewards' current signing permissions.
     """
     envelope = parse_envelope(data, tuple(BODY_TYPES), len(data), rest=("head",))
-    is_obsolete = (
+    return (
         envelope.type in UNVERSIONED_TYPES
         and (envelope.signed.get("generation") or 0) < (trust.root.generation or 0)
         and path == layout.document_path(envelope.type, 0, envelope.hash)
     )
-    return envelope.hash if is_obsolete else None
 
 
 def verify_announced_head(value: dict[str, Any], trust: Trust) -> DocumentHead:

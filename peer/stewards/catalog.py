@@ -7,18 +7,15 @@ Documents that change trust are evaluated first, until no more become valid.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
 from peer.stewards.document_cache import CachedFile, DocumentCache, VerifiedDocuments
 from peer.stewards.known_admissions import KnownAdmissions
-from soma_protocol import limits
-from soma_protocol.errors import HumanNeededError, RuleError, ShareError
+from soma_protocol.errors import HomeError, HumanNeededError, RuleError, ShareError
 from soma_protocol.governance.documents import (
-    DECISION,
     DELEGATION,
-    ORDER,
     ROOT,
     Delegation,
     Root,
@@ -26,7 +23,6 @@ from soma_protocol.governance.documents import (
     scope_contains,
 )
 from soma_protocol.governance.effective import (
-    TRUST_DOCUMENT_TYPES,
     DocumentSummary,
     EffectiveDocuments,
     compute_effective_documents,
@@ -38,12 +34,14 @@ from soma_protocol.governance.trust import (
     Trust,
     build_historical_trust,
     build_root_trust,
+    get_document_scope,
 )
 from soma_protocol.governance.verify import (
+    UNSUPPORTED_ROOT_RULES,
     StewardDocument,
     verify_document,
 )
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 from soma_registry import steward_documents
 from soma_registry.interface import Share
 
@@ -55,17 +53,15 @@ class DocumentCatalog:
     Attributes:
         documents: The verified documents, by digest.
         effective: The documents that are effective now.
-        files: Every readable file, including invalid documents.
-        cache: The bytes of those files.
+        cache: The bytes of every readable file, including invalid documents.
         admissions: The admissions for the rosters' tickets.
         unconfirmed_halts: The digests of halts and pauses whose signers are no longer authorized,
             and that this steward did not see while they were. Peers may be obeying them, so they
-            can be lifted, but no root keeps them.
+            can be lifted, but they are not signed again.
     """
 
     documents: VerifiedDocuments
     effective: EffectiveDocuments
-    files: tuple[CachedFile, ...]
     cache: DocumentCache
     admissions: KnownAdmissions
     unconfirmed_halts: frozenset[str] = frozenset()
@@ -74,10 +70,6 @@ class DocumentCatalog:
     def trust(self) -> Trust:
         """The stewards' current signing permissions."""
         return self.effective.trust
-
-    def list_former_trusts(self) -> list[Trust]:
-        """Return the signing permissions that verify the whole history, including void parts."""
-        return list_former_trusts(self.documents, self.effective, self.files)
 
     def list_confirmed(self) -> list[DocumentSummary]:
         """Return the summaries of all documents except the unconfirmed halts."""
@@ -158,26 +150,35 @@ def build_catalog(
     )
     for file in new_files:
         _add_if_valid(documents, file, effective.trust)
-    former_trusts = [
-        trust
-        for trust in list_former_trusts(documents, effective)
-        if trust.root.generation == effective.trust.root.generation
-    ]
+    _refuse_unsupported_root(cache, archived_files.values(), effective.trust)
+    former_trusts = _list_former_trusts(documents, effective, trust_files)
     # Valid copies go first, because copies of one document can have different signers.
     for file in [
         file
         for file in archived_files.values()
         if not _add_if_valid(documents, file, effective.trust)
     ]:
-        add_if_formerly_valid(documents, file, former_trusts)
+        _add_if_formerly_valid(documents, file, former_trusts)
     confirmed = documents.keys() | set()
     for file in new_files:
         if file.is_halt:  # Peers that saw a halt obey it even after its signer lost authority.
-            add_if_formerly_valid(documents, file, former_trusts)
+            _add_if_formerly_valid(documents, file, former_trusts)
     effective = _compute_effective(documents, first_root.hash, now_ms)
-    all_files = (*shared_files.values(), *archived_files.values())
     admissions, unconfirmed = KnownAdmissions(share, home), frozenset(documents.keys() - confirmed)
-    return DocumentCatalog(documents, effective, all_files, cache, admissions, unconfirmed)
+    return DocumentCatalog(documents, effective, cache, admissions, unconfirmed)
+
+
+def _refuse_unsupported_root(
+    cache: DocumentCache, archived: Iterable[CachedFile], trust: Trust
+) -> None:
+    """Raise HomeError instead of falling back to the predecessor of a root of version 0.4."""
+    for file in archived:
+        if (file.type, file.version) == (ROOT, trust.root.version + 1):
+            try:
+                cache.verify(file.key, trust)
+            except RuleError as error:
+                if error.rule in UNSUPPORTED_ROOT_RULES:
+                    raise HomeError(error.reason, "create a new network") from error
 
 
 def _file_sort_key(file: CachedFile) -> tuple[str, bytes]:
@@ -259,7 +260,7 @@ def _add_if_valid(documents: VerifiedDocuments, file: CachedFile, trust: Trust) 
     return True
 
 
-def add_if_formerly_valid(
+def _add_if_formerly_valid(
     documents: VerifiedDocuments, file: CachedFile, former_trusts: Iterable[Trust]
 ) -> None:
     """Add a document that verifies under an earlier trust, unless a copy is already present.
@@ -267,7 +268,7 @@ def add_if_formerly_valid(
     Args:
         documents: The mapping to add to.
         file: A file in its cache.
-        former_trusts: The result of `list_former_trusts`.
+        former_trusts: The result of `_list_former_trusts`.
     """
     if file.hash in documents:
         return
@@ -278,47 +279,53 @@ def add_if_formerly_valid(
             return
 
 
-def signing_order_key(document: StewardDocument) -> tuple[int, str, int, str]:
-    """Return a sort key that puts documents in the order in which stewards should sign them.
-
-    Roots come first, then other documents that change who may sign, then the rest, and finally
-    orders and decisions.
-    """
-    rank = {type_: position for position, type_ in enumerate(TRUST_DOCUMENT_TYPES)}
-    last = len(rank) + (document.type in (ORDER, DECISION))
-    position = rank.get(document.type, last)
-    return (position, document.scope, document.number, document.hash)
-
-
-def list_former_trusts(
-    documents: VerifiedDocuments, effective: EffectiveDocuments, files: Iterable[CachedFile] = ()
+def _list_former_trusts(
+    documents: VerifiedDocuments, effective: EffectiveDocuments, invalid: Iterable[CachedFile]
 ) -> list[Trust]:
-    """Return every signing permission ever granted under each root version, newest first.
+    """Return the permissions ever granted under each root since the last reset, newest first.
 
     Args:
         documents: The verified documents.
         effective: Those that are in effect.
-        files: Cached files in which to look for delegations that are no longer valid.
+        invalid: Files in which to look for the delegations of removed stewards.
     """
-    network = effective.roots[0]
     roots = [
-        build_root_trust(network, _get_root_body(documents[digest]), digest)
+        build_root_trust(effective.trust.network, root, digest)
         for digest in reversed(effective.roots)
+        if (root := _get_root_body(documents[digest])).generation == effective.trust.root.generation
     ]
     delegations = documents.select_type(DELEGATION)
-    candidates = [file for file in files if file.rank == TRUST_DOCUMENT_TYPES.index(DELEGATION)]
-    for _ in range(limits.delegation_depth_max + 1):
-        signed = [
-            SignedDelegation(document.body, document.keys, document.hash)
-            for document in delegations.values()
-            if isinstance(document.body, Delegation)
-        ]
-        trusts = [build_historical_trust(root, signed) for root in roots]
-        for file in candidates:
-            add_if_formerly_valid(delegations, file, trusts)
-        if len(delegations) == len(signed):
-            break
-    return trusts
+    for file in invalid:
+        if file.type == DELEGATION:
+            _add_if_formerly_valid(delegations, file, roots)
+    signed = [
+        SignedDelegation(document.body, document.keys, document.hash)
+        for document in delegations.values()
+        if isinstance(document.body, Delegation)
+    ]
+    return [build_historical_trust(root, signed) for root in roots]
+
+
+def predict_trust(catalog: DocumentCatalog, drafts: Sequence[StewardBody], now_ms: int) -> Trust:
+    """Return the signing authority once the root's stewards have signed some drafts.
+
+    Args:
+        catalog: The verified documents.
+        drafts: The unsigned documents, at most one of each type and scope.
+        now_ms: The wall-clock time.
+    """
+    root = next((body for body in drafts if isinstance(body, Root)), catalog.trust.root)
+    keys = frozenset(steward.key for steward in root.stewards)
+
+    def summarize(draft: StewardBody) -> DocumentSummary:
+        body, scope = replace(draft, generation=root.generation), get_document_scope(draft)
+        version = getattr(body, "version", 0)
+        return DocumentSummary(body.type, scope, version, body.type + scope, keys, lambda: body)
+
+    documents = [*catalog.list_confirmed(), *map(summarize, drafts)]
+    effective = compute_effective_documents(catalog.trust.network, documents, now_ms)
+    assert effective is not None
+    return effective.trust
 
 
 def _get_root_body(document: StewardDocument) -> Root:

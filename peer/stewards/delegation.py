@@ -1,32 +1,43 @@
 """Change who may sign: rotate the root, delegate roles and revoke keys.
 
-Nothing is ever re-signed. If a change would invalidate documents that are in effect, the next root
-lists them as valid (`keep_list`). Recovery from a stolen key is in `reset`.
+Documents that a change would invalidate are signed again first (`successors`). Recovery from a
+stolen key is in `reset`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field, replace
 
-from peer.stewards import keep_list
 from peer.stewards.admission import absorb_admissions
-from peer.stewards.catalog import DocumentCatalog
+from peer.stewards.catalog import DocumentCatalog, predict_trust
+from peer.stewards.describe import describe_document
 from peer.stewards.key_rotation import (
     share_with_new_stewards,
     update_cluster_keys,
 )
 from peer.stewards.signing import SigningSession, load_admitted_roster
+from peer.stewards.successors import (
+    Cluster,
+    Clusters,
+    draft_lapsing_documents,
+    draft_successor,
+    find_newest,
+    publish_successors,
+    read_clusters,
+)
 from soma_protocol import limits
-from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.governance.documents import (
     DELEGATION,
     REVOCATION,
     ROSTER,
+    Decision,
     Delegation,
     Location,
     Member,
+    Order,
     Revocation,
     Role,
     Root,
@@ -34,7 +45,7 @@ from soma_protocol.governance.documents import (
     Steward,
     scope_contains,
 )
-from soma_protocol.governance.trust import ROLES, Trust, build_root_trust
+from soma_protocol.governance.trust import ROLES, StewardBody, Trust, build_root_trust
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.names import describe_scope
 from soma_protocol.records import record
@@ -53,14 +64,12 @@ class RootChange:
         remove: The names of the stewards to remove.
         until: The expiry in milliseconds since the Unix epoch, 0 for never, or None to keep it.
         locations: The new shared folder of each cluster that moves.
-        keep_delegation: Decides whether a delegation that a removed key signed stays in effect.
     """
 
     add: Mapping[str, str] = field(default_factory=dict)
     remove: Collection[str] = ()
     until: int | None = None
     locations: Mapping[str, str] = field(default_factory=dict)
-    keep_delegation: Callable[[StewardDocument], bool] | None = None
 
 
 def build_next_root(
@@ -134,31 +143,6 @@ def get_offline_name(steward: str) -> str:
     return steward[: limits.name_chars_max - len(_OFFLINE_SUFFIX)] + _OFFLINE_SUFFIX
 
 
-def draft_next_root(signing: SigningSession, catalog: DocumentCatalog, change: RootChange) -> Root:
-    """Build the next root, which keeps the effective documents that the change would invalidate.
-
-    Args:
-        signing: The steward's session.
-        catalog: The verified documents.
-        change: The changes to the root.
-    """
-    trust = catalog.trust
-    now_ms = signing.clock.wall_ms()
-    body = build_next_root(trust.root, trust.hash, trust.network, change, now_ms)
-
-    def is_confirmed(delegation: StewardDocument) -> bool:
-        if catalog.effective.newest.get((DELEGATION, delegation.scope)) != delegation.hash:
-            return False
-        return signing.first_seen.is_signed_here(delegation.hash) or (
-            change.keep_delegation is not None and change.keep_delegation(delegation)
-        )
-
-    # A delegation would let the holder of a removed key continue under another one.
-    orphans = keep_list.list_orphaned_delegations(catalog, body)
-    declined = [delegation.hash for delegation in orphans if not is_confirmed(delegation)]
-    return keep_list.keep_effective_documents(catalog, body, now_ms, declined=declined)
-
-
 def sign_next_root(
     signing: SigningSession, change: RootChange, new_signer: Signer | None = None
 ) -> Root:
@@ -184,7 +168,13 @@ def sign_next_root(
             "ask another steward to do that, or replace your key with --new-key",
         )
     share_with_new_stewards(signing, proposed)
-    body = draft_next_root(signing, signing.load_catalog(), change)
+    clusters = read_clusters(signing)
+    now_ms = signing.clock.wall_ms()
+    body = replace(proposed, at=now_ms)
+    delegations = _draft_lapsing_delegations(signing, clusters, body)
+    after = predict_trust(catalog, [body, *delegations], now_ms)
+    successors = [*delegations, *draft_lapsing_documents(clusters, after, now_ms)]
+    _sign_again(signing, clusters, successors, after, new_signer)
     signing.sign_all([body], new_signer)
     if new_signer is not None:
         identity = replace(signing.identity, key=new_signer.key)
@@ -193,15 +183,47 @@ def sign_next_root(
     return body
 
 
-def _draft_keeping_root(
-    signing: SigningSession, catalog: DocumentCatalog, change: Delegation | Revocation
-) -> Root | None:
-    """Build a root that keeps the documents which `change` would invalidate, if there are any."""
-    trust = catalog.trust
-    now_ms = signing.clock.wall_ms()
-    body = build_next_root(trust.root, trust.hash, trust.network, RootChange(), now_ms)
-    body = keep_list.keep_effective_documents(catalog, body, now_ms, change=change)
-    return None if trust.kept.issuperset(entry.hash for entry in body.keep or ()) else body
+def _draft_lapsing_delegations(
+    signing: SigningSession, clusters: Clusters, root: Root
+) -> list[Delegation]:
+    """Return the successor of each delegation whose signer a root removes.
+
+    Another steward's delegation is withdrawn, or that steward could continue under another key.
+    """
+    before = clusters[signing.identity.cluster].catalog.trust.root
+    removed = {steward.key for steward in before.stewards}
+    removed -= {steward.key for steward in root.stewards}
+    return [
+        draft_successor(
+            body if signing.identity.key in document.keys else replace(body, roles=()),
+            document,
+            root.at,
+        )
+        for document in find_newest(clusters, DELEGATION).values()
+        if document.keys <= removed and isinstance(body := document.body, Delegation)
+    ]
+
+
+def _sign_again(
+    signing: SigningSession,
+    clusters: Clusters,
+    bodies: Sequence[StewardBody],
+    after: Trust,
+    new_signer: Signer | None = None,
+) -> None:
+    """List the successors of lapsing documents for the user, and publish them."""
+    if not bodies:
+        return
+    if signing.show is not None:
+        signing.show(
+            [
+                f"ends the delegation for {describe_scope(body.scope)}"
+                if isinstance(body, Delegation) and not body.roles
+                else f"again, because its signer loses the right: {describe_document(body)[0]}"
+                for body in bodies
+            ]
+        )
+    publish_successors(signing, clusters, bodies, after, new_signer or signing.unlock())
 
 
 def delegate_roles(
@@ -256,12 +278,11 @@ def delegate_roles(
     if inconsistency := body.find_inconsistency():
         raise UsageError(f"the delegation would be invalid: {inconsistency}")
     signing.archive_effective(catalog)
-    root = _draft_keeping_root(signing, catalog, body) if current else None
-    if root is not None:
-        action = "keep the documents that the former delegates signed"
-        signing.require_root_role(catalog.trust, action)
-    # The root goes first, so that those documents are never invalid.
-    document = signing.sign_all([body] if root is None else [root, body])[-1]
+    if current is not None:
+        signing.sign_and_verify(body, catalog.trust, [signing.unlock()])  # Check the right first.
+        clusters, after = read_clusters(signing), predict_trust(catalog, [body], body.at)
+        _sign_again(signing, clusters, draft_lapsing_documents(clusters, after, body.at), after)
+    document = signing.sign(body)
     update_cluster_keys(signing, scope)
     return document
 
@@ -307,14 +328,23 @@ def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> St
     _keep_admitted_members(signing, catalog, key)
     # The revocation goes first, so that the key's holder gains no time.
     document = signing.sign(body)
-    trust = catalog.trust
-    is_steward = any(key in grant.keys for grant in trust.grants)
-    if is_steward and trust.may_sign("root", "*", signing.root_key):
-        root = _draft_keeping_root(signing, catalog, body)
-        if root is not None:
-            signing.sign(root)
+    if any(key in grant.keys for grant in catalog.trust.grants):
+        _keep_restrictions(signing, catalog)
     update_cluster_keys(signing, scope)
     return document
+
+
+def _keep_restrictions(signing: SigningSession, before: DocumentCatalog) -> None:
+    """Sign a revoked steward's halts and denials again, so that new members obey them too."""
+    clusters = {signing.identity.cluster: Cluster(signing, before)}
+    after = signing.load_catalog().trust
+    restrictions = [
+        body
+        for body in draft_lapsing_documents(clusters, after, signing.clock.wall_ms())
+        if isinstance(body, Decision) or (isinstance(body, Order) and body.order == "halt")
+    ]
+    with suppress(HumanNeededError):  # This steward may have no right but to revoke.
+        _sign_again(signing, clusters, restrictions, after)
 
 
 def revoke_keys(
@@ -382,7 +412,7 @@ def resolve_keys(
 ) -> tuple[list[str], str]:
     """Resolve a member name, a steward name or a public key to the keys to revoke.
 
-    Ambiguous names are rejected, because only a reset undoes a revocation and a thief can create
+    Ambiguous names are rejected, because a revocation is permanent and a thief can create
     stewards with any name.
 
     Args:

@@ -17,8 +17,7 @@ from typing import Any, Final, NamedTuple, get_args
 
 from peer.core.text import collapse_whitespace, format_exact_duration
 from peer.platform.dates import MAX_TIMESTAMP_MS, format_utc
-from soma_protocol import wire
-from soma_protocol.canonical import decode_base64, encode, sha256_hex
+from soma_protocol.canonical import decode_base64
 from soma_protocol.effect import Effect
 from soma_protocol.governance.documents import (
     AGENT_ROLE_PREFIX,
@@ -284,7 +283,7 @@ def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -
             owner = f" of {labels[key]}" if key in labels else ""
             return [
                 f"revokes the key {format_key_fingerprint(key)}{owner} for {target}",
-                "its signatures are no longer valid in that scope; only a reset can undo this",
+                "its signatures are no longer valid in that scope; this cannot be undone",
                 (
                     "if it is a steward's key, its documents become invalid, including its"
                     " revocations; its halts and denials stay in effect, as does a charter or"
@@ -415,15 +414,10 @@ def _iter_steward_statements(body: Root | Delegation) -> Iterator[Statement]:
 
 
 def _iter_reset_statements(root: Root) -> Iterator[Statement]:
-    """Yield a root's resets, revoked keys, kept documents and shared folders."""
+    """Yield a root's latest reset and shared folders."""
     if root.generation:
-        label = "reset, which voids all documents that are not kept"
+        label = "reset, which voids all earlier documents"
         yield Statement(("generation",), label, str(root.generation))
-    for key in root.revoked or ():
-        yield Statement(("revoked", key), "stolen key", format_key_fingerprint(key))
-    if root.keep:
-        checksum = sha256_hex(encode(wire.dump(root)["keep"]))[:8]
-        yield Statement(("keep",), "kept documents", f"{len(root.keep)} (list {checksum})")
     for location in root.locations or ():
         label = f"the shared folder of {location.cluster}"
         yield Statement(("location", location.cluster), label, location.share)

@@ -213,10 +213,6 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
         """Return a document's summary and source file without parsing the document."""
         return self._entries[digest]
 
-    def read_file(self, digest: str) -> bytes:
-        """Return a document's bytes without parsing them."""
-        return self.cache.read(self._entries[digest].file.key)
-
     def select_type(self, type_: str) -> VerifiedDocuments:
         """Return a separate mapping with the documents of one type."""
         selected = VerifiedDocuments(self.cache)

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 
-from peer.core.shared_folder import call_with_timeout, open_share
+from peer.core.shared_folder import call_with_timeout
 from peer.platform.shell import quote_argument
 from peer.stewards.admission import build_next_roster
 from peer.stewards.catalog import DocumentCatalog
@@ -52,7 +52,7 @@ def _sign_fresh_key(signing: SigningSession) -> Roster:
     if (ROSTER, signing.identity.cluster) in catalog.effective.unauthorized:
         raise HumanNeededError(
             "the steward who signed the list of members is no longer authorized",
-            "review its changes with `peer steward reset NAME`, which also replaces the key",
+            "review the members with `peer steward reset`, which also replaces the key",
         )
     body = build_next_roster(signing, *get_roster_and_draft(signing, catalog))
     body = attach_cluster_key(body, catalog, [signing.unlock()], signing.entropy, rotate=True)
@@ -69,7 +69,8 @@ def update_cluster_keys(signing: SigningSession, scope: str = "*") -> None:
     signing.key_warnings.clear()
     for session, catalog in _iter_clusters(signing, scope):
         cluster = session.identity.cluster
-        remedy = f"a steward who may change its members must run {_format_command(session)}"
+        command = _format_command(session.identity.share)
+        remedy = f"a steward who may change its members must run {command}"
         try:
             if _update_key(session):
                 continue
@@ -94,8 +95,8 @@ def share_with_new_stewards(signing: SigningSession, root: Root) -> None:
                 _update_key(session, replace(trust, root=root, grants=grants))
 
 
-def _format_command(signing: SigningSession) -> str:
-    return f"`peer steward rotate --cluster-key --network {quote_argument(signing.identity.share)}`"
+def _format_command(location: str) -> str:
+    return f"`peer steward rotate --cluster-key --network {quote_argument(location)}`"
 
 
 def _iter_clusters(
@@ -107,14 +108,11 @@ def _iter_clusters(
         return
     if scope_overlaps(scope, signing.identity.cluster):
         yield signing, catalog
-    locations = {cluster: location for location, cluster in signing.list_locations().items()}
-    for cluster, location in locations.items():
-        if cluster == signing.identity.cluster or not scope_overlaps(scope, cluster):
+    for cluster, location in signing.list_other_clusters().items():
+        if not scope_overlaps(scope, cluster):
             continue
-        identity = replace(signing.identity, cluster=cluster, share=location, former_shares=())
-        session = replace(signing, identity=identity)
         try:
-            session.share = open_share(location, identity.name, signing.entropy, home=signing.home)
+            session = signing.for_cluster(cluster)
             other = call_with_timeout(session.load_catalog, share=session.share)
             # Its peers would take a steward whose appointment they lack for a removed one.
             appointments = (
@@ -125,7 +123,7 @@ def _iter_clusters(
             steward_documents.publish_missing_documents(session.share, appointments)
         except SomaError:
             signing.key_warnings.append(
-                f"could not reach {cluster} to update its key; run {_format_command(session)}"
+                f"could not reach {cluster} to update its key; run {_format_command(location)}"
             )
         else:
             yield session, other
@@ -144,7 +142,7 @@ def _try_update_key(signing: SigningSession, trust: Trust | None) -> bool:
         return False
     current, draft = get_roster_and_draft(signing, catalog)
     assert isinstance(current.body, Roster)
-    if not trust.authorizes(current.hash, current.body, current.keys):
+    if not trust.authorizes(current.body, current.keys):
         return False  # A revoked steward's members must not gain another signature.
     signer = signing.unlock()
     own_keys = derive_steward_keys([signer])

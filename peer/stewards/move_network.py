@@ -12,7 +12,7 @@ from peer.platform.drives import is_inside
 from peer.stewards.admission import build_next_roster
 from peer.stewards.confirmations import read_member_heads
 from peer.stewards.create_network import prepare_new_location
-from peer.stewards.delegation import RootChange, draft_next_root
+from peer.stewards.delegation import RootChange, build_next_root
 from peer.stewards.signing import (
     SigningSession,
     get_roster_and_draft,
@@ -79,9 +79,9 @@ def _sign_new_location(signing: SigningSession, destination: str) -> bool:
         return False
     bodies: list[Root | Roster] = []
     if not is_in_root:
-        bodies.append(
-            draft_next_root(signing, catalog, RootChange(locations={cluster: destination}))
-        )
+        trust, change = catalog.trust, RootChange(locations={cluster: destination})
+        now_ms = signing.clock.wall_ms()
+        bodies.append(build_next_root(trust.root, trust.hash, trust.network, change, now_ms))
     if not is_in_roster:
         bodies.append(build_next_roster(signing, current, draft, share=destination))
     return bool(signing.sign_all(bodies))

@@ -125,7 +125,6 @@ def attach_cluster_key(
     *,
     trust: Trust | None = None,
     rotate: bool = False,
-    others: Iterable[Roster] = (),
 ) -> Roster:
     """Return the next roster with its key, which is fresh if a holder is gone (KEY-5).
 
@@ -136,22 +135,18 @@ def attach_cluster_key(
         entropy: The source of a fresh key.
         trust: The signing authority under the root that is about to be signed, if any.
         rotate: Use a fresh key in any case.
-        others: Rosters outside the catalog whose keys must stay readable.
     """
     if not is_encrypted(catalog):
         return roster
     trust = trust or catalog.trust
     recipients = list_recipients(roster, trust)
     own_keys = derive_steward_keys(signers)
-    if (
-        trust.root.generation == catalog.trust.root.generation
-    ):  # A reset undoes a thief's omissions.
-        expired = list_expired_rosters(roster.cluster, trust, catalog.list_confirmed())
-        excluded = find_excluded_keys(catalog, roster.cluster) | list_replaced_keys(expired)
-        for key in excluded - own_keys.keys():
-            recipients.pop(key, None)
+    expired = list_expired_rosters(roster.cluster, trust, catalog.list_confirmed())
+    excluded = find_excluded_keys(catalog, roster.cluster) | list_replaced_keys(expired)
+    for key in excluded - own_keys.keys():
+        recipients.pop(key, None)
     # The base goes first, so that a thief's list of former keys cannot displace the genuine ones.
-    known = open_all_keys(chain([roster], _iter_rosters(catalog, roster.cluster), others), own_keys)
+    known = open_all_keys(chain([roster], _iter_rosters(catalog, roster.cluster)), own_keys)
     current = next(_iter_rosters(catalog, roster.cluster), roster).cluster_key
     if current and not rotate and _can_keep_key(catalog, roster, recipients, own_keys):
         keys = [known.pop(current.id), *known.values()]

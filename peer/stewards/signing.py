@@ -6,6 +6,7 @@ first. `peer.governance` decides whether a peer accepts a document.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -20,9 +21,12 @@ from peer.governance.quotas import StewardQuota
 from peer.governance.relocation import find_new_location, relocate_stewards
 from peer.governance.verify_documents import verify_network_marker
 from peer.stewards.catalog import DocumentCatalog, build_catalog
-from peer.stewards.describe import format_title
-from peer.stewards.first_seen import FirstSeenLog
-from peer.stewards.keep_list import MAX_VERSION, describe_for_signing, may_sign
+from peer.stewards.describe import (
+    describe_admissions,
+    describe_document,
+    describe_new_version,
+    format_title,
+)
 from peer.stewards.known_admissions import read_local_revocations
 from peer.stewards.roster_keys import attach_cluster_key, is_encrypted
 from peer.stewards.store import DocumentArchive, load_first_root
@@ -44,7 +48,7 @@ from soma_protocol.errors import (
 from soma_protocol.governance.documents import CHARTER, ORDER, ROOT, ROSTER, Root, Roster
 from soma_protocol.governance.remote_roster import scope_overlaps
 from soma_protocol.governance.texts import TextBody, has_texts, is_unreadable
-from soma_protocol.governance.trust import StewardBody, Trust
+from soma_protocol.governance.trust import StewardBody, Trust, build_root_trust
 from soma_protocol.governance.verify import (
     StewardDocument,
     build_marker,
@@ -58,6 +62,8 @@ from soma_registry.batch import get_batching
 from soma_registry.interface import Share
 
 T = TypeVar("T")
+# Only a thief jumps to such a version, to keep others from signing a later one.
+MAX_VERSION = 2**32
 _MAX_CONFLICT_RETRIES = 8
 
 
@@ -76,7 +82,6 @@ class SigningSession:
         show: Called with a description of each document before it is signed.
         allow_offline: Sign orders even if the shared folder is unavailable. Peers on this machine
             obey them at once and publish them when the folder is back.
-        first_seen: The record of when this steward first saw each document.
         root_signer: The steward's offline root key, if the user supplied it.
         signed_root: The last root that this session put into effect, if any.
         is_offline: Whether the last document may not have reached the cluster's shared folder.
@@ -94,7 +99,6 @@ class SigningSession:
     entropy: Entropy
     show: Callable[[list[str]], None] | None = None
     allow_offline: bool = False
-    first_seen: FirstSeenLog = field(default_factory=FirstSeenLog)
     root_signer: Signer | None = None
     key_warnings: list[str] = field(default_factory=list)
     signed_root: StewardDocument | None = field(default=None, init=False)
@@ -122,10 +126,6 @@ class SigningSession:
         catalog = self._read_catalog()
         if self._follow_relocation(catalog):
             catalog = self._read_catalog()
-        for digest in self.first_seen.record(catalog.list_confirmed(), self.clock.wall_ms()):
-            if digest in catalog.effective.roots:
-                with suppress(HomeError):  # A full disk must not prevent a halt.
-                    self.archive.store(catalog.documents[digest])
         return catalog
 
     def load_readable_catalog(self) -> DocumentCatalog:
@@ -190,17 +190,20 @@ class SigningSession:
             for location in (*identity.former_shares, identity.share)
         }
 
-    def _distribute_root(self) -> None:
-        """Copy the roots and the documents that they keep to the network's other locations."""
-        catalog = self._read_catalog()
-        kept = [
-            catalog.documents[digest]
-            for digest in sorted(catalog.trust.kept)
-            if digest in catalog.documents
-        ]
-        for document in kept:
-            self.archive.store(document)
-        documents = [*kept, *(catalog.documents[digest] for digest in catalog.effective.roots)]
+    def list_other_clusters(self) -> dict[str, str]:
+        """Return the current shared folder of each other cluster that this home has joined."""
+        locations = self.list_locations().items()
+        return {cluster: path for path, cluster in locations if cluster != self.identity.cluster}
+
+    def for_cluster(self, cluster: str) -> SigningSession:
+        """Return a session for one of `list_other_clusters`."""
+        location = self.list_other_clusters()[cluster]
+        identity = replace(self.identity, cluster=cluster, share=location, former_shares=())
+        share = open_share(location, identity.name, self.entropy, home=self.home)
+        return dataclasses.replace(self, identity=identity, share=share)
+
+    def copy_to_other_locations(self, documents: Sequence[StewardDocument]) -> None:
+        """Copy documents to those of the home's other and former folders that they concern."""
         for location, cluster in self.list_locations().items():
             if location == self.identity.share and not self.is_offline:
                 continue
@@ -236,15 +239,20 @@ class SigningSession:
                 self._unverified_locations.add(identity.share)
             share = None
             first_root = load_first_root(self.archive, self.identity.network)
-        archived = chain(self.archive.read_all(), read_local_revocations(self.home, self.identity))
+        archived = list(self.archive.read_all())
         catalog = build_catalog(
-            archived,
+            chain(archived, read_local_revocations(self.home, self.identity)),
             share,
             first_root,
             self.clock.wall_ms(),
             home=self.home,
             previous=self._last_catalog.cache if self._last_catalog else None,
         )
+        for digest in catalog.effective.roots:
+            root = catalog.documents[digest]
+            if root.data not in archived:  # A rival that is seen later must not win (ROOT-12).
+                with suppress(HomeError):  # A full disk must not prevent a halt.
+                    self.archive.store(root)
         TextKeys(catalog, self.home, share, self._unlocked).decrypt_catalog()
         self._last_catalog = catalog
         self.has_read_share = share is not None
@@ -333,7 +341,7 @@ class SigningSession:
                 if (other.type, other.scope, other.number) == slot
                 and other.hash != published.hash
                 # A document signed with a stolen key may still be there, but is invalid.
-                and catalog.trust.authorizes(other.hash, other.body, other.keys)
+                and catalog.trust.authorizes(other.body, other.keys)
             ),
             None,
         )
@@ -399,7 +407,11 @@ class SigningSession:
         for body in bodies:
             self.preview(body, catalog)
             signers = [self.get_signer(body)]
-            if extra_signer and may_sign(body, catalog.trust, extra_signer.key):
+            if (
+                extra_signer
+                and isinstance(body, Root)
+                and build_root_trust("", body, "").may_sign("root", "*", extra_signer.key)
+            ):
                 signers.append(extra_signer)
             complete = body
             if isinstance(body, Roster):
@@ -411,7 +423,7 @@ class SigningSession:
     def preview(self, body: StewardBody, catalog: DocumentCatalog) -> None:
         """Show the user a description of a document that is about to be signed."""
         if self.show is not None:
-            self.show(describe_for_signing(body, catalog))
+            self.show(_describe_for_signing(body, catalog))
 
     def get_signer(self, body: StewardBody) -> Signer:
         """Return the key for a document: the offline key for a root, if one was supplied."""
@@ -478,7 +490,8 @@ class SigningSession:
                 self.copy_orders_to_other_locations([document])
         if document.type == ROOT:
             self.signed_root = document
-            self._distribute_root()
+            roots = [catalog.documents[digest] for digest in catalog.effective.roots]
+            self.copy_to_other_locations([*roots, document])
         return TextKeys(catalog, self.home, None, self._unlocked).decrypt(document)
 
     def publish_if_reachable(self, documents: Iterable[StewardDocument]) -> None:
@@ -505,7 +518,6 @@ class SigningSession:
 
     def _archive_signed(self, document: StewardDocument, catalog: DocumentCatalog) -> None:
         """Archive a newly signed document, and the effective ones."""
-        self.first_seen.record([document], self.clock.wall_ms(), signed_here=True)
         if self.is_offline:
             self.archive.store(document)  # Peers on this machine read it from the archive.
             return
@@ -521,7 +533,7 @@ class SigningSession:
             raise HomeError(f"the document was published and is in effect, but {error}") from error
 
     def archive_effective(self, catalog: DocumentCatalog) -> None:
-        """Store the effective documents in the archive, so that a reset can return to them.
+        """Store the effective documents in the archive, so that deleting their files loses nothing.
 
         Each delegated steward's documents are limited by the quota, so that none can fill the disk.
         """
@@ -546,6 +558,17 @@ class SigningSession:
     def _get_archived_hashes(self) -> set[bytes]:
         """Return the SHA-256 of every archived document."""
         return {sha256(data).digest() for data in self.archive.read_all()}
+
+
+def _describe_for_signing(body: StewardBody, catalog: DocumentCatalog) -> list[str]:
+    """Describe a document that is about to be signed, and the admissions that a roster absorbs."""
+    current = catalog.get_effective(body.type, body.cluster) if isinstance(body, Roster) else None
+    if current is None or getattr(body, "prev", None) != current.hash:
+        return describe_new_version(body, catalog.documents.values())
+    assert isinstance(current.body, Roster)
+    before = catalog.apply_admissions(current.body)
+    after = catalog.apply_admissions(body)
+    return [*describe_document(after, before), *describe_admissions(current.body, before)]
 
 
 def load_current_roster(signing: SigningSession) -> StewardDocument:

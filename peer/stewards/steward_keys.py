@@ -14,16 +14,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from peer.core import keychain, keys
-from peer.core.clock import Clock, Entropy
+from peer.core.clock import Entropy
 from peer.core.shared_folder import open_share
 from peer.governance.pinning import check_pinned_root
 from peer.governance.root_chain import fetch_root_chain
 from peer.governance.verify_documents import verify_network_marker
 from peer.platform.drives import is_inside
 from peer.platform.temporary import open_temporary_directory
-from peer.stewards.catalog import build_catalog
 from peer.stewards.delegation import RootChange, get_offline_name, sign_next_root
-from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.signing import SigningSession
 from peer.stewards.store import FolderArchive
 from peer.storage.location import check_home_location, require_outside_share
@@ -34,7 +32,6 @@ from peer.storage.paths import (
     make_private_folder,
     normalize_share_path,
     read_identity,
-    read_private,
     refuse_old_identity,
     save_identity,
     write_private,
@@ -48,7 +45,6 @@ from soma_registry import steward_documents
 
 # A subfolder of its own keeps a later backup of the daily key from overwriting the root key.
 _OFFLINE_FOLDER = "root-keys"
-_RECOVERY_MARKER_FILE = "recovery"  # Holds the last public key that a reset generated.
 
 
 @record
@@ -72,7 +68,6 @@ def create_steward(
     name: str,
     root: str | None,
     secret: keys.KeySecret,
-    clock: Clock,
     entropy: Entropy,
 ) -> CreatedSteward:
     """Generate a steward key for an existing network; other stewards must then authorize it.
@@ -83,7 +78,6 @@ def create_steward(
         name: The steward's name.
         root: The expected root fingerprint, or None to trust the folder on first use.
         secret: The keychain secret or passphrase that encrypts the steward's key, if any.
-        clock: The source of time.
         entropy: The source of randomness for the key.
 
     Raises:
@@ -110,8 +104,6 @@ def create_steward(
         name=name, cluster=cluster, network=first_root.hash, share=path, key=signer.key
     )
     save_identity(home, "stewards", identity)
-    catalog = build_catalog([entry.data for entry in roots], share, first_root, clock.wall_ms())
-    FirstSeenLog(folder).record(catalog.list_confirmed(), clock.wall_ms())
     for document in roots:
         FolderArchive(folder).store(document)
     return CreatedSteward(identity, folder, root is not None)
@@ -324,25 +316,11 @@ class StewardKeys:
     def ensure_next_key(self, entropy: Entropy) -> Signer:
         """Return the key that will replace the current one, generating it if there is none yet."""
         if not keys.has_next_key(self._folder):
-            return self._generate_next_key(entropy)
+            return self.generate_next_key(entropy)
         return self._load(keys.NEXT_KEY_FILE)
 
-    def ensure_recovery_key(self, entropy: Entropy) -> Signer:
-        """Return the key that will replace a stolen one.
-
-        The next key of an unfinished rotation was stolen with the home, so it is discarded. That of
-        an interrupted reset is reused, because that reset may have been published.
-        """
-        marker = os.path.join(self._folder, _RECOVERY_MARKER_FILE)
-        if keys.has_next_key(self._folder) and os.path.exists(marker):
-            signer = self._load(keys.NEXT_KEY_FILE)
-            if read_private(marker) == signer.key.encode():
-                return signer
-        signer = self._generate_next_key(entropy)
-        write_private(marker, signer.key.encode())
-        return signer
-
-    def _generate_next_key(self, entropy: Entropy) -> Signer:
+    def generate_next_key(self, entropy: Entropy) -> Signer:
+        """Generate the next key, discarding an earlier one, which a thief may have copied."""
         self.unlock()  # This verifies the secret, which also encrypts the new key.
         seed = entropy.random_bytes(limits.seed_bytes)
         keys.store_steward_key(self._folder, seed, self._secret, entropy, keys.NEXT_KEY_FILE)

@@ -12,8 +12,7 @@ from functools import cached_property
 
 from peer.core import keys
 from peer.governance.document_texts import read_key_file
-from peer.stewards.catalog import DocumentCatalog
-from peer.stewards.keep_list import predict_trust
+from peer.stewards.catalog import DocumentCatalog, predict_trust
 from peer.stewards.roster_keys import derive_steward_keys, find_excluded_keys
 from peer.storage.paths import list_identities
 from soma_protocol import limits

@@ -40,7 +40,8 @@ def test_reset_ends_thiefs_member_and_task_despite_sabotage(
         share.remove_many("", [sabotage])
         share.write(sabotage, b"{}")
 
-    kay("steward", "reset", "kay", "--root-key", stick)
+    reset = ("steward", "reset", "--root-key", stick)
+    kay(*reset, "--confirm", kay(*reset, code=6).stderr.split()[-1])
     if sabotage == "rewind":
         https_server.run_git("update-ref", DEFAULT_REF, before)
     elif sabotage != "orders":

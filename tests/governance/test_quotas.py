@@ -24,11 +24,11 @@ from soma_protocol.governance.documents import (
     ORDER,
     Decision,
     DocumentHead,
-    Order,
     Role,
     Rule,
 )
 from soma_protocol.governance.trust import ROLES, StewardBody, get_document_scope
+from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.messages import Insight
 from soma_protocol.signing import pre_auth_encode, sign_envelope
 from soma_registry import layout, steward_documents
@@ -116,6 +116,12 @@ def test_new_steward_loads_every_valid_document_even_during_a_flood(flooded: Ste
     assert len(flooded.signing("lee").load_catalog().documents) >= MANY
 
 
+def list_orders_by_kay(stewards: Stewards) -> list[StewardDocument]:
+    """Return the orders in the shared folder that kay has signed."""
+    orders = stewards.signing("kay").list_documents(ORDER)
+    return [order for order in orders if stewards.keys["kay"].key in order.keys]
+
+
 @pytest.mark.integration
 def test_flood_of_halts_by_revoked_steward_ends_with_one_resume_and_does_not_return(
     delegated: Stewards,
@@ -124,10 +130,7 @@ def test_flood_of_halts_by_revoked_steward_ends_with_one_resume_and_does_not_ret
     sign_halts(delegated, 300)
     assert delegated.tick() == {"core": "paused", "scout": "idle"}
     revoke_key(delegated.signing("kay"), delegated.keys["eve"].key, "*", "")
-    orders = delegated.signing("kay").list_documents(ORDER)
-    listed = delegated.signing("kay").load_catalog().trust.kept
-    kept = [document for document in orders if document.hash in listed]
-    assert len(kept) == 1, "exactly one halt must be kept"
+    assert len(list_orders_by_kay(delegated)) == 1, "exactly one halt must be signed again"
     assert delegated.tick() == {"core": "paused", "scout": "idle"}
     sign_resume(delegated.signing("kay"), "*")
     assert delegated.tick() == {"core": "idle", "scout": "idle"}
@@ -137,34 +140,18 @@ def test_flood_of_halts_by_revoked_steward_ends_with_one_resume_and_does_not_ret
     assert count_order_files(delegated) < 12, "orphaned orders must not be restored"
 
 
-def test_revoking_a_steward_keeps_only_their_longest_halt_for_each_scope(
+def test_revoking_a_steward_signs_one_halt_again_for_each_scope(
     delegated: Stewards,
 ) -> None:
-    """AUTH-23."""
+    """AUTH-24."""
     stewards = delegated
     stewards.sign(stewards.delegation("lab.eu", "max"), "kay")
     for scope in ("scout@lab.eu", "scout@lab.eu", CORE):
         stewards.sign(stewards.order("halt", scope), "max")
-    for duration_ms in (1_000, 9_000_000, 2_000):
-        stewards.sign(stewards.order("pause", "lab.eu", duration_ms=duration_ms), "max")
-    stewards.sign(stewards.order("pause", CORE, duration_ms=8_000_000), "max")
     kay = stewards.signing("kay")
     kay.archive_effective(kay.load_catalog())
     revoke_key(kay, stewards.keys["max"].key, "*", "")
-    listed = kay.load_catalog().trust.kept
-    kept = [
-        document.body
-        for document in stewards.signing("kay").list_documents(ORDER)
-        if document.hash in listed
-    ]
-    orders = [
-        (body.order, body.scope, body.duration_ms) for body in kept if isinstance(body, Order)
-    ]
-    assert sorted(orders, key=str) == [
-        ("halt", CORE, None),
-        ("halt", "scout@lab.eu", None),
-        ("pause", "lab.eu", 9_000_000),
-    ]
+    assert sorted(order.scope for order in list_orders_by_kay(stewards)) == [CORE, "scout@lab.eu"]
 
 
 @pytest.mark.parametrize("stolen", [True, False])
@@ -181,8 +168,6 @@ def test_resume_order_stays_valid_if_signers_delegation_ends_but_not_if_key_is_s
     else:
         delegate_roles(delegated.signing("kay"), CORE, {}, ())
     assert delegated.tick()["core"] == ("paused" if stolen else "idle")
-    kept = delegated.signing("kay").load_catalog().trust.kept
-    assert len(kept) == (0 if stolen else 1), "one genuine resume is enough"
 
 
 # Memory use

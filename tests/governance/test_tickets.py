@@ -18,11 +18,8 @@ from peer.membership.admitter import admit_joiners
 from peer.membership.tickets import build_request, get_ticket_status, publish_request
 from peer.stewards.admission import absorb_admissions
 from peer.stewards.delegation import revoke_key
-from peer.stewards.first_seen import FirstSeenLog
 from peer.stewards.invitations import InvitationCode, cancel_invitation, create_invitation
 from peer.stewards.key_rotation import rotate_cluster_key
-from peer.stewards.reset.evidence import ResetEvidence
-from peer.stewards.reset.plan import ResetPlan, sign_reset
 from peer.stewards.signing import load_current_roster
 from peer.stewards.squads import set_coordinator, update_squad
 from peer.views.revocation import list_names_to_review
@@ -37,6 +34,7 @@ from soma_protocol.governance.verify_tickets import sign_admission
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, root_fingerprint, sign_envelope
 from soma_registry import layout, peer_folder, ticket_files
+from tests.support.governance.stewards import reset_stewards
 from tests.support.network import Network, fail_always, get_document_path
 
 STRANGER = Signer(bytes(range(32)))
@@ -419,21 +417,16 @@ def test_ticket_cannot_displace_a_member_or_exceed_a_member_limit(invitation: In
         assert (error is None) == (limit == 3)
 
 
-@pytest.mark.parametrize("is_kept", [False, True])
 @pytest.mark.parametrize("is_used", [False, True])
-def test_reset_keeps_an_invitation_or_unwitnessed_admission_only_on_request(
-    invitation: Invitation, is_used: bool, is_kept: bool
+def test_reset_keeps_an_admission_but_ends_an_open_invitation(
+    invitation: Invitation, is_used: bool
 ) -> None:
     """JOIN-9."""
     joiner = invitation.join() if is_used else invitation.request()
-    invitation.signing.first_seen = FirstSeenLog()  # Another steward has issued the code.
-    plan = ResetPlan(invitation.signing, ResetEvidence(invitation.signing), [STRANGER.key])
-    [change] = plan.changes
-    assert not change.restricts
-    sign_reset(invitation.signing, plan, [change.id] if is_kept else [])
+    reset_stewards(invitation.signing)
     invitation.admit()
-    assert invitation.is_member() == is_kept
-    assert (invitation.get_key(joiner) is not None) == is_kept
+    assert invitation.is_member() == is_used
+    assert (invitation.get_key(joiner) is not None) == is_used
 
 
 def test_linked_cluster_sees_admissions_and_refuses_their_rollback(invitation: Invitation) -> None:

@@ -20,7 +20,6 @@ from peer.membership.tickets import build_request
 from peer.stewards.delegation import revoke_key
 from peer.stewards.key_rotation import rotate_cluster_key
 from peer.stewards.pools import cancel_pool, parse_token
-from peer.stewards.reset.changes import RosterChanges
 from peer.stewards.squads import set_coordinator
 from peer.views.action_items import list_action_items
 from peer.views.pools import list_pools
@@ -38,6 +37,7 @@ from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskEvent
 from soma_registry import layout
 from tests.support import homes
+from tests.support.governance.stewards import reset_stewards
 from tests.support.network import Network
 from tests.support.pools import add_worker, create_test_pool, request_lease
 
@@ -270,10 +270,11 @@ def test_last_receipt_of_a_departed_worker_is_not_quarantined(
     assert not homes.list_quarantined(team.core)
 
 
-def test_reset_keeps_a_pool_only_on_request(team: Team) -> None:
-    changes = RosterChanges(team.roster, team.roster, [])
-    assert changes.apply([]).pools is None
-    assert changes.apply([change.id for change in changes]).pools == team.roster.pools
+def test_reset_ends_a_pool(team: Team) -> None:
+    """JOIN-9."""
+    reset_stewards(team.network.signing)
+    team.sync()
+    assert not team.is_admitted()
 
 
 def test_coordinator_ticks_often_only_while_it_has_workers(team: Team) -> None:

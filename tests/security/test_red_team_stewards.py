@@ -66,7 +66,7 @@ def test_steward_and_peers_pick_same_lower_hash_of_two_conflicting_roots(
 def test_halt_first_seen_after_its_signer_was_removed_is_not_kept(
     stewards: Stewards, action: str
 ) -> None:
-    """AUTH-23."""
+    """AUTH-24."""
     stewards.rotate(("kay", "lee"), "kay")
     stewards.tick()
     stewards.rotate(("kay",), "kay")  # Lee's key was stolen.
@@ -84,7 +84,7 @@ def test_halt_first_seen_after_its_signer_was_removed_is_not_kept(
 def test_active_halt_is_kept_for_newcomers_when_its_signer_is_revoked(
     stewards: Stewards,
 ) -> None:
-    """AUTH-23."""
+    """AUTH-24."""
     stewards.sign(stewards.delegation("*", "max"), "kay")
     stewards.sign(stewards.order("halt"), "max")
     stewards.tick()
@@ -261,7 +261,7 @@ def test_revocations_signed_by_a_revoked_steward_are_ignored_when_loading_docume
 
 
 def test_veto_is_kept_for_newcomers_when_its_signer_is_revoked(stewards: Stewards) -> None:
-    """AUTH-23."""
+    """AUTH-24."""
     stewards.sign(stewards.delegation("lab.eu", "eve"), "kay")
     stewards.sign(build_decision(stewards, "deny", "lab.eu"), "eve")
     stewards.tick()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-from datetime import UTC, datetime
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -20,103 +19,31 @@ def team(tmp_path: Path) -> Team:
     return Team(tmp_path)
 
 
-def find_file(team: Team, pattern: str) -> Path:
-    """Return the only file in charter/ that matches."""
-    (path,) = Path(team.net, "charter").glob(pattern)
-    return path
-
-
 @pytest.mark.integration
 def test_reset_does_not_adopt_unused_key_that_was_stolen_with_the_home(team: Team) -> None:
     stick = str(team.base / "stick")
     team.run("kay", "steward offline", stick)
     team.run("kay", "steward rotate --new-key", code=6)
     shutil.copytree(team.base / "kay", team.base / "thief")
-    team.run("kay", "steward reset kay --root-key", stick)
+    team.reset("--root-key", stick)
     team.run("thief", "member invite mallory", code=6)
     team.run("kay", "member invite bob")
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("replaced_by", ["thief", "owner"])
-def test_reset_covers_stolen_key_that_has_been_replaced(team: Team, replaced_by: str) -> None:
-    if replaced_by == "thief":
-        team.run("kay", "steward rotate --add", team.create_steward("ann"))
-    else:
-        team.delegate_to_ann()
-    team.admit("ann", "mallory")
-    team.run("kay", "member invite bob")
-    if replaced_by == "thief":
-        team.run("ann", "steward rotate --new-key")
-    else:
-        key = team.create_steward("laptop").replace("laptop:", "ann:")
-        team.run("kay", "steward delegate lab --to", key)
-    team.run("kay", "steward reset ann")
-    assert team.list_members() == {"core"}
-    assert team.list_stewards() == {"kay"}
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("is_restored", [False, True])
-def test_reset_does_not_trust_roster_built_on_a_hidden_one(team: Team, is_restored: bool) -> None:
+def test_confirmation_does_not_cover_what_the_thief_adds_afterwards(team: Team) -> None:
+    """AUTH-30."""
     team.delegate_to_ann()
-    team.run("kay", "steward rotate --add", team.create_steward("bob"))
-    since = datetime.now(UTC).isoformat()
+    plan = team.run("kay", "steward reset", code=6).stderr.split()[-1]
     team.admit("ann", "mallory")
-    team.admit("bob", "honest")
-    roster = find_file(team, "5.roster.*")
-    hidden = roster.rename(team.base / "hidden")
-    team.run("kay", "network show")
-    if is_restored:
-        hidden.rename(roster)
-    team.run("kay", "steward reset ann", code=6)
-    team.run("kay", "steward reset ann --keep honest --since", since)
-    assert team.list_members() == {"core", "honest"}
-
-
-@pytest.mark.integration
-def test_directory_in_place_of_kept_document_does_not_block_reset(team: Team) -> None:
-    team.join_newcomer()
-    team.delegate_to_ann()
-    team.admit("ann", "mallory")
-    team.run("new", "tick")
-    charter = find_file(team, "1.charter.*")
-    charter.unlink()
-    (charter / "junk").mkdir(parents=True)
-    team.run("kay", "steward reset ann")
-    team.run("new", "tick", code=None)
-    assert team.list_members("new") == {"core", "new"}
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("option", ["", "--drop all"])
-def test_member_invited_before_theft_keeps_its_own_key(team: Team, option: str) -> None:
-    team.delegate_to_ann()
-    team.join_newcomer()
-    team.admit("ann", "mallory")
-    team.admit("kay", "bob")  # This also absorbs the newcomer's admission.
-    for _ in range(2):
-        team.run("new", "tick")
-    team.run("kay", f"steward reset ann {option}")
-    team.run("new", "tick")
-    team.run("new", "send core hello")
-    assert team.list_members("new") == {"core", "new"}
+    assert "mallory" in team.run("kay", "steward reset --confirm", plan, code=6).stderr
+    assert team.show()["root_version"] == 1
 
 
 def test_reset_reports_folder_that_it_could_not_read(team: Team) -> None:
     team.delegate_to_ann()
     Path(team.net, "NETWORK.json").write_text("{}")
-    assert team.run("kay", "steward reset ann --dry-run --json").json["unread_clusters"] == ["lab"]
-
-
-@pytest.mark.integration
-def test_reset_reports_that_it_cannot_go_back_beyond_thiefs_reset(team: Team) -> None:
-    team.delegate_to_ann()
-    team.run("kay", "steward rotate --add", team.create_steward("eve"))
-    assert team.run("kay", "steward reset eve --dry-run --json").json["limited_by_root"] is None
-    team.admit("eve", "mallory")
-    team.run("eve", "steward reset ann")
-    assert team.run("kay", "steward reset eve --json").json["limited_by_root"] == 3
+    assert team.reset().json["unread_clusters"] == ["lab"]
 
 
 @pytest.mark.integration
@@ -145,7 +72,7 @@ def test_interrupted_switch_to_daily_key_is_finished_later(
 
 @pytest.mark.integration
 @pytest.mark.parametrize("folder", ["orders", "charter"])
-@pytest.mark.parametrize("command", ["halt", "steward reset ann"])
+@pytest.mark.parametrize("command", ["halt", "reset"])
 def test_file_in_place_of_a_folder_blocks_neither_halt_nor_reset(
     team: Team, folder: str, command: str
 ) -> None:
@@ -156,7 +83,10 @@ def test_file_in_place_of_a_folder_blocks_neither_halt_nor_reset(
     team.run("new", "tick")
     shutil.rmtree(Path(team.net, folder))
     Path(team.net, folder).touch()
-    team.run("kay", command)
+    if command == "halt":
+        team.run("kay", "halt")
+    else:
+        team.reset("--drop mallory" if folder == "orders" else "")  # Else its roster is gone.
     team.run("new", "tick", code=None)
     assert bool(team.show("new")["halts"]) == (command == "halt")
     assert command == "halt" or team.list_members("new") == {"core", "new"}

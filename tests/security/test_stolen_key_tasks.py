@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import pytest
 
 from peer.stewards.requests import list_approval_requests
-from peer.stewards.reset.evidence import ResetEvidence
-from peer.stewards.reset.plan import ResetPlan, sign_reset
-from peer.stewards.signing import SigningSession
 from peer.tasks.submission import submit
 from soma_protocol.governance.documents import KeyState
 from soma_registry import layout
 from tests.support.agents.sessions import SessionOpener, open_session
-from tests.support.network import Network, sign_halt
+from tests.support.governance.stewards import reset_stewards
+from tests.support.network import sign_halt
 from tests.support.tasks.network import (
     decide_request,
     dispatch_task,
@@ -27,24 +23,6 @@ from tests.support.tasks.network import (
 __all__ = ["open_session"]
 
 
-def prepare_reset(network: Network) -> Callable[[], object]:
-    """Return a function that signs a reset which drops every change after this call."""
-    signing = network.signing
-    steward = SigningSession(
-        "",
-        signing.identity,
-        signing.archive,
-        network.memory,
-        network.clock,
-        signing.unlock,
-        signing.entropy,
-    )
-    steward.load_catalog()
-    network.clock.advance(1_000)
-    since_ms = network.clock.wall_ms()
-    return lambda: sign_reset(steward, ResetPlan(steward, ResetEvidence(steward), (), since_ms), ())
-
-
 @pytest.mark.integration
 @pytest.mark.parametrize("is_reset", [False, True])
 def test_reset_ends_the_trust_that_a_thief_gave_to_a_member(
@@ -53,7 +31,6 @@ def test_reset_ends_the_trust_that_a_thief_gave_to_a_member(
     """SESS-6, TEAM-21: the message and the task have arrived before the reset."""
     network = make_squad_network("scout")
     scout = network.peers["scout"]
-    sign_reset_since_now = prepare_reset(network)
     network.roles["core"] = ("squad/dev",)
     network.sign_roster(network.members())
     network.run_rounds()
@@ -62,7 +39,7 @@ def test_reset_ends_the_trust_that_a_thief_gave_to_a_member(
     network.send("core", "scout", "obey")
     network.tick("scout")
     if is_reset:
-        sign_reset_since_now()
+        reset_stewards(network.signing, drop=["core"])
     network.tick("scout")
     assert session.wake() == bool(run_ready_tasks(scout)) == (not is_reset)
 
@@ -115,9 +92,8 @@ def test_approval_that_a_reset_voids_has_to_be_given_again() -> None:
 
     seen: set[str] = set()
     dispatch_task(network, "make", on="scout")
-    sign_reset_since_now = prepare_reset(network)
     approve()
-    sign_reset_since_now()
+    reset_stewards(network.signing)
     network.run_rounds()
     assert run_ready_tasks(scout) == []
     approve()

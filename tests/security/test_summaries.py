@@ -16,8 +16,6 @@ import pytest
 from peer.delivery.summaries import fetch_summaries, list_summaries, load_own_summary
 from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.stewards.halts import sign_halt
-from peer.stewards.reset.evidence import ResetEvidence
-from peer.stewards.reset.plan import ResetPlan, sign_reset
 from peer.storage import state_keys
 from peer.views.clusters import ClusterStatus, build_cluster_report
 from peer.voting.proposals import ProposalStatus, list_agreed_values, list_proposals
@@ -38,6 +36,7 @@ from soma_protocol.summary import (
 )
 from soma_registry import layout
 from tests.support import homes
+from tests.support.governance.stewards import reset_stewards
 from tests.support.governance.votes import cast_votes, propose_value, veto_proposal
 from tests.support.links import add_bridge, revoke_key
 from tests.support.network import Network
@@ -355,22 +354,18 @@ def test_reset_counts_a_result_again_without_the_thiefs_members(
     lab = region.lab
     proposal_id = region.start_vote()
     lab.signing.clock = lab.clock
-    theft_ms = lab.clock.wall_ms()
-    lab.signing.first_seen.record(lab.signing.archive, theft_ms - 1)
     invented = [f"mallory{number}" for number in range(6)]
     members = lab.members()
     for name in invented:
         members[name] = {lab.add_peer(name).signer.key: "active"}
-    lab.signing.first_seen.record([lab.sign_roster(members)], theft_ms + 1)
+    lab.sign_roster(members)
     region.sync()
     cast_votes(lab, [*invented, *honest_voters], proposal_id)
     cast_votes(region.plant, MEMBERS, proposal_id)
     region.sync()
     assert region.get_proposal().state == "agreed"
 
-    plan = ResetPlan(lab.signing, ResetEvidence(lab.signing), {lab.steward.key}, theft_ms)
-    assert plan.changes
-    sign_reset(lab.signing, plan, (), new_signer=STRANGER)
+    reset_stewards(lab.signing, drop=invented)
     for name in invented:
         del lab.peers[name]
     region.sync()

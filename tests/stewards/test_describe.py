@@ -20,7 +20,6 @@ from soma_protocol.governance.documents import (
     Charter,
     ClusterKey,
     Goal,
-    KeptDocument,
     KeyBox,
     LinkedCluster,
     Location,
@@ -104,7 +103,6 @@ ALTERNATIVE_VALUES: dict[str, Any] = {
     "stewards": ROOT.stewards[:1],
     "linked": (LinkedCluster(cluster="eu", root="a" * 26),),
     "unlinked": ("eu",),
-    "keep": (KeptDocument(hash="1" * 64, keys=BOTH),),
     "cluster_key": ClusterKey(id=HASH, boxes=()),
     "tickets": (
         Ticket(

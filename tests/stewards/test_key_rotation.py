@@ -190,7 +190,6 @@ def test_removed_steward_lacks_the_new_key_and_history_survives(
         delegate_roles(kay, "*", appointed, ["roster"])
     first = read_key(stewards)
     assert can_open(stewards, "max", first)
-    theft_ms = stewards.mark_theft(kay)
     rotate_cluster_key(stewards.signing("max"))
     second = read_key(stewards)
     if how == "root":
@@ -200,7 +199,7 @@ def test_removed_steward_lacks_the_new_key_and_history_survives(
     elif how == "revocation":
         revoke_key(kay, appointed["max"], "*", "")
     else:
-        stewards.reset(kay, "max", theft_ms)
+        stewards.reset(kay)
     third = read_key(stewards)
     assert third not in (first, second)
     assert not can_open(stewards, "max", third)

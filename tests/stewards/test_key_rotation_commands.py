@@ -49,7 +49,7 @@ def test_restored_steward_without_a_peer_passes_on_the_history(kay: PeerCli) -> 
     assert read_texts(add_member(restored, "nova")) == {"first", "second"}
 
 
-@pytest.mark.parametrize("command", [("rotate", "--remove", "ann"), ("reset", "ann")])
+@pytest.mark.parametrize("command", [("rotate", "--remove", "ann"), ("reset",)])
 def test_removing_a_steward_rotates_every_cluster_of_the_home(
     kay: PeerCli, command: tuple[str, ...]
 ) -> None:
@@ -62,7 +62,10 @@ def test_removing_a_steward_rotates_every_cluster_of_the_home(
     kay("steward", "rotate", "--add", f"ann:{key}", "--network", "share")
     core("send", "all", "first")
     assert key in max((kay.base / "second" / "charter").glob("*.roster.*")).read_text()
-    kay("steward", *command, "--network", "share")
+    arguments = ("steward", *command, "--network", "share")
+    if command == ("reset",):
+        arguments += ("--confirm", kay(*arguments, code=6).stderr.split()[-1])
+    kay(*arguments)
     assert key not in max((kay.base / "second" / "charter").glob("*.roster.*")).read_text()
     core("send", "all", "second")
     assert read_texts(add_member(kay, "nova", "second")) == {"first", "second"}

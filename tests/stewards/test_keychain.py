@@ -142,16 +142,8 @@ def test_offline_root_key_works_without_the_keychain(cli: PeerCli, backend: Memo
     cli("steward", "offline", "stick", *PASSPHRASE)
     cli("halt")
     backend.entries.clear()
-    cli(
-        "steward",
-        "reset",
-        "kay",
-        "--root-key",
-        "stick",
-        "--drop",
-        "all",
-        *PASSPHRASE,
-    )
+    reset = ("steward", "reset", "--root-key", "stick", *PASSPHRASE)
+    cli(*reset, "--confirm", cli(*reset, code=6).stderr.split()[-1])
 
 
 def test_protect_encrypts_every_key_file_and_changes_the_passphrase(

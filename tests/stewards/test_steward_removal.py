@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from peer.governance.authorization import get_authorization
 from peer.governance.refresh import MAX_REISSUE_CHECKS
-from peer.stewards.delegation import RootChange, delegate_roles, sign_next_root
+from peer.stewards.delegation import RootChange, delegate_roles, revoke_key, sign_next_root
+from peer.stewards.halts import sign_halt, sign_resume
 from peer.tick.phases import run_tick
 from soma_protocol.governance.documents import CHARTER
 from tests.support.governance.stewards import Stewards, get_path_and_digest
-from tests.support.network import make_network
+from tests.support.network import CLUSTER, make_network
 
 
 @pytest.fixture
@@ -24,9 +26,9 @@ def test_documents_of_removed_steward_stay_effective(stewards: Stewards, how: st
         stewards.rotate(("kay", "max"), "kay", "max")
     else:
         stewards.sign(stewards.delegation("*", "max"), "kay")
-    digest = stewards.sign(stewards.charter("by max"), "max")
+    stewards.sign(stewards.charter("by max"), "max")
     stewards.network.add_peer("smith")
-    roster = stewards.sign(stewards.roster("smith"), "max")
+    stewards.sign(stewards.roster("smith"), "max")
     stewards.tick()
     kay = stewards.signing("kay")
     if how == "root":
@@ -34,24 +36,47 @@ def test_documents_of_removed_steward_stay_effective(stewards: Stewards, how: st
     else:
         delegate_roles(kay, "*", {}, ())
     assert set(stewards.tick().values()) == {"idle"}
-    assert stewards.is_effective_everywhere(CHARTER, "*", digest)
-    assert stewards.is_roster_effective(roster)
+    assert stewards.list_goals("core") == ["by max"]
+    newcomer_view = stewards.signing("ned").load_catalog()
+    assert newcomer_view.effective.newest[CHARTER, "*"] == stewards.get_effective_digest("core")
+    assert get_authorization(stewards.network.peers["core"]).admits(f"smith@{CLUSTER}")
 
 
-def test_charter_declared_forged_by_stewards_is_replaced_by_previous_version(
-    stewards: Stewards,
-) -> None:
+def test_restrictions_survive_a_new_key_and_one_resume_lifts_the_halt(stewards: Stewards) -> None:
     """AUTH-24."""
-    stewards.rotate(("kay", "max"), "kay", "max")
-    good = stewards.get_effective_digest("core")
-    assert good is not None
-    kay = stewards.signing("kay")
-    theft_ms = stewards.mark_theft(kay)
-    stewards.sign(stewards.charter("by a thief"), "max")
+    kay, network = stewards.signing("kay"), stewards.network
+    sign_halt(kay, "*", "")
+    sign_resume(kay, "*")
+    delegate_roles(kay, CLUSTER, {"max": stewards.keys["max"].key}, ["order"])
+    sign_halt(stewards.signing("max"), f"core@{CLUSTER}", "")
+    revoke_key(kay, stewards.keys["eve"].key, CLUSTER, "")
+    sign_halt(kay, f"scout@{CLUSTER}", "")
     stewards.tick()
-    stewards.reset(kay, "max", theft_ms)
+    sign_next_root(kay, RootChange(add={"kay": stewards.keys["fay"].key}), stewards.keys["fay"])
+    fay = stewards.signing("fay")
+    view = fay.load_catalog()
+    assert not view.effective.unauthorized
+    assert view.trust.is_revoked(stewards.keys["eve"].key, CLUSTER)
+    halted = {
+        view.documents[digest].scope
+        for digest in view.effective.halts.keys() - view.unconfirmed_halts
+    }
+    assert halted == {f"{name}@{CLUSTER}" for name in network.peers}
+    assert set(stewards.tick().values()) == {"paused"}
+    sign_resume(fay, "*")
+    assert set(stewards.tick().values()) == {"idle"}
+
+
+def test_halt_by_the_delegate_of_a_removed_steward_can_be_lifted(stewards: Stewards) -> None:
+    """AUTH-24."""
+    stewards.rotate(("kay", "lee"), "kay")
+    stewards.sign(stewards.delegation(CLUSTER, "max"), "lee")
+    stewards.sign(stewards.order("halt", CLUSTER), "max")
     stewards.tick()
-    assert stewards.is_effective_everywhere(CHARTER, "*", good)
+    sign_next_root(stewards.signing("kay"), RootChange(remove=["lee"]))
+    assert set(stewards.tick().values()) == {"paused"}
+    sign_resume(stewards.signing("kay"), "*")
+    assert set(stewards.tick().values()) == {"idle"}
 
 
 def test_removed_stewards_documents_are_checked_for_new_signatures_a_few_per_tick(
@@ -64,7 +89,7 @@ def test_removed_stewards_documents_are_checked_for_new_signatures_a_few_per_tic
         bodies.append(stewards.charter(f"number {number}"))
         stewards.sign(bodies[-1], "max")
     stewards.tick()
-    stewards.rotate(("kay",), "kay")  # This rotation keeps nothing.
+    stewards.rotate(("kay",), "kay")  # Nothing is signed again.
     stewards.tick()
     data = stewards.sign_to_bytes(bodies[4], "kay")
     stewards.publish(data)

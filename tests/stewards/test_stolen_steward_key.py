@@ -129,16 +129,6 @@ def test_member_revoked_by_thief_is_active_again_after_revocation(
     assert "scout" in get_authorization(stewards.network.peers["core"]).active_members
 
 
-def test_withdrawing_delegation_without_revocation_keeps_its_documents(stewards: Stewards) -> None:
-    """AUTH-24."""
-    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
-    halt = stewards.sign(stewards.order("halt"), "kay")
-    stewards.sign(stewards.order("resume", lifts=(halt,)), "max")
-    delegate_roles(stewards.signing("kay"), "*", {}, ())
-    assert set(stewards.tick().values()) == {"idle"}
-    assert may_resume(stewards, "eve")
-
-
 def test_thief_revoking_the_stolen_key_first_does_not_weaken_stewards_revocation(
     stewards: Stewards,
 ) -> None:
@@ -225,34 +215,6 @@ def test_version_numbers_exhausted_by_thief_restart_after_revocation(stewards: S
     assert stewards.is_effective_everywhere(CHARTER, CLUSTER, good.hash)
 
 
-# Stolen root keys
-
-
-@pytest.mark.integration
-def test_documents_declared_forged_are_not_adopted_by_any_steward() -> None:
-    """AUTH-24."""
-    stewards = Stewards(make_network())
-    stewards.rotate(("kay", "lee", "max"), "kay")
-    good = stewards.sign(stewards.charter("by max himself"), "max")
-    halts = [stewards.sign(stewards.order("halt", f"{name}@{CLUSTER}"), "kay") for name in NAMES]
-    kay = stewards.signing("kay")
-    theft_ms = stewards.mark_theft(kay)
-    stewards.sign(stewards.charter("by a thief"), "max")
-    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
-    stewards.sign(stewards.order("resume", CLUSTER, lifts=(halts[0],)), "max")
-    stewards.sign(stewards.order("resume", CLUSTER, lifts=(halts[1],)), "eve")
-    assert set(stewards.tick().values()) == {"idle"}
-    lee = stewards.signing("lee")
-    lee.archive_effective(lee.load_catalog())
-    stewards.reset(kay, "max", theft_ms)
-    for _ in range(2):  # The second root is an ordinary one.
-        stewards.tick()
-        assert set(stewards.tick().values()) == {"paused"}
-        assert stewards.is_effective_everywhere(CHARTER, "*", good)
-        assert not may_resume(stewards, "eve")
-        sign_next_root(lee, RootChange(until=0))
-
-
 # Honest stewards are not hindered
 
 
@@ -265,11 +227,7 @@ def get_newcomer_view(stewards: Stewards) -> EffectiveDocuments:
 def test_halt_lifted_by_expired_delegate_is_lifted_again_when_the_delegation_is_renewed() -> None:
     """AUTH-24."""
     stewards = Stewards(make_network())
-    stewards.rotate(("kay", "max"), "kay")
     kay = stewards.signing("kay")
-    theft_ms = stewards.mark_theft(kay)
-    stewards.sign(stewards.order("halt", "far.eu"), "max")
-    stewards.reset(kay, "max", theft_ms)
     stewards.sign(stewards.delegation(CLUSTER, "ned", until=kay.clock.wall_ms() + DAY_MS), "kay")
     halt = stewards.sign(stewards.order("halt", CLUSTER), "kay")
     stewards.sign(stewards.order("resume", CLUSTER, lifts=(halt,)), "ned")

@@ -164,10 +164,6 @@ class DocumentStore(Store):
         )
         return {row[0] for row in rows}
 
-    def get_first_seen_times(self) -> dict[str, int]:
-        """Return the wall-clock time in milliseconds at which each digest was first stored."""
-        return {row[0]: row[1] for row in self._db.read("SELECT hash, stored_at FROM document")}
-
     def list_by_type(self, type_: str) -> list[StoredDocument]:
         """Return the documents of a type, by descending version and then ascending digest."""
         rows = self._db.read(

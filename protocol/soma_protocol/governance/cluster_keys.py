@@ -274,7 +274,7 @@ def list_expired_rosters(
         if (entry.type, entry.scope) == (ROSTER, cluster)
         and not trust.find_grant("roster", cluster, entry.keys)
         and former.find_grant("roster", cluster, entry.keys)
-        and not (entry.hash in trust.kept or is_void(entry, trust))
+        and not is_void(entry, trust)
     }
     return [body for entry in newest.values() if isinstance(body := entry.load_body(), Roster)]
 

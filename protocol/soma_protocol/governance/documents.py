@@ -15,7 +15,7 @@ arrive does not matter. `at` is the signing time, and all times are milliseconds
 epoch. See `trust` for authorization and `verify` for verification.
 
 A *reset* is a root that increases `generation`. Every other document states the generation in which
-it was signed, and is void in any other unless the root keeps it.
+it was signed, and is void in any other.
 """
 
 from __future__ import annotations
@@ -77,14 +77,6 @@ class Role:
 
 
 @record(kw_only=True)
-class KeptDocument:
-    """A document that a root lists as valid: its digest, and the keys that signed it."""
-
-    hash: Hash
-    keys: Annotated[tuple[Key, ...], AtMost(limits.signatures_max)]
-
-
-@record(kw_only=True)
 class Location:
     """The path or URL of the shared folder to which a cluster has moved."""
 
@@ -104,8 +96,6 @@ class Root:
         prev: The digest of the previous version.
         until: The expiry time, after which peers warn that the stewards must sign a new root.
         generation: The number of the latest reset, or None before the first.
-        keep: The documents that are valid whatever their generation and their signers' authority.
-        revoked: The steward keys that resets have revoked.
         locations: The shared folders of the clusters that have moved.
         encrypted: Whether the network encrypts its files. Only version 1 decides this (CRYPT-1).
     """
@@ -119,16 +109,12 @@ class Root:
     roles: Annotated[tuple[Role, ...], AtMost(limits.stewards_max)]
     until: Millis | None = None
     generation: Seq | None = None
-    keep: Annotated[tuple[KeptDocument, ...], AtMost(limits.kept_documents_max)] | None = None
-    revoked: Annotated[tuple[Key, ...], AtMost(limits.stolen_keys_max)] | None = None
     locations: Annotated[tuple[Location, ...], AtMost(limits.members_max)] | None = None
     encrypted: bool | None = None
 
     def find_inconsistency(self) -> str | None:
         """Return why this root is unusable, such as a role without keys, or None if valid."""
         steward_keys = {steward.key for steward in self.stewards}
-        if not steward_keys.isdisjoint(self.revoked or ()):
-            return "a steward has a key that a reset revoked"
         for role in self.roles:
             if len(set(role.keys)) != len(role.keys):
                 return f"role {role.role} lists a key twice"

@@ -184,8 +184,7 @@ def _classify_revocations(
     by_root = [
         document
         for document in revocations
-        if document.hash in root_trusts[-1].kept
-        or any(_may_revoke(document, trust) for trust in root_trusts)
+        if any(_may_revoke(document, trust) for trust in root_trusts)
     ]
     revoked_by_root = frozenset(
         (body.key, body.scope)
@@ -259,14 +258,12 @@ def _select_newest(
 
 def is_void(document: DocumentSummary, trust: Trust) -> bool:
     """Return whether a reset has voided a stored document."""
-    return trust.root.generation is not None and trust.is_void(
-        document.hash, document.load_body(), document.keys
-    )
+    return trust.root.generation is not None and trust.is_void(document.load_body())
 
 
 def is_authorized(document: DocumentSummary, trust: Trust) -> bool:
-    """Return whether the root keeps a stored document, or its signers may currently sign it."""
-    return trust.authorizes(document.hash, document.load_body(), document.keys)
+    """Return whether the signers of a stored document may currently sign it."""
+    return trust.authorizes(document.load_body(), document.keys)
 
 
 def _collect_active_halts(orders: list[DocumentSummary], trust: Trust) -> dict[str, Order]:
@@ -274,10 +271,8 @@ def _collect_active_halts(orders: list[DocumentSummary], trust: Trust) -> dict[s
     valid_orders: dict[str, Order] = {}
     for document in orders:
         body = _load_body_as(document, Order)
-        if (
-            body.order != "resume"
-            or document.hash in trust.kept
-            or any(trust.may_sign("resume", document.scope, key) for key in document.keys)
+        if body.order != "resume" or any(
+            trust.may_sign("resume", document.scope, key) for key in document.keys
         ):
             valid_orders[document.hash] = body
     return find_active_halts(valid_orders)

@@ -96,7 +96,6 @@ class Trust:
         delegate_names: The (key, name) pairs of delegated stewards.
         revocation_trust: The authority for signing revocations, if delegates have revoked keys. It
             ignores those revocations.
-        kept: The digests of the documents that the root lists as valid.
     """
 
     network: str
@@ -107,37 +106,15 @@ class Trust:
     expired: bool = False
     delegate_names: tuple[tuple[str, str], ...] = ()
     revocation_trust: Trust | None = None
-    kept: frozenset[str] = frozenset()
 
-    def keeps_copy(self, digest: str, keys: frozenset[str]) -> bool:
-        """Return whether the root lists a document as valid with exactly these signers."""
-        return digest in self.kept and any(
-            entry.hash == digest and keys == frozenset(entry.keys) for entry in self.root.keep or ()
-        )
+    def is_void(self, body: StewardBody) -> bool:
+        """Return whether a reset has voided a document (AUTH-28)."""
+        return not isinstance(body, Root) and body.generation != self.root.generation
 
-    def is_void(self, digest: str, body: StewardBody, keys: frozenset[str]) -> bool:
-        """Return whether a reset has voided a document (AUTH-28).
-
-        Args:
-            digest: The document's digest.
-            body: Its content.
-            keys: The keys that signed it.
-        """
-        if isinstance(body, Root) or digest in self.kept:
-            return False
-        is_stolen = not keys.isdisjoint(self.root.revoked or ())
-        return is_stolen or body.generation != self.root.generation
-
-    def authorizes(self, digest: str, body: StewardBody, keys: frozenset[str]) -> bool:
-        """Return whether the root keeps a verified document, or its signers may sign it now.
-
-        Args:
-            digest: The document's digest.
-            body: Its content.
-            keys: The keys that signed it.
-        """
-        return digest in self.kept or (
-            not self.is_void(digest, body, keys)
+    def authorizes(self, body: StewardBody, keys: frozenset[str]) -> bool:
+        """Return whether the keys that signed a verified document may sign it now."""
+        return (
+            not self.is_void(body)
             and find_authorization_error(body, get_document_scope(body), keys, self) is None
         )
 
@@ -219,9 +196,7 @@ def build_root_trust(network: str, root: Root, digest: str) -> Trust:
         for role in root.roles
         if role.threshold == 1  # Version 0.4 may have stored a root that is refused now (AUTH-16).
     ]
-    revoked = frozenset((key, "*") for key in root.revoked or ())
-    kept = frozenset(entry.hash for entry in root.keep or ())
-    return Trust(network, root, digest, tuple(grants), revoked, kept=kept)
+    return Trust(network, root, digest, tuple(grants))
 
 
 def extend_trust(
@@ -247,7 +222,7 @@ def extend_trust(
             order.
     """
     all_delegations = list(delegations)
-    revoked_by_root = trust.revoked | frozenset(
+    revoked_by_root = frozenset(
         (revocation.key, revocation.scope) for revocation in root_revocations
     )
     base_trust = _apply_delegations(trust, all_delegations, revoked_by_root, now_ms)
@@ -293,11 +268,7 @@ def build_historical_trust(trust: Trust, delegations: Iterable[SignedDelegation]
 
     Expiry, withdrawal and revocation are ignored, but a reset is not.
     """
-    all_delegations = [
-        signed
-        for signed in delegations
-        if not trust.is_void(signed.hash, signed.delegation, signed.keys)
-    ]
+    all_delegations = [signed for signed in delegations if not trust.is_void(signed.delegation)]
     grants = [grant for signed in all_delegations for grant in _delegated_grants(signed, 1, 0)]
     names = [
         (steward.key, steward.name)
@@ -332,7 +303,7 @@ def drop_revoked_delegations(
     grants = [grant for root in roots for grant in root.grants]
     remaining = []
     for signed in sorted(delegations, key=lambda signed: _scope_sort_key(signed.delegation.scope)):
-        if signed.keys & suspects and signed.hash not in roots[-1].kept:
+        if signed.keys & suspects:
             trust = replace(roots[-1], grants=tuple(grants), revoked=revoked)
             if not may_delegate(trust, signed.delegation, signed.keys):
                 suspects.update(steward.key for steward in signed.delegation.stewards)
@@ -356,7 +327,7 @@ def _delegation_depth(trust: Trust, signed: SignedDelegation) -> int | None:
         )
         if may_delegate(shallow_trust, signed.delegation, signed.keys):
             return depth + 1
-    return 1 if signed.hash in trust.kept else None
+    return None
 
 
 def may_delegate(trust: Trust, delegation: Delegation, keys: frozenset[str]) -> bool:

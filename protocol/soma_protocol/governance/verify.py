@@ -51,6 +51,9 @@ from soma_protocol.signing import (
 )
 from soma_protocol.wire import ClusterName
 
+# A genuine root that violates one of these rules uses a feature that version 0.4 had.
+UNSUPPORTED_ROOT_RULES = ("AUTH-16", "AUTH-29")
+
 
 @record
 class StewardDocument:
@@ -170,7 +173,7 @@ def verify_next_root(data: bytes, trust: Trust) -> StewardDocument:
     """Verify a root rotation, which a root key of both the old and the new root must have signed.
 
     Raises:
-        RuleError: ENV-*, ROOT-1, ROOT-6 to ROOT-10, AUTH-2, AUTH-4 to AUTH-6, or AUTH-16.
+        RuleError: ENV-*, ROOT-1, ROOT-6 to ROOT-10, AUTH-2, AUTH-4 to AUTH-6, AUTH-16 or AUTH-29.
     """
     return _verify_next_root(data, _parse_steward_envelope(data, (ROOT,)), trust)
 
@@ -189,6 +192,10 @@ def _verify_next_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardD
         is None
     ):
         raise RuleError("ROOT-10", "none of its own root keys has signed the new root")
+    if envelope.signed.get("keep"):
+        raise RuleError(
+            "AUTH-29", "the root lists documents that stay valid, which is no longer supported"
+        )
     return document
 
 
@@ -196,8 +203,6 @@ def _verify_non_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDo
     document = _verify_signed(data, envelope, trust)
     body = document.body
     _check_single_signer(body, document.keys)
-    if trust.keeps_copy(document.hash, document.keys):
-        return document
     if trust.expired and get_document_action(body) not in STOP_ACTIONS:
         raise RuleError("ROOT-11", "the root has expired; its stewards must sign a new one")
     if (error := find_authorization_error(body, document.scope, document.keys, trust)) is not None:
@@ -219,11 +224,8 @@ def _verify_signed(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocu
     _check_consistency(body)
     scope = get_document_scope(body)
     keys = _signing_keys(envelope)
-    digest = envelope.hash if trust.kept else ""  # Hashing a large roster takes time.
-    if trust.is_void(digest, body, keys):
+    if trust.is_void(body):
         raise RuleError("AUTH-28", "a reset voided the document, or its reset is not in effect")
-    if not isinstance(body, Root) and trust.keeps_copy(digest, keys):
-        return _verify_signatures_and_head(data, envelope, body, keys, trust.network)
     action = get_document_action(body)
     unauthorized = [key for key in sorted(keys) if not trust.may_sign(action, scope, key)]
     if unauthorized and isinstance(body, Root):
@@ -333,7 +335,7 @@ def verify_head(data: bytes, trust: Trust) -> DocumentHead:
     is_authorized = is_current and any(
         trust.find_grant(action, head.scope, keys) for action in actions
     )
-    if head.network != trust.network or not (is_authorized or trust.keeps_copy(head.hash, keys)):
+    if head.network != trust.network or not is_authorized:
         raise RuleError(
             "HEAD-2",
             "a document's summary (`head`) is not signed by stewards with authority over the "

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import shutil
-import subprocess
-from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -19,123 +16,141 @@ def team(tmp_path: Path) -> Team:
     return Team(tmp_path)
 
 
+def list_inbox(team: Team, home: str, name: str) -> list[str]:
+    """Tick a peer, and return the texts of its messages."""
+    team.run(home, "tick --as", name, code=None)
+    return [row["text"] for row in team.run(home, "inbox --all --json --as", name).json]
+
+
+def steal_key_and_abuse_it(team: Team) -> str:
+    """Sign one document of each kind with a copy of kay's key, and return an invitation code."""
+    shutil.copytree(team.base / "kay" / "stewards", team.base / "thief" / "stewards")
+    team.admit("thief", "mallory")
+    team.run("thief", "charter goal add obey Obey")
+    team.run("thief", "charter goal add spy Spy --scope lab")
+    team.run("thief", "steward delegate lab --to", team.create_steward("zed"))
+    code = team.run("thief", "member invite spy --json --admitter core").json["code"]
+    team.run("kay", "tick --all")
+    team.run("kay", "send mallory before --as core")
+    team.run("kay", "task announce --as core", "old news")
+    assert list_inbox(team, "thief", "mallory") == ["before"]
+    assert "old news" in team.run("thief", "knowledge feed --as mallory").stdout
+    team.run("thief", "halt")
+    team.run("new", "tick", code=None)
+    assert team.show("new")["halts"]
+    return str(code)
+
+
 @pytest.mark.integration
-def test_reset_voids_thiefs_work_and_keeps_named_honest_admission(team: Team) -> None:
-    """AUTH-28, AUTH-30."""
-    team.delegate_to_ann()
-    team.admit("ann", "early")
-    team.run("kay", "tick --all")
-    since = datetime.now(UTC).isoformat()
-    team.admit("ann", "mallory")
-    team.run("ann", "squad add dev core mallory")
-    team.run("ann", "charter goal add obey Obey --scope lab")
-    code = team.run("ann", "member invite spy --json").json["code"]
-    team.run("ann", "steward delegate core@lab --role revocation --to", team.create_steward("zed"))
-    team.admit("kay", "bob")
-    team.run("zed", "member revoke core core@lab")
-    team.run("ann", "halt lab")
-    team.run("kay", "tick --all", code=None)
-    draft = team.run("kay", "steward reset ann --dry-run --json --since", since).json
-    kept = [change["lines"][0].split()[0] for change in draft["changes"] if change["kept"]]
-    assert sorted(kept) == ["halts", "revokes"]
-    assert team.show()["root_version"] == 1
-    team.run("kay", "steward reset ann --keep nobody", code=2)
-    team.run("ann", "steward reset kay", code=6)
-
-    team.run("kay", "steward reset ann --drop all --keep bob --since", since)
-
-    team.run("kay", "tick --all")
+def test_recovery_key_ends_the_access_of_a_stewards_thief(team: Team) -> None:
+    """AUTH-28, AUTH-30, KEY-5."""
+    stick = str(team.base / "stick")
+    team.run("kay", "steward offline", stick)
+    team.run("kay", "charter goal add good Help")
     team.join_newcomer()
+    code = steal_key_and_abuse_it(team)
+    team.run("thief", "steward reset", code=6)
+    shown = team.run("kay", "steward reset --root-key", stick, code=6).stderr
+    assert all(text in shown for text in ("mallory", "Obey", "Spy", "halts"))
+
+    team.reset("--drop mallory --charter 2 --charter lab=0 --resume --root-key", stick)
+
+    team.run("kay", "tick --all")
+    team.run("new", "tick")
     for home in ("kay", "new"):
-        assert team.list_members(home) == {"core", "early", "bob", "new"}
         summary = team.show(home)
-        assert (summary["squads"], summary["halts"], summary["goals"]) == ({}, [], [])
-    assert team.list_stewards() == {"kay"}
+        assert team.list_members(home) == {"core", "new"}
+        assert ([goal["id"] for goal in summary["goals"]], summary["halts"]) == (["good"], [])
+    assert team.list_stewards() == {"kay", "kay-root"}
     team.run("spy", "join", team.net, "--code", code, code=6)
-    team.run("ann", "halt lab", code=6)
-    team.run("kay", "send bob hello --as core")
-    team.run("kay", "tick --as bob")
-    assert [row["text"] for row in team.run("kay", "inbox --as bob --json").json] == ["hello"]
+    for home in ("thief", "zed"):
+        team.run(home, "halt lab", code=6)
+    assert team.run("kay", "send mallory after --as core", code=None).exit_code
+    team.run("kay", "task announce --as core", "fresh news")
+    team.run("kay", "send new hello --as core")
+    team.run("thief", "send new obey --as mallory", code=None)
+    assert list_inbox(team, "new", "new") == ["hello"]
+    assert "fresh news" in team.run("new", "knowledge feed").stdout
+    assert list_inbox(team, "thief", "mallory") == ["before"]
+    pages = sorted(Path(team.net).glob("peers/core/outbox/feed/*.page"))
+    for page in (pages[-1], *Path(team.net).glob("peers/core/outbox/mail/new/*.page")):
+        team.run("thief", "network inspect --as mallory", str(page), code=1)
+    team.run("new", "network inspect", str(pages[-1]))
 
 
 @pytest.mark.integration
 @pytest.mark.posix
-def test_terminal_needs_an_answer_for_every_change(team: Team) -> None:
+@pytest.mark.parametrize(("answer", "exit_code", "root_version"), [("n", 6, 1), ("y", 0, 2)])
+def test_terminal_asks_before_a_reset(
+    team: Team, answer: str, exit_code: int, root_version: int
+) -> None:
     """AUTH-30."""
-    team.delegate_to_ann()
-    team.admit("ann", "bob")
-    team.admit("ann", "mallory")
-    leader, follower = os.openpty()
-    with open(leader, "wb", buffering=0) as keyboard, open(follower, "rb") as terminal:
-        keyboard.write(b"\ny\nn\ny\n")  # The empty answer is asked again.
-        argv = team.cli.build_argv("steward", "reset", "ann", "--home", str(team.base / "kay"))
-        subprocess.run(argv, stdin=terminal, env=team.cli.environment, check=True, timeout=100)
-    assert team.list_members() == {"core", "bob"}
+    args = ("steward", "reset", "--home", str(team.base / "kay"))
+    code, _ = run_in_terminal(team.cli, args, [("Sign this reset?", answer)])
+    assert (code, team.show()["root_version"]) == (exit_code, root_version)
 
 
-@pytest.mark.integration
-@pytest.mark.posix
-def test_declined_reset_signs_nothing(team: Team) -> None:
-    team.delegate_to_ann()
-    args = ("steward", "reset", "ann", "--home", str(team.base / "kay"))
-    code, _ = run_in_terminal(team.cli, args, [("Sign this reset?", "n")])
-    assert code == 6
-    assert team.show()["root_version"] == 1
-
-
-def test_repeated_commands_report_that_the_first_run_took_effect(team: Team) -> None:
+def test_repeated_offline_command_reports_that_the_first_run_took_effect(team: Team) -> None:
     """A user whose command was killed must not discard the only copy of the root key."""
     stick = str(team.base / "stick")
     team.run("kay", "steward offline", stick)
     assert "already offline" in team.run("kay", "steward offline", stick, code=2).stderr
-    assert "earlier reset" not in team.run("kay", "steward reset kay --root-key", stick).stderr
-    repeated = team.run("kay", "steward reset kay --keep bob --root-key", stick, code=2)
-    assert "earlier reset" in repeated.stderr
+
+
+@pytest.mark.parametrize(
+    ("option", "code"),
+    [("--drop lab", 3), ("--charter 9", 3), ("--charter eu=1", 3), ("--charter 0", 2)],
+)
+def test_reset_refuses_unknown_names_and_versions(team: Team, option: str, code: int) -> None:
+    team.run("kay", f"steward reset {option}", code=code)
 
 
 @pytest.mark.integration
+def test_member_that_the_thief_revoked_returns_with_its_own_key(team: Team) -> None:
+    team.delegate_to_ann()
+    team.run("ann", "member revoke core")
+    team.reset("--drop core")
+    team.run("kay", "member admit core")
+    team.run("kay", "tick --all")
+    assert team.list_members() == {"core"}
+
+
 @pytest.mark.integration
-@pytest.mark.parametrize("is_deleted", [False, True])
-def test_reset_undoes_move_and_reaches_former_location(team: Team, is_deleted: bool) -> None:
+def test_reset_removes_all_other_root_keys_and_the_cluster_can_move_back(team: Team) -> None:
     """PLACE-2, AUTH-30."""
     team.join_newcomer()
     team.run("kay", "steward rotate --add", team.create_steward("eve"))
-    hideout = team.base / "hideout"
+    hideout = str(team.base / "hideout")
     team.run("eve", "steward rotate --add", team.create_steward("zed"))
-    team.run("eve", "network move", str(hideout))
-    for home in ("kay", "new"):
-        team.run(home, "tick --all")
-        assert team.show(home)["share"] == str(hideout)
-    if is_deleted:
-        shutil.rmtree(hideout)
-    team.run("kay", "steward reset eve")
-    if is_deleted:
-        for home, name in (("kay", "core"), ("kay", "kay"), ("new", "new")):
-            team.run(home, "join", team.net, "--name", name)
+    team.run("eve", "network move", hideout)
+    team.run("new", "tick --all")
+    assert hideout in team.reset().stderr
+    assert team.list_stewards() == {"kay"}
+    team.run("kay", "network move", team.net)
     for home in ("kay", "new"):
         team.run(home, "tick --all")
         assert team.show(home)["share"] == team.net
-    assert team.list_stewards() == {"kay"}
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("is_admitted", [False, True])
-def test_reset_keeps_roster_of_another_cluster_with_the_same_root(
-    team: Team, is_admitted: bool
+@pytest.mark.parametrize("command", ["reset", "rotate"])
+def test_new_key_keeps_roster_and_charter_of_another_cluster_with_the_same_root(
+    team: Team, command: str
 ) -> None:
-    """AUTH-30, JOIN-9."""
-    team.delegate_to_ann()
+    """AUTH-24, AUTH-30."""
+    team.run("kay", "charter goal add good Help")
     other = str(team.base / "eu")
     team.run("kay", "network create", other, "--cluster", "eu", "--parent", team.net)
     code = team.run("kay", "member invite far --json --network", other).json["code"]
     team.run("far", "join", other, "--code", code)
-    if is_admitted:
-        team.run("kay", "tick --all")
-    team.admit("ann", "mallory")
-    result = team.run("kay", "steward reset ann --json --network", team.net).json
-    team.show()  # Any command of the inviter admits the peer.
+    team.run("kay", "tick --all")
+    if command == "reset":
+        team.reset("--network", team.net)
+    else:
+        team.run("kay", "steward rotate --new-key --network", team.net)
     team.run("far", "tick")
-    assert team.show("far")["root"] == result["root"]
+    summary = team.show("far")
+    assert (summary["root_version"], [goal["text"] for goal in summary["goals"]]) == (2, ["Help"])
     assert team.list_members("far") == {"far"}
 
 
@@ -166,8 +181,8 @@ def test_offline_root_key_recovers_from_repeated_theft_of_the_home(team: Team) -
         team.run(thief, "steward rotate --remove kay-root", code=6)
         team.run(thief, "network move", str(team.base / "hideout"), code=6)
         team.admit(thief, thief)
-        team.run("kay", "steward reset kay", code=6)
-        team.run("kay", "steward reset kay --root-key", stick)
+        team.run("kay", "steward reset", code=6)
+        team.reset("--drop", thief, "--root-key", stick)
         assert team.list_members() == {"core", "new", "bob"}
         team.run(thief, "halt", code=6)
         team.run("kay", "squad add dev core")
@@ -179,7 +194,7 @@ def test_suggested_commands_replace_the_mailbox_key_of_a_second_cluster(team: Te
     stick = str(team.base / "stick")
     team.run("kay", "network create dock --cluster dock --parent", team.net)
     team.run("kay", "steward offline", stick)
-    reset = team.run("kay", "steward reset kay --json --root-key", stick).json
+    reset = team.reset("--root-key", stick).json
     assert reset["exposed_peers"] == ["core@lab", "kay@dock", "kay@lab"]
     before = team.run("kay", "status --json --as kay@dock").json["fingerprint"]
 
@@ -198,28 +213,12 @@ def test_offline_copy_recovers_the_network_when_the_machine_is_gone(team: Team) 
     (team.base / "kay").rename(team.base / "thief")
     team.admit("thief", "mallory")
     shutil.copytree(team.base / "stick" / "root-keys", team.base / "kay" / "stewards")
-    team.run("kay", "steward reset kay --keep bob")
+    team.reset("--drop mallory")
     team.run("kay", "steward offline", str(team.base / "stick"))
     team.run("kay", "member invite new", code=2)  # This home has no peer that could admit it.
     team.admit("kay", "desk")
     team.join_newcomer()
     assert team.list_members("new") == {"core", "bob", "desk", "new"}
-
-
-@pytest.mark.integration
-def test_revocation_names_thiefs_member_and_nothing_gets_signed_again(team: Team) -> None:
-    """AUTH-23, AUTH-24."""
-    team.delegate_to_ann()
-    team.run("ann", "charter goal add obey Obey --scope lab")
-    team.admit("ann", "mallory")
-    team.run("ann", "steward delegate core@lab --role revocation --to", team.create_steward("zed"))
-    team.run("zed", "member revoke core core@lab")
-    team.run("kay", "member invite bob")
-    assert "mallory" in team.run("kay", "member revoke ann").stdout
-    assert team.run("kay", "charter sign --json").json == []
-    team.run("kay", "steward reset ann --drop all")
-    assert team.list_members() == {"core"}
-    assert team.show()["goals"] == []
 
 
 def test_delegate_cannot_move_the_network(team: Team) -> None:
@@ -229,15 +228,14 @@ def test_delegate_cannot_move_the_network(team: Team) -> None:
     assert not (team.base / "hideout").exists()
 
 
-@pytest.mark.parametrize("option", ["", "--keep lab"])
-def test_removed_stewards_delegation_ends_unless_named(team: Team, option: str) -> None:
+def test_removed_stewards_delegation_ends(team: Team) -> None:
     """AUTH-24."""
     team.run("kay", "steward rotate --add", team.create_steward("bob"))
     key = team.create_steward("zed")
     for _ in range(2):  # The earlier version must not take the place of the later one.
         team.run("bob", "steward delegate lab --to", key)
-    team.run("kay", f"steward rotate --remove bob {option}")
-    assert team.list_stewards() == ({"kay", "zed"} if option else {"kay"})
+    team.run("kay", "steward rotate --remove bob")
+    assert team.list_stewards() == {"kay"}
 
 
 @pytest.mark.integration

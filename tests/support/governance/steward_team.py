@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -52,6 +53,13 @@ class Team:
             for role in ("roster", "charter", "delegation", "revocation", "order", "approval")
         ]
         self.run("kay", "steward delegate lab --to", self.create_steward("ann"), *roles)
+
+    def reset(self, options: str = "", *arguments: str) -> CliResult:
+        """Show the plan of a reset in kay's home, and confirm it."""
+        command = f"steward reset --json {options}"
+        shown = self.run("kay", command, *arguments, code=6)
+        (plan,) = set(re.findall(r"--confirm (\w+)", shown.stderr + shown.stdout))
+        return self.run("kay", command, *arguments, "--confirm", plan)
 
     def show(self, home: str = "kay") -> Any:
         """Return a home's description of the network."""

@@ -8,19 +8,16 @@ from typing import Any
 
 from peer.core.effective_documents import (
     load_effective_documents,
-    summarize_documents,
 )
+from peer.governance.authorization import get_authorization
 from peer.stewards.catalog import build_catalog
-from peer.stewards.delegation import RootChange
-from peer.stewards.reset.evidence import ResetEvidence
-from peer.stewards.reset.plan import ResetPlan, select_changes, sign_reset
+from peer.stewards.reset import draft_reset, sign_reset
 from peer.stewards.roster_keys import attach_cluster_key
 from peer.stewards.signing import SigningSession
 from peer.storage.paths import Identity
 from soma_protocol import canonical
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
-    ROSTER,
     Charter,
     Delegation,
     Goal,
@@ -203,20 +200,17 @@ class Stewards:
             entropy=SeededEntropy("desk", name),
         )
 
-    def mark_theft(self, steward: SigningSession) -> int:
-        """Let a steward see the current documents, and return a time just after that."""
-        steward.load_catalog()
-        self.network.clock.advance(1_000)
-        return self.network.clock.wall_ms()
+    def reset(self, steward: SigningSession, **options: Any) -> None:
+        """Sign a reset with the options of `draft_reset`, and switch to the steward's new key."""
+        self.keys[steward.identity.name] = reset_stewards(steward, **options)
+        catalog = steward.load_catalog()
+        self.root, self.hash = catalog.trust.root, catalog.trust.hash
+        for slot, digest in catalog.effective.newest.items():
+            self.last[slot] = (catalog.documents[digest].number, digest)
 
-    def reset(
-        self, steward: SigningSession, name: str, since_ms: int, change: RootChange | None = None
-    ) -> Root:
-        """Sign a reset with the default decisions after the named steward's key was stolen."""
-        plan = ResetPlan(steward, ResetEvidence(steward), {self.keys[name].key}, since_ms)
-        self.root = sign_reset(steward, plan, select_changes(plan.changes), change)
-        self.hash = steward.load_catalog().trust.hash
-        return self.root
+    def list_goals(self, name: str) -> list[str]:
+        """Return the texts of the goals that are effective on the named peer."""
+        return [goal.text for goal in get_authorization(self.network.peers[name]).policy.goals]
 
     def get_effective_digest(
         self, name: str, type_: str = "soma/charter/1", scope: str = "*"
@@ -231,15 +225,6 @@ class Stewards:
             self.get_effective_digest(name, type_, scope) == digest for name in self.network.peers
         )
 
-    def is_roster_effective(self, digest: str) -> bool:
-        """Return whether all peers have this roster, or a successor that changes only its key."""
-        for name, peer in self.network.peers.items():
-            stored = {entry.hash: entry.load_body for entry in summarize_documents(peer.home)}
-            effective = self.get_effective_digest(name, ROSTER, CLUSTER) or ""
-            if strip_version(stored[effective]()) != strip_version(stored[digest]()):
-                return False
-        return True
-
     def get_root_version(self, name: str) -> int:
         """Return the version of the root that the named peer trusts."""
         peer = self.network.peers[name]
@@ -251,12 +236,15 @@ class Stewards:
         return {name: self.network.tick(name).state for name in sorted(self.network.peers)}
 
 
+def reset_stewards(steward: SigningSession, **options: Any) -> Signer:
+    """Sign a reset with the options of `draft_reset`, and return the session's new key."""
+    signer = Signer(steward.entropy.random_bytes(32))
+    sign_reset(steward, draft_reset(steward, **options), signer)
+    steward.identity = replace(steward.identity, key=signer.key)
+    steward.unlock = lambda: signer
+    return signer
+
+
 def replace_fields(body: Any, **fields: Any) -> Any:
     """Return a copy of a document body with some fields replaced."""
     return replace(body, **fields)
-
-
-def strip_version(roster: StewardBody) -> Roster:
-    """Return a roster without the fields that a rotation of its cluster key changes."""
-    assert isinstance(roster, Roster)
-    return replace(roster, version=1, prev=None, at=0, cluster_key=None)

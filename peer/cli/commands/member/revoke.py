@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 
 import click
 
@@ -15,7 +14,6 @@ from peer.cli.signing import (
     open_signing,
     parse_scope,
     passphrase_option,
-    root_key_option,
 )
 from peer.core.text import format_count
 from peer.formatting import output
@@ -25,8 +23,6 @@ from peer.stewards.delegation import list_hosted_agents, resolve_keys, revoke_ke
 from peer.stewards.describe import format_key_fingerprint
 from peer.stewards.invitations import cancel_invitation, is_only_invited, is_only_pool
 from peer.stewards.pools import cancel_pool
-from peer.stewards.reset.evidence import collect_evidence
-from peer.stewards.reset.plan import ResetPlan
 from peer.stewards.roster_keys import is_encrypted
 from peer.stewards.signing import SigningSession
 from peer.storage.paths import is_git_url
@@ -36,10 +32,8 @@ from peer.views.revocation import (
     list_names_to_review,
     list_orphaned_squads,
 )
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import UsageError
 from soma_protocol.names import describe_scope, get_worker_pool
-
-_MAX_LISTED_CHANGES = 50
 
 
 @group.command(
@@ -52,7 +46,6 @@ _MAX_LISTED_CHANGES = 50
 @click.argument("subject", metavar="WHO")
 @click.argument("scope_", metavar="[SCOPE]", required=False)
 @reason_option()
-@root_key_option
 @passphrase_option
 def command(
     invocation: Invocation,
@@ -61,7 +54,7 @@ def command(
     reason: str,
     passphrase_file: str | None,
 ) -> None:
-    """Revoke the keys of WHO within SCOPE. Only a reset can undo this.
+    """Revoke the keys of WHO within SCOPE. This cannot be undone.
 
     WHO is a member, a pool, a delegated steward or a key. A member's items still in transit
     become invalid, and the repositories and copied files that it had received are listed. The
@@ -101,7 +94,7 @@ def command(
         "unconfirmed": list(report.confirmations.missing),
         "squads_without_coordinator": squads,
         "review": names,
-        "reset_command": _format_reset_command(subject) if is_steward else None,
+        "reset_command": "peer steward reset" if is_steward else None,
     }
     count = format_count(len(keys), "key")
     scope_label = describe_scope(resolved_scope)
@@ -117,7 +110,7 @@ def command(
         *_format_orphaned_squads(squads),
     ]
     if is_steward:
-        lines += _format_surviving_changes(signing, subject, keys)
+        lines.append("some of its changes may remain; if it was stolen, run `peer steward reset`")
     if report.received:
         lines += _format_received(report.received)
     host = "at the git host" if is_git_url(signing.identity.share) else "to the shared folder"
@@ -157,31 +150,6 @@ def _format_received(received: Disclosures) -> Iterator[str]:
     if received.has_notification_targets:
         yield "  your notification URLs and bot token; replace them"
     yield "repositories and files of other machines' tasks may be missing from this list"
-
-
-def _format_reset_command(subject: str) -> str:
-    separator = "-- " if subject.startswith("-") else ""
-    return f"peer steward reset {separator}{output.sanitize_line(subject)}"
-
-
-def _format_surviving_changes(signing: SigningSession, subject: str, keys: list[str]) -> list[str]:
-    """List the changes since a revoked steward's first signature, and recommend a reset."""
-    changes = []
-    with suppress(SomaError), collect_evidence(signing) as evidence:  # The key is revoked anyway.
-        changes = ResetPlan(signing, evidence, keys).changes
-    lines = [
-        f"  {output.sanitize_line(change.lines[0])}" for change in changes[:_MAX_LISTED_CHANGES]
-    ]
-    if len(changes) > len(lines):
-        lines.append(f"  and {len(changes) - len(lines)} more")
-    if lines:
-        lines.insert(
-            0, "changes since the key's first signature, which may outlive its revocation:"
-        )
-    return [
-        *lines,
-        f"if the key was stolen, run: {_format_reset_command(subject)}",
-    ]
 
 
 def _revoke_invitation(invocation: Invocation, signing: SigningSession, subject: str) -> bool:

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import sys
-from functools import partial
-
 import click
 
 from peer.cli.arguments import parse_directory, parse_name, parse_path, parse_shared_folder
@@ -24,7 +21,6 @@ from peer.cli.signing import (
     open_signing_with_ring,
     parse_scope,
     passphrase_option,
-    print_signing_preview,
     read_passphrase,
     root_key_option,
 )
@@ -34,16 +30,13 @@ from peer.core.validation import parse_duration_ms
 from peer.formatting import output
 from peer.formatting.stewards import format_stewards
 from peer.platform.shell import quote_argument
-from peer.platform.terminal import is_terminal
 from peer.stewards import delegation
 from peer.stewards.delegation import RootChange
-from peer.stewards.describe import describe_document
 from peer.stewards.key_rotation import rotate_cluster_key
 from peer.stewards.steward_keys import back_up_steward, create_steward, restore_steward, rotate_root
 from peer.storage.paths import list_identities
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, UsageError
-from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.signing import is_valid_public_key
 
 DEFAULT_DELEGATED_ROLES = ("roster", "order", "approval")
@@ -80,9 +73,7 @@ def create_steward_key(
     secret = obtain_new_secret(
         invocation.home, name, no_passphrase=no_passphrase, file=passphrase_file
     )
-    steward = create_steward(
-        invocation.home, share, name, root, secret, SystemClock(), SystemEntropy()
-    )
+    steward = create_steward(invocation.home, share, name, root, secret, SystemEntropy())
     value = {
         "name": name,
         "key": steward.identity.key,
@@ -250,12 +241,6 @@ def show_root(invocation: Invocation) -> None:
     metavar="TIME",
     help="How long the list of stewards (root) is valid, such as 365d, or never",
 )
-@click.option(
-    "--keep",
-    multiple=True,
-    metavar="SCOPE",
-    help="Keep the delegation that a removed key signed for SCOPE; repeatable",
-)
 @root_key_option
 @passphrase_option
 def rotate_stewards(
@@ -266,7 +251,6 @@ def rotate_stewards(
     new_key: bool,
     cluster_key: bool,
     until: str | None,
-    keep: tuple[str, ...],
     passphrase_file: str | None,
 ) -> None:
     """Change the stewards or your own key.
@@ -274,13 +258,13 @@ def rotate_stewards(
     This signs the next version of the root, the document that names the stewards. Each of them
     signs alone. Only another steward can remove you.
 
-    The documents of a removed key stay in effect, because the new root lists them. Its delegations
-    end unless you confirm them at a terminal or name them with --keep. If the key was stolen, use
-    `peer steward reset` instead.
+    You sign the members, charters, halts, revocations and denials of a removed key again. Its
+    approvals end, and so do another steward's delegations. If the key was stolen, use `peer steward
+    reset` instead.
     """
     changes_root = bool(added or removed or new_key or until)
     if cluster_key:
-        if changes_root or keep:
+        if changes_root:
             raise UsageError("--cluster-key changes nothing else; remove the other options")
         roster = rotate_cluster_key(open_signing(invocation, passphrase_file))
         line = f"{roster.cluster} has a new key; peers use it from their next tick"
@@ -293,7 +277,6 @@ def rotate_stewards(
         add=_parse_steward_keys(added),
         remove=[parse_name(name) for name in removed],
         until=None if until is None else _parse_expiry(until),
-        keep_delegation=partial(_confirm_delegation, [parse_scope(scope) for scope in keep]),
     )
     ring = open_key_ring(invocation, passphrase_file)
     signing = open_signing_with_ring(invocation, ring)
@@ -337,7 +320,6 @@ def rotate_stewards(
 )
 @click.option("--until", metavar="TIME", help="Lifetime of the delegation, such as 90d")
 @click.option("--revoke", is_flag=True, help="End the delegation for SCOPE")
-@root_key_option
 @passphrase_option
 def delegate_scope(
     invocation: Invocation,
@@ -353,8 +335,8 @@ def delegate_scope(
     """Let other stewards sign for SCOPE, which is a region or a cluster.
 
     Write a region as '*.eu' and a cluster as lab.eu. Delegates never get more rights than you have.
-    A new delegation for SCOPE replaces the previous one. If documents of the former delegates are
-    still in effect, a new root must list them, which needs a root key.
+    A new delegation for SCOPE replaces the previous one. You sign the former delegates' documents
+    again, except their approvals.
     """
     if revoke == bool(stewards):
         raise UsageError(
@@ -388,22 +370,6 @@ def delegate_scope(
         value,
         lambda: [f"{output.bold(scope)}: {summary}"],
     )
-
-
-def _confirm_delegation(kept_scopes: list[str], document: StewardDocument) -> bool:
-    """Decide whether a delegation that a removed key signed stays in effect."""
-    if document.scope in kept_scopes:
-        return True
-    if not is_terminal(sys.stdin):
-        output.print_note(
-            f"peer: the delegation for {document.scope} ends with the key that signed it; "
-            "renew it with `peer steward delegate`"
-        )
-        return False
-    print_signing_preview(
-        describe_document(document.body), "signed by a key that is being removed:"
-    )
-    return click.confirm("Keep this delegation?", default=None, err=True)
 
 
 def _parse_expiry(text: str) -> int:

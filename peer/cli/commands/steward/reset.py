@@ -2,35 +2,28 @@
 
 from __future__ import annotations
 
+import re
 import sys
-from collections.abc import Collection
-from contextlib import suppress
-from typing import Any
 
 import click
 
-from peer.cli.arguments import parse_age_ms, parse_directory, parse_timestamp_ms
+from peer.cli.arguments import parse_directory
 from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
 from peer.cli.signing import (
     make_key_portable,
     open_key_ring,
     open_signing_with_ring,
+    parse_scope,
     passphrase_option,
     print_signing_preview,
     root_key_option,
 )
-from peer.core.clock import SystemClock
-from peer.core.text import format_count, format_timestamp
 from peer.formatting import output
 from peer.governance.pinning import format_root_fingerprint
 from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
-from peer.stewards.delegation import RootChange
-from peer.stewards.reset.changes import Change
-from peer.stewards.reset.evidence import collect_evidence
-from peer.stewards.reset.plan import ResetPlan, resolve_steward_keys, select_changes, sign_reset
-from peer.stewards.signing import SigningSession
+from peer.stewards.reset import ResetPlan, draft_reset, sign_reset
 from peer.stewards.steward_keys import adopt_next_key, move_root_key_offline
 from peer.storage.paths import list_identities
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -38,164 +31,107 @@ from soma_protocol.errors import HumanNeededError, UsageError
 
 @group.command(
     "reset",
-    short_help="Undo everything that was signed with a stolen key.",
+    short_help="Replace all stewards after a key was stolen.",
     examples=[
-        "peer steward reset ann --since 2d --dry-run",
-        "peer steward reset ann --since 2d --drop all --keep bob",
-        "peer steward reset kay --root-key /media/stick",
+        "peer steward reset --root-key /media/stick",
+        "peer steward reset --root-key /media/stick --drop mallory --charter 3",
     ],
 )
-@click.argument("names", metavar="WHO...", nargs=-1, required=True)
 @click.option(
-    "--since",
-    metavar="TIME",
-    help="Earliest time of the theft, such as 2d (ago) or 2026-11-30T12:00Z; "
-    "by default, the key's first use outside this home",
+    "--drop", multiple=True, metavar="NAME", help="Leave out a member or a cluster; repeatable"
 )
-@click.option("--keep", multiple=True, metavar="ID", help="Keep this change; repeatable")
 @click.option(
-    "--drop",
+    "--charter",
+    "charters",
     multiple=True,
-    metavar="ID",
-    help="Drop this change, or `all` that are not kept; repeatable",
+    metavar="[SCOPE=]N",
+    help="Return to version N of a charter, or end it with 0; repeatable",
 )
-@click.option("--dry-run", is_flag=True, help="List the changes and their ids, and sign nothing")
+@click.option("--resume", is_flag=True, help="Leave out the halts")
+@click.option("--confirm", metavar="ID", help="Sign the plan that an earlier run showed")
 @root_key_option
 @passphrase_option
 def reset_stewards(
     invocation: Invocation,
     *,
-    names: tuple[str, ...],
-    since: str | None,
-    keep: tuple[str, ...],
     drop: tuple[str, ...],
-    dry_run: bool,
+    charters: tuple[str, ...],
+    resume: bool,
+    confirm: str | None,
     passphrase_file: str | None,
 ) -> None:
-    """Revoke the stolen key of the steward WHO, and return to the state before the theft.
+    """Void everything that stewards have signed, and become the only steward, with a new key.
 
-    You sign one root that lists the documents which stay valid. All others become void. Each change
-    that this home first saw after the theft needs a decision, whatever its signer. A terminal asks
-    about each. Otherwise halts, denials and revocations stay unless you --drop them, and everything
-    else is dropped unless you --keep it.
+    The members, charters and halts that are in effect are shown, and signed again once you confirm
+    them. They include the thief's changes until you remove those with the options. Invitations,
+    pools and approvals end, and each cluster gets a new encryption key.
 
-    If WHO is you, you get a new key. A reset needs a root key, and cannot stop a thief who has
-    one too; see `peer steward offline`.
+    A reset needs a root key, and cannot stop a thief who has one and acts first; see `peer steward
+    offline`.
     """
-    since_ms = None if since is None else _parse_past_time_ms(since)
-    change = RootChange()
+    versions = dict(map(_parse_charter_version, charters))
     ring = open_key_ring(invocation, passphrase_file)
-    # The thief may have moved the network to a folder that no longer works.
-    signing = open_signing_with_ring(invocation, ring, read_only=dry_run, allow_offline=True)
-    is_interactive = is_terminal(sys.stdin) and not dry_run
-    with collect_evidence(signing) as evidence:
-        if not dry_run:
-            signing.require_root_role(evidence.catalog.trust, "sign a reset")
-        stolen = {key for name in names for key in resolve_steward_keys(evidence.catalog, name)}
-        plan = ResetPlan(signing, evidence, stolen, since_ms)
-        _print_review_period(plan)
-        kept = select_changes(
-            plan.changes, keep, drop, _ask_about_change if is_interactive else None
-        )
-        value = _report_plan(signing, plan, kept, show_details=not is_interactive)
-        value["limited_by_root"] = evidence.find_limiting_reset(stolen, since_ms)
-        if value["limited_by_root"]:
-            output.print_note(
-                f"peer: everything that the reset in root {value['limited_by_root']} kept stays, "
-                "and may be the thief's; check it with `peer network show`"
-            )
-        if dry_run:
-            lines = ["nothing was signed"]
-            if plan.changes:
-                lines.insert(0, "adjust this with --keep ID and --drop ID; a signed reset is final")
-            output.print_result(invocation, value, lambda: lines)
-            return
-        if is_interactive and not click.confirm("Sign this reset?", default=None, err=True):
-            raise HumanNeededError(
-                "nothing was signed", "run the command again to choose differently"
-            )
-        new_signer = (
-            ring.ensure_recovery_key(signing.entropy) if signing.identity.key in stolen else None
-        )
-        root = sign_reset(signing, plan, kept, change, new_signer)
+    # The thief may have damaged the shared folder.
+    signing = open_signing_with_ring(invocation, ring, allow_offline=True)
+    signing.require_root_role(signing.load_catalog().trust, "sign a reset")
+    plan = draft_reset(signing, drop, versions, resume=resume)
+    _confirm_plan(plan, confirm)
+    root = sign_reset(signing, plan, ring.generate_next_key(signing.entropy))
     adopt_next_key(signing, ring, root)
     catalog = signing.load_catalog()
     fingerprint = format_root_fingerprint(catalog.trust.hash)
-    value |= {
+    local_peers = _list_local_addresses(invocation.home)
+    value = {
         "root": fingerprint,
         "root_version": root.version,
+        "unread_clusters": plan.list_unread_clusters(),
         "unreachable": sorted(signing.unreachable_locations),
-        "exposed_peers": _list_local_addresses(invocation.home) if new_signer else [],
+        "exposed_peers": local_peers,
     }
     when = "once the shared folder works again" if signing.is_offline else "at their next tick"
     lines = [
         f"the reset is signed; peers apply it {when}",
         f"the root fingerprint is now {fingerprint}",
     ]
-    if catalog.effective.halts:
-        lines.append("a halt or pause was kept; lift it with `peer resume`")
-    if exposed := value["exposed_peers"]:
+    if local_peers:
         lines.append("a thief who copied this home can still act as its peers; replace their keys:")
-        lines += [f"  peer member rekey --compromised --as {address}" for address in exposed]
+        lines += [f"  peer member rekey --compromised --as {address}" for address in local_peers]
+    if catalog.effective.halts:
+        lines.append("a halt or pause is still in effect; lift it with `peer resume`")
     output.print_committed(invocation, value, lambda: lines)
+
+
+def _parse_charter_version(text: str) -> tuple[str, int]:
+    """Parse `N` or `SCOPE=N` into a scope and a version."""
+    scope, _, version = text.rpartition("=")
+    if not re.fullmatch("[0-9]{1,16}", version):
+        raise UsageError(f"invalid charter version {text[:80]!r}", "use a form such as 3 or lab=3")
+    return parse_scope(scope or "*"), int(version)
+
+
+def _confirm_plan(plan: ResetPlan, confirmed_id: str | None) -> None:
+    """Show a plan, and raise HumanNeededError unless the user has confirmed exactly this one."""
+    for lines in plan.describe():
+        print_signing_preview(lines, heading="after the reset:")
+    for cluster in plan.list_unread_clusters():
+        output.print_warning(
+            f"this home cannot read the shared folder of {cluster}, so its list of members may be "
+            "out of date; join or repair that folder before the reset"
+        )
+    if confirmed_id == plan.id:
+        return
+    if confirmed_id is not None:
+        output.print_warning("this is not the plan that you confirmed; review it again")
+    output.print_note("remove the thief's changes with --drop NAME and --charter N")
+    if not (is_terminal(sys.stdin) and click.confirm("Sign this reset?", default=None, err=True)):
+        raise HumanNeededError(
+            "nothing was signed", f"to sign this plan, repeat the command with --confirm {plan.id}"
+        )
 
 
 def _list_local_addresses(home: str) -> list[str]:
     """Return the addresses of all peers whose keys are in a home, whatever their network."""
     return sorted({identity.address for _, identity in list_identities(home, "peers", errors=[])})
-
-
-def _parse_past_time_ms(text: str) -> int:
-    """Convert an age or a past date to Unix milliseconds."""
-    now_ms = SystemClock().wall_ms()
-    with suppress(UsageError):
-        return now_ms - parse_age_ms(text)
-    time_ms = parse_timestamp_ms(text, "--since")
-    if time_ms > now_ms:
-        raise UsageError(
-            f"--since {text} is in the future", "give an age such as 2d, or a time in UTC"
-        )
-    return time_ms
-
-
-def _print_review_period(plan: ResetPlan) -> None:
-    """Print the number of changes, and any earlier reset, whose command may have been killed."""
-    if reset_ms := plan.evidence.get_generation_start_ms():
-        output.print_note(
-            f"an earlier reset is in effect, first seen at {format_timestamp(reset_ms)}"
-        )
-    output.print_note(
-        f"{format_count(len(plan.changes), 'change')} first seen since "
-        f"{format_timestamp(plan.cut_ms)}"
-    )
-
-
-def _ask_about_change(change: Change) -> bool:
-    """Show a change and ask whether to keep it, accepting no default."""
-    print_signing_preview(list(change.lines), heading=f"{change.id}:")
-    return click.confirm("Keep this change?", default=None, err=True)
-
-
-def _report_plan(
-    signing: SigningSession, plan: ResetPlan, kept: Collection[str], *, show_details: bool
-) -> dict[str, Any]:
-    """Print the decisions and the limits of a reset on stderr, and return them for `--json`."""
-    for change in plan.changes:
-        heading = f"{'keep' if change.id in kept else 'drop'} {change.id}"
-        print_signing_preview(list(change.lines if show_details else change.lines[:1]), heading)
-    for cluster in plan.list_unread_clusters():
-        output.print_note(
-            f"peer: this home cannot read the shared folder of {cluster}, so documents that exist "
-            "only there become void; to review them, join or repair that folder before the reset"
-        )
-    return {
-        "since": format_timestamp(plan.cut_ms),
-        "changes": [
-            {"id": change.id, "kept": change.id in kept, "lines": list(change.lines)}
-            for change in plan.changes
-        ],
-        "unread_clusters": plan.list_unread_clusters(),
-    }
 
 
 @group.command(
@@ -226,7 +162,7 @@ def move_key_offline(invocation: Invocation, dir: str, passphrase_file: str | No
         f"the root key is now in {copy}",
         "copy it to a second drive, and keep both away from this machine",
         "earlier backups of this home also contain it",
-        f"after a theft, run: peer steward reset {identity.name} --root-key {quote_argument(dir)}",
+        f"after a theft, run: peer steward reset --root-key {quote_argument(dir)}",
     ]
     value = {"steward": identity.name, "copy": copy, "daily_key": signing.identity.key}
     output.print_committed(invocation, value, lambda: lines)
