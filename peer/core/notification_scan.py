@@ -52,8 +52,6 @@ def is_scan_due(peer: LocalPeer) -> bool:
     due_ms = state.get(state_keys.NOTIFICATION_DUE_AT)
     if not has_targets(peer):
         return bool(due_ms)  # A last scan resolves the problems about removed targets.
-    if state.has(state_keys.EXPORTED_AT):
-        return False
     # The upper bound covers a clock that was set back.
     return (
         not 0 < due_ms - peer.clock.wall_ms() <= SCAN_INTERVAL_MS

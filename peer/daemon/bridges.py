@@ -43,7 +43,7 @@ class _BridgeEnd:
         state = peer.home.state
         is_requested = state.list_suffixes(state_keys.PENDING_LINK)
         is_bridge = is_requested or get_authorization(peer).linked_clusters
-        if not is_bridge or state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT):
+        if not is_bridge or state.has(state_keys.HAS_LEFT):
             return
         if not self._has_watchdog:
             timeout_ms = MAX_SYNC_MS + get_extra_time_ms(self._share)

@@ -46,6 +46,8 @@ REPUBLISH_DAYS = 90
 def reload_signing_key(peer: LocalPeer) -> None:
     """Switch to the key recorded in the database, in case another process rotated it.
 
+    Call this in every transaction that allocates a sequence number.
+
     Raises:
         HomeError: That key's file is missing.
     """
@@ -174,9 +176,9 @@ def require_not_paused(peer: LocalPeer) -> None:
     """Check that the local peer may sign.
 
     Raises:
-        HumanNeededError: The peer paused itself, left the network or was exported.
+        HumanNeededError: The peer paused itself or left the network.
     """
-    require_not_exported(peer)
+    reload_signing_key(peer)
     state = peer.home.state
     if state.has(state_keys.HAS_LEFT):
         raise HumanNeededError(
@@ -185,22 +187,6 @@ def require_not_paused(peer: LocalPeer) -> None:
         )
     if (reason := state.get(state_keys.PAUSE_REASON)) is not None:
         raise HumanNeededError(f"{reason}; {CLONE_FIX}")
-
-
-def require_not_exported(peer: LocalPeer) -> None:
-    """Reload the signing key, and check that the peer was not exported to another machine.
-
-    Call this in every transaction that allocates a sequence number.
-
-    Raises:
-        HumanNeededError: The peer was exported.
-    """
-    reload_signing_key(peer)
-    if peer.home.state.has(state_keys.EXPORTED_AT):
-        raise HumanNeededError(
-            f"{peer.name} was exported and now runs wherever the export file is imported; if that "
-            "file is lost, run `peer member export` again, or `peer member repair` to continue here"
-        )
 
 
 def detect_clone_in_heartbeat(peer: LocalPeer) -> None:

@@ -138,7 +138,7 @@ def start_new_epoch(
                 }
             )
             home.problems.resolve_all("rekey", clock.wall_ms())
-        for stale_key in (state_keys.PAUSE_REASON, state_keys.HEARTBEAT, state_keys.EXPORTED_AT):
+        for stale_key in (state_keys.PAUSE_REASON, state_keys.HEARTBEAT):
             home.state.delete(stale_key)
         home.problems.resolve("paused", clock.wall_ms())
         home.problems.resolve_all("invalid_receipt", clock.wall_ms())

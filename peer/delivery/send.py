@@ -62,7 +62,7 @@ def build_pages(
     Returns:
         The new pages, and whether any items are still waiting for a page.
     """
-    key_state.require_not_exported(peer)
+    key_state.reload_signing_key(peer)
     if have_rules_changed(peer):
         from peer.governance.approval_requests import apply_decisions
 

@@ -162,7 +162,7 @@ def publish_heartbeat(peer: LocalPeer, lifecycle: str, *, halted: bool = False) 
     """
     state = peer.home.state
     with peer.home.transaction():
-        key_state.require_not_exported(peer)
+        key_state.reload_signing_key(peer)
         heartbeat = build_heartbeat(
             peer, lifecycle, state.get(state_keys.HEARTBEAT_SEQ) + 1, halted
         )

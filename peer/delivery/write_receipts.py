@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from peer.core.local_peer import LocalPeer
-from peer.delivery.key_state import pause_for_clone, require_not_exported
+from peer.delivery.key_state import pause_for_clone, reload_signing_key
 from peer.delivery.progress import build_progress
 from peer.governance.authorization import get_authorization
 from peer.storage import state_keys
@@ -82,7 +82,7 @@ def write_due_receipts(peer: LocalPeer, report: TickReport) -> None:
             )
             _detect_clone_in_receipt(peer, author, existing)
             with peer.home.transaction():
-                require_not_exported(peer)
+                reload_signing_key(peer)
                 number = peer.home.received.allocate_receipt_number(author)
                 data = _sign_within_limit(peer, build_receipt(peer, author, number))
             peer_folder.write_receipt(peer.share, peer.name, peer.identity.cluster, name, data)
@@ -109,7 +109,7 @@ def _send_remote_receipt(peer: LocalPeer, author: str) -> None:
     if not get_authorization(peer).may_act:
         return
     with peer.home.transaction():
-        require_not_exported(peer)
+        reload_signing_key(peer)
         number = peer.home.received.allocate_receipt_number(author)
         data = _sign_within_limit(
             peer, build_receipt(peer, author, number), limits.relayed_bytes_max

@@ -43,7 +43,6 @@ _PEER_SUBCOMMANDS = ("steward approvals", "charter goal list", "charter vote")
 _SETUP_COMMANDS = ("join", "network create", "init")
 _PEERLESS_COMMANDS = (
     *_SETUP_COMMANDS,
-    "member import",
     "help",
     "demo",
     "simulate",

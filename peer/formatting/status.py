@@ -66,8 +66,6 @@ def _format_blockers(status: Status) -> Iterator[str]:
     if status.outage_since:
         since = f"{format_minute(status.outage_since)} UTC"
         yield f"shared folder unreachable since {since}: {status.outage_error}"
-    if status.moved:
-        yield "this peer was moved to another machine; use it there"
     elif status.paused:
         yield f"paused: {status.paused}"
     elif status.left:

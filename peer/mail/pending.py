@@ -114,10 +114,6 @@ def _find_local_blockers(peer: LocalPeer) -> Iterator[DelayCause]:
     """Yield the conditions that stop the local peer from sending at all."""
     state = peer.home.state
     authorization = get_authorization(peer)
-    if state.has(state_keys.EXPORTED_AT):
-        yield DelayCause(
-            "moved", "this peer has moved to another machine", "use the peer on that machine"
-        )
     if state.get(state_keys.HAS_LEFT):
         remedy = f"rejoin with `peer join {quote_argument(peer.identity.share)} --name {peer.name}`"
         yield DelayCause("left", "you have left the network", remedy)

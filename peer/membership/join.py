@@ -453,8 +453,7 @@ def _check_name_available(
         raise UsageError(
             f"{name} {conflict} with a key that is not in this home; choose another name. If "
             f"{name} lost its home, run `peer join {quote_argument(path)} --name {name} "
-            "--rekey`. If the "
-            f"old home still works, move it by running `peer member export FILE --as {name}` there"
+            "--rekey`"
         )
 
 
@@ -633,20 +632,19 @@ def _read_existing_identity(folder: str) -> Identity | None:
         return None
 
 
-def require_no_agents(folder: str, name: str, action: str) -> None:
-    """Raise `UsageError` if a peer is an agent or hosts one, which an action would strand.
+def require_no_agents(folder: str, name: str) -> None:
+    """Raise `UsageError` if a peer is an agent or hosts one, which leaving would strand.
 
     Args:
         folder: The peer's directory.
         name: The peer's name.
-        action: The refused action, such as `leave`.
     """
     if find_host_folder(folder):
-        raise UsageError(f"an agent cannot {action}", f"remove it with `peer agent remove {name}`")
+        raise UsageError("an agent cannot leave", f"remove it with `peer agent remove {name}`")
     if agents := [read_identity(entry).name for entry in list_agent_folders(folder)]:
         commands = ", ".join(f"`peer agent remove {agent}`" for agent in agents)
         raise UsageError(
-            f"{name} cannot {action} while it has agents",
+            f"{name} cannot leave while it has agents",
             f"first run {commands}; their directories are kept",
         )
 

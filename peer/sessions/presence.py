@@ -16,7 +16,7 @@ from peer.governance.authorization import get_authorization
 from peer.governance.home_peers import find_home_peers
 from peer.sessions import EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.sessions.registry import SESSION_TIMEOUT_MS, list_live_sessions
-from peer.storage import Home, open_home_in, state_keys
+from peer.storage import Home, open_home_in
 from peer.storage.sessions.presence import FileEdit
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record
@@ -66,8 +66,7 @@ def list_cluster_sessions(peer: LocalPeer, paths: Collection[str] = ()) -> list[
     for name, folder in find_home_peers(peer.home).items():
         if name in sessions_by_peer or _has_session_locks(folder):
             with suppress(HomeError), closing(open_home_in(folder)) as home:
-                if not home.state.has(state_keys.EXPORTED_AT):
-                    sessions_by_peer[name] = _read_home_sessions(home, name, paths, now_ms)
+                sessions_by_peer[name] = _read_home_sessions(home, name, paths, now_ms)
     sessions = _read_home_sessions(peer.home, peer.name, paths, now_ms)
     for name in sessions_by_peer.keys() & members:
         sessions += sessions_by_peer[name]

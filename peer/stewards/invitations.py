@@ -224,9 +224,7 @@ def _choose_admitter(signing: SigningSession, roster: Roster, name: str | None) 
         _Admitter(identity.name, identity.key, database.state.epoch)
         for identity, database in iter_local_peers(signing.home, roster)
         if name in (None, identity.name)
-        and not database.state.has(
-            state_keys.HAS_LEFT, state_keys.EXPORTED_AT, state_keys.PAUSE_REASON
-        )
+        and not database.state.has(state_keys.HAS_LEFT, state_keys.PAUSE_REASON)
     ]
     candidates.sort(key=lambda candidate: candidate.name != signing.identity.name)
     if name and (beat := read_member_heartbeat(signing, name)) and beat.lifecycle != "left":

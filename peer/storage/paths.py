@@ -207,7 +207,7 @@ DOCUMENTS_FOLDER = "documents"  # A steward's copies of the documents that it si
 
 
 class OldHomeError(HomeError):
-    """A home, an export or a backup has the format of version 0.3 or older."""
+    """A home or a backup has the format of version 0.3 or older."""
 
     def __init__(self, subject: str) -> None:
         super().__init__(

@@ -67,7 +67,6 @@ POOL_NAME = KeyFamily(TextKey, "pool_name")  # By the pool's key, until its file
 POOL_CLEANUP_STAMP = BytesKey("pool_cleanup_stamp")  # A digest of the hour and the workers.
 LEASE_REQUEST = BytesKey("lease_request")  # A pool worker's signed join request.
 HAS_LEFT = IntKey("has_left")  # A flag.
-EXPORTED_AT = IntKey("exported_at")  # When the identity was moved to another machine.
 
 # Owned by peer.tick and peer.daemon.
 TICK = IntKey("tick")  # The number of the latest tick.

@@ -30,8 +30,8 @@ from soma_registry.changes import detect_changes
 
 
 def is_active_agent(peer: LocalPeer) -> bool:
-    """Return whether a peer is an agent that has neither left nor moved to another machine."""
-    is_gone = peer.home.state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT)
+    """Return whether a peer is an agent that has not left."""
+    is_gone = peer.home.state.has(state_keys.HAS_LEFT)
     return is_agent_home(peer.home) and not is_gone
 
 

@@ -351,12 +351,12 @@ def _escape_surrogates(text: str) -> str:
 
 
 def is_active_here(folder: str) -> bool:
-    """Return whether the peer in a directory has neither left its network nor been exported.
+    """Return whether the peer in a directory has not left its network.
 
     A peer with a damaged home counts as active, so that its tick reports the damage.
     """
     try:
         with closing(open_home_in(folder)) as home:
-            return not home.state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT)
+            return not home.state.has(state_keys.HAS_LEFT)
     except HomeError:
         return True

@@ -71,7 +71,7 @@ def may_begin_turn(peer: LocalPeer) -> bool:
         bool(_list_due_causes(peer))
         and peer.home.turns.get_running_turn() is None
         and get_authorization(peer).may_act
-        and not peer.home.state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT)
+        and not peer.home.state.has(state_keys.HAS_LEFT)
         and not find_obstacle(peer)
     )
 

@@ -176,8 +176,6 @@ def find_outage(peer: LocalPeer) -> ActionItem | None:
 
 def _describe_stop(peer: LocalPeer) -> str | None:
     """Return why the peer cannot work, for the causes that are not stored as a problem."""
-    if peer.home.state.has(state_keys.EXPORTED_AT):
-        return "this peer was moved to another machine"
     if peer.home.state.get(state_keys.HAS_LEFT):
         return "this peer has left the network"
     if list_signed_halts(peer):
@@ -234,7 +232,7 @@ def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
     """Return the pending applicants for a steward's mailbox, or an unadmitted peer's own item."""
     auth = get_authorization(peer)
     has_other_item = (
-        peer.home.state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT, state_keys.PAUSE_REASON)
+        peer.home.state.has(state_keys.HAS_LEFT, state_keys.PAUSE_REASON)
         or key_state.describe_revoked_key(peer)
         or peer.home.problems.list_open("joining")
     )

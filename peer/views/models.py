@@ -478,7 +478,6 @@ class Status(JsonModel):
     fingerprint: str
     admitted: bool
     left: bool
-    moved: bool
     paused: str | None
     halts: tuple[Row, ...]
     goals: tuple[Goal, ...]

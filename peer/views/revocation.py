@@ -141,5 +141,5 @@ def _list_informed_local_peers(
         for identity, database in iter_local_peers(signing.home, roster)
         if (member := roster.get_member(identity.name))
         and member.get_key_state(identity.key) == "active"
-        and not database.state.has(state_keys.EXPORTED_AT, state_keys.PAUSE_REASON)
+        and not database.state.has(state_keys.PAUSE_REASON)
     }

@@ -21,7 +21,6 @@ from peer.core.text import Row, format_timestamp
 from peer.delivery import spending
 from peer.governance.authorization import get_authorization
 from peer.governance.squads import is_pool_worker
-from peer.storage import state_keys
 from peer.storage.paths import get_home_root, list_identities
 from peer.storage.tasks.spending import Usage
 from peer.tasks.budgets.cluster import list_cluster_budgets
@@ -89,11 +88,8 @@ def _read_local_peers(peer: LocalPeer, since_ms: int) -> Iterator[MemberUsage]:
         with suppress(SomaError):  # Its heartbeat is used instead.
             other = open_peer(folder, identity, clock=peer.clock)
             with closing(other.home):
-                # A copy that was moved away or replaced no longer has the member's figures.
-                if (
-                    other.home.state.has(state_keys.EXPORTED_AT)
-                    or get_authorization(other).member is None
-                ):
+                # A copy that was replaced no longer has the member's figures.
+                if get_authorization(other).member is None:
                     continue
                 report = spending.build_own_report(other)
             recent = list(spending.expand_report(report, since_ms)) if report else []

@@ -61,7 +61,6 @@ def build_status(peer: LocalPeer) -> Status:
         fingerprint=peer.fingerprint,
         admitted=auth.member is not None,
         left=bool(state.get(state_keys.HAS_LEFT)),
-        moved=state.has(state_keys.EXPORTED_AT),
         paused=state.get(state_keys.PAUSE_REASON)
         or (diagnose_unwritable_disk(peer.folder) if peer.folder else None),
         halts=tuple(list_signed_halts(peer)),

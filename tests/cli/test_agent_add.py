@@ -195,7 +195,6 @@ def test_commands_for_machines_leave_agents_out(laptop: Machine) -> None:
     laptop("config", "schedule", "install", "--as", "aide", code=2)
     for selection in ((), ("--as", "aide")):
         laptop("member", "leave", *selection, code=2)
-        laptop("member", "export", "file", *selection, code=2)
     schedules = laptop("config", "schedule", "show", "--all", "--json").json
     assert [entry["peer"] for entry in schedules] == ["kay"]
 

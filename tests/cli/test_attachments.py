@@ -102,36 +102,3 @@ def test_invalid_attachment_or_encryption_arguments_are_rejected(
 ) -> None:
     (peer.base / "file").write_bytes(b"x")
     assert expected in peer(*args, "--as", "core", code=code).stderr
-
-
-@pytest.mark.integration
-def test_exporting_and_importing_a_peer_keeps_its_attachments_and_former_keys(
-    peer: PeerCli,
-) -> None:
-    """MOVE-1, ATT-3: pending messages keep their files, and old ones can still be decrypted."""
-    (peer.base / "plan.txt").write_text("behind the mirror")
-    peer("send", "--as", "librarian", "core", "old", "--encrypt", "--attach", "plan.txt")
-    peer("tick", "--as", "core")
-    (row,) = peer("inbox", "--as", "core", "--json").json
-    peer("send", "--as", "core", "librarian", "in transit", "--attach", "plan.txt")
-    folder = peer.get_peer_dir("core")
-    former = folder / "key.1"
-    former.write_bytes((folder / "key").read_bytes())
-    former.chmod(0o600)
-    peer("member", "export", "moved.peer", "--as", "core")
-    new_home = ["--home", str(peer.base / "there"), "--as", "core"]
-    peer("member", "import", "moved.peer", *new_home[:2])
-    (imported_dir,) = (peer.base / "there/peers").iterdir()
-    assert (imported_dir / "key.1").read_bytes() == former.read_bytes()
-    assert (imported_dir / "key.1").stat().st_mode & 0o777 == 0o600
-    assert {f.name for f in (imported_dir / "blobs").iterdir()} == {
-        f.name for f in (folder / "blobs").iterdir()
-    }
-    for file in (peer.share / "peers/core/blobs").iterdir():
-        file.unlink()
-    peer("tick", *new_home)
-    peer("tick", "--as", "librarian")
-    (message,) = peer("inbox", "--as", "librarian", "--json").json
-    assert message["text"] == "in transit"
-    (saved,) = peer("message", "save", row["id"], "--json", *new_home).json["saved"]
-    assert Path(saved["path"]).read_text() == "behind the mirror"

@@ -115,7 +115,6 @@ def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) ->
         _write_stale_file(cli.share / "peers" / "scout" / "inbox" / ".core.bbbbbbbbbbbbbbbb"),
         _write_stale_file(cli.share / "orders" / ".core.cccccccccccccccc"),
         _write_stale_file(core / "identity.json.123.new"),
-        _write_stale_file(core / "home.db.123.export-wal"),
     ]
     protected = [
         _write_stale_file(share / "inbox" / ".nobody.aaaaaaaaaaaaaaaa"),

@@ -108,7 +108,6 @@ def test_steward_key_restored_from_backup_can_sign_a_halt(peer: PeerCli, laptop:
 def test_private_keys_are_not_copied_into_the_shared_folder(peer: PeerCli) -> None:
     files = set(peer.share.rglob("*"))
     peer("steward", "backup", str(peer.share), code=2)
-    peer("member", "export", str(peer.share / "core.peer"), *CORE, code=2)
     assert set(peer.share.rglob("*")) == files
     peer("tick", *CORE)
 

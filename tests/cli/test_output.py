@@ -95,11 +95,10 @@ def read_heartbeat(peer: PeerCli, name: str) -> bytes:
     return (peer.share / "peers" / name / "heartbeat.json").read_bytes()
 
 
-def test_tick_all_skips_peers_that_left_or_moved(peer: PeerCli) -> None:
+def test_tick_all_skips_peers_that_left(peer: PeerCli) -> None:
     """Otherwise a schedule for all peers would fail at every tick."""
     peer("member", "leave", "--as", "core")
-    peer("member", "export", "moved.peer", "--as", "scout")
     result = peer("tick", "--all", "--json")
-    assert sorted(row["peer"] for row in result.json) == ["librarian"]
+    assert sorted(row["peer"] for row in result.json) == ["librarian", "scout"]
     assert result.stderr == ""
     peer("tick", "--as", "core", code=6)

@@ -136,13 +136,9 @@ def test_installed_scheduler_files_contain_no_key_or_environment_secret(
     assert not any(b"hunter2" in data or key in data for data in contents)
 
 
-def test_leaving_the_network_suggests_removing_the_installed_schedule(
-    peer: PeerCli, tmp_path: Path
-) -> None:
-    file = str(tmp_path / "librarian.peer")
+def test_leaving_the_network_suggests_removing_the_installed_schedule(peer: PeerCli) -> None:
     peer("config", "schedule", "install", "--scheduler", "cron", "--as", "core")
     assert "peer config schedule remove --as core" in peer("member", "leave", "--as", "core").stdout
-    assert "schedule" not in peer("member", "export", file, "--as", "librarian").stdout
 
 
 def test_each_peer_gets_its_own_scheduled_job(peer: PeerCli, tools: FakeSchedulerTools) -> None:

@@ -16,7 +16,6 @@ from peer.core.lock import try_acquire
 from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
 from peer.mail import send
-from peer.membership.export import export_peer, import_peer
 from peer.membership.join import join_network, leave_network, request_new_key
 from peer.membership.repair import repair_home
 from peer.stewards.admission import admit_peer
@@ -530,29 +529,6 @@ def test_home_restored_with_a_retired_key_pauses_and_reports_it(tmp_path: Path) 
     assert report.state == "paused"
     assert report.required_action is not None
     assert "retired" in report.required_action
-
-
-@pytest.mark.integration
-def test_export_and_import_include_former_and_requested_keys(tmp_path: Path) -> None:
-    """REKEY-4, MOVE-1."""
-    network = FolderNetwork(tmp_path)
-    network.run_rounds()
-    request_new_key(network.peers["core"])
-    admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
-    network.run_rounds()
-    requested = request_new_key(network.peers["core"])
-    network.peers.pop("core").home.close()
-    folder, identity = select_identity(network.home, "peers", "core", None)
-    export_peer(folder, identity, str(tmp_path / "core.peer"), network.clock)
-    imported_folder, _ = import_peer(str(tmp_path / "other"), str(tmp_path / "core.peer"), None)
-    assert keys.list_public_keys(imported_folder) == keys.list_public_keys(folder)
-    assert len(keys.list_public_keys(imported_folder)) == 3
-    rejoined = join_network(
-        str(tmp_path / "other"), network.share, "core", None, network.clock, SeededEntropy("x")
-    )
-    assert rejoined.admit_command is None, "joining again keeps asking for the new key"
-    admit_peer(network.signing(), "core", requested.fingerprint, reuse=False, confirm=decline)
-    network.close()
 
 
 def test_new_key_request_that_failed_in_an_outage_is_published_when_repeated(

@@ -35,8 +35,6 @@ WRITE_COMMANDS = (
     "knowledge add --as core known",
     "member repair --as core",
     "member leave --as core",
-    "member export --as core core.zip",
-    "member import scout.zip",
     "network create other --cluster lab --steward eve --no-passphrase",
     "join share --name another",
     "join share --name core",
@@ -68,7 +66,6 @@ def peer(mounts: Mounts, tmp_path: Path) -> PeerCli:
     base = tmp_path / "base"
     base.mkdir()
     peer = make_network(base)
-    peer("member", "export", "--as", "scout", "scout.zip")
     peer.home.rename(base / "before")
     peer.home.mkdir()
     mounts.mount(peer.home, "-t", "tmpfs", "-o", "size=4m,mode=700", "drive")

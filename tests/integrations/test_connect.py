@@ -345,7 +345,7 @@ def test_no_command_lets_an_agent_sign_as_steward(
             assert output.exit_code == 6, path
             refused.add(path)
         assert read_signed_files() == before, path
-    assert {"halt", "member admit", "member revoke", "member export", "network create"} <= refused
+    assert {"halt", "member admit", "member revoke", "member leave", "network create"} <= refused
     assert {"charter goal add", "charter sign", "steward rotate"} <= refused
     assert {"steward approve", "steward deny", "resume", "config set"} <= refused
 

@@ -184,7 +184,6 @@ def test_pending_message_reports_that_sender_is_paused_has_left_or_moved(network
     for key, value, reason in (
         (state_keys.PAUSE_REASON, "heartbeat 9 is signed by my key", "paused"),
         (state_keys.HAS_LEFT, 1, "left"),
-        (state_keys.EXPORTED_AT, 1, "moved"),
     ):
         homes.set_value(network.peers["core"], key, value)
         assert list_reasons(network) == [reason]

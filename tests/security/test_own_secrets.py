@@ -68,13 +68,6 @@ def test_user_can_send_an_invitation_code_only_encrypted(cli: PeerCli) -> None:
     cli("send", "--as", "core", "scout", "--encrypt", code)
 
 
-@pytest.mark.integration
-def test_agent_cannot_attach_an_exported_peer(cli: PeerCli) -> None:
-    cli("member", "export", "moved.zip", "--as", "librarian")
-    assert_refused(cli, "send", "scout", "Here.", "--encrypt", "--attach", "moved.zip")
-    assert_refused(cli, "do", "Read it.", "--attach", "moved.zip")
-
-
 @pytest.mark.posix
 @pytest.mark.parametrize(
     "command",

@@ -10,12 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.local_peer import open_peer
-from peer.membership.export import export_peer, import_peer
 from peer.membership.repair import repair_home
 from peer.sessions import registry
 from peer.sessions.registry import list_live_sessions, record_activity, register_session
-from peer.storage.paths import DATABASE_FILE
 from soma_protocol.errors import DamagedHomeError
 from tests.support import homes
 from tests.support.agents.sessions import SessionOpener, open_session
@@ -117,22 +114,6 @@ def test_rebuilt_database_keeps_sessions_messages_and_wake_ups(
     assert not api.wake()
     api.reply(question_id, "yes")
     assert shop.list_texts() == ["yes"]
-
-
-def test_imported_home_has_no_live_sessions_and_keeps_their_messages(
-    network: FolderNetwork, open_session: SessionOpener, tmp_path: Path
-) -> None:
-    core = network.peers["core"]
-    api = open_session(core, "api")
-    open_session(core).send("core/api")
-    assert api.wake()
-    export_peer(network.folder("core"), core.identity, str(tmp_path / "core.zip"), core.clock)
-    folder, identity = import_peer(str(tmp_path / "new"), str(tmp_path / "core.zip"), None)
-    assert (Path(folder) / DATABASE_FILE).exists()
-    moved = open_peer(folder, identity)
-    with closing(moved.home):
-        assert list_live_sessions(moved.home) == []
-        assert open_session(moved, "api").list_texts() == ["hello"]
 
 
 def test_retention_deletes_old_sessions_unless_a_message_refers_to_them(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import zipfile
 from pathlib import Path
 
 import pytest
@@ -11,7 +10,6 @@ from peer.governance.verify_documents import verify_network_marker
 from peer.integrations.agents.fast_hook import can_skip_hook
 from peer.locator import Locator
 from peer.membership import repair
-from peer.membership.export import import_peer
 from peer.stewards.create_network import check_not_a_network
 from peer.stewards.steward_keys import restore_steward
 from peer.storage.paths import START_AGAIN_REMEDY, OldHomeError
@@ -45,13 +43,8 @@ def test_old_home_is_refused_and_unchanged(tmp_path: Path, role: str) -> None:
     assert {file.name: file.read_bytes() for file in folder.iterdir()} == OLD_FILES
 
 
-def test_old_export_and_backup_are_refused_before_a_home_is_created(tmp_path: Path) -> None:
+def test_old_backup_is_refused_before_a_home_is_created(tmp_path: Path) -> None:
     home = tmp_path / "new"
-    with zipfile.ZipFile(tmp_path / "export", "w") as archive:
-        for name in ("identity.json", "key", "home.db"):
-            archive.writestr(name, OLD_FILES[name])
-    with pytest.raises(OldHomeError):
-        import_peer(str(home), str(tmp_path / "export"), None)
     with pytest.raises(OldHomeError):
         restore_steward(str(home), str(write_old_identity(tmp_path)), None)
     assert not home.exists()

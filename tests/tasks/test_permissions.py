@@ -80,7 +80,6 @@ def test_task_agent_cannot_run_privileged_commands_or_use_another_identity(
         ("steward", "approve", "abcdefgh"),
         ("resume", "core"),
         ("member", "admit", "core"),
-        ("member", "export", "x"),
         ("charter", "goal", "add", "mine", "More for me."),
         ("charter", "sign", "x"),
         ("steward", "create", "x", "--name", "eve"),

@@ -42,7 +42,7 @@ EXIT_HUMAN_NEEDED = 6
 def command(invocation: Invocation, all_peers: bool, spread: bool) -> None:
     """Sync with the shared folder once: receive, process, deliver and publish a heartbeat.
 
-    A tick can safely be repeated or killed. With --all, peers that have left or moved are skipped
+    A tick can safely be repeated or killed. With --all, peers that have left are skipped
     and the highest exit code is returned; --json then prints a list of reports, with an `error`
     field for each peer that failed. --spread is meant for schedulers (setting `schedule.spread_s`).
     It restarts a dead or hung service, and leaves the sync to one that works.

@@ -292,13 +292,6 @@ def _check_database(folder: str, identity: Identity, clock: Clock) -> Findings:
 
 
 def _check_paused(identity: Identity, home: Home) -> Findings:
-    if home.state.has(state_keys.EXPORTED_AT):
-        remedy = (
-            "import the peer on the other machine, or run `peer member repair` to use it here again"
-        )
-        yield finding_warn(
-            f"{identity.name}: moved", "the peer was exported and is disabled here", remedy
-        )
     for problem in home.problems.list_open("joining"):
         make_finding = finding_critical if problem.severity == "critical" else finding_warn
         yield make_finding(f"{identity.name}: joining", problem.text, problem.remedy)

@@ -36,7 +36,7 @@ from soma_registry.interface import Share
 
 MAX_SCANNED_PATHS = 20_000
 MIN_LEFTOVER_AGE_NS = 3600 * 10**9  # Younger files may still be in use.
-_HOME_LEFTOVER = re.compile(r".*\.[0-9]+\.(?:new|export(?:-wal|-shm)?)\Z").match
+_HOME_LEFTOVER = re.compile(r".*\.[0-9]+\.new\Z").match
 _ROLE_FOLDERS = ("peers", "stewards")
 _HOME_FOLDERS = {*_ROLE_FOLDERS, "connections", "former", "git", "linger", "nats", "plugins"}
 

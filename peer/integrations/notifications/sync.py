@@ -40,8 +40,6 @@ def sync_notifications(peer: LocalPeer, *, retry_now: bool = False) -> None:
         peer: The local peer.
         retry_now: Whether to retry failed channels before their backoff has ended.
     """
-    if peer.home.state.has(state_keys.EXPORTED_AT):
-        return
     for _ in range(_MAX_CONSECUTIVE_SCANS):
         with lock.try_acquire(peer.folder, _LOCK) as is_locked:
             if not is_locked:

@@ -137,7 +137,7 @@ def _reap_workers() -> None:
 def update_service_demand(peer: LocalPeer) -> None:
     """Run an on-demand service for agents, bridges, a forge, or peers that work or join."""
     if peer.folder is not None and is_service_on_demand(peer.folder):
-        has_left = peer.home.state.has(state_keys.HAS_LEFT, state_keys.EXPORTED_AT)
+        has_left = peer.home.state.has(state_keys.HAS_LEFT)
         roles = list_task_roles(peer.home.db) - {"submitter"}
         is_needed = bool(roles) or expects_joiners(peer) or is_watching(peer.home.db)
         is_needed = is_needed or bool(list_agent_folders(peer.folder))

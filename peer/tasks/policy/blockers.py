@@ -23,4 +23,4 @@ def find_work_blocker(peer: LocalPeer) -> str:
         return f"{peer.name} has left the network"
     if is_stale_coordinator(peer):
         return "restored or reset, and waiting for its next tick"
-    return "moved to another machine" if peer.home.state.has(state_keys.EXPORTED_AT) else ""
+    return ""

@@ -129,7 +129,7 @@ def find_lost_contact(peer: LocalPeer, task: Task) -> Progress | None:
     state: ProgressState = "stalled" if task.is_coordinated_here else "unknown"
     if peer.home.problems.get_outage():
         return describe_outage(peer, state)
-    is_stopped = peer.home.state.has(state_keys.PAUSE_REASON, state_keys.EXPORTED_AT)
+    is_stopped = peer.home.state.has(state_keys.PAUSE_REASON)
     if (
         is_stopped
         or peer.home.state.get(state_keys.HAS_LEFT)

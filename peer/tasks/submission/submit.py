@@ -21,7 +21,6 @@ from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import FILES, get_task_dir
 from peer.core.validation import validate_text, validate_topics
-from peer.delivery.key_state import require_not_exported
 from peer.git.working_tree import TreeSnapshot
 from peer.governance.policy import PolicyDecision
 from peer.sessions.inbox import record_submitted_task
@@ -105,8 +104,6 @@ def submit_tasks(
         NotFoundError: A dependency, the target peer or the squad does not exist.
         HumanNeededError: Policy forbids a task.
     """
-    with peer.home.db.pin_data_version():
-        require_not_exported(peer)
     if existing := prepared.list_existing(peer):
         return _build_result(peer, prepared, existing, is_new=False)
     authorized = _authorize_tasks(peer, prepared, prepare_queue)

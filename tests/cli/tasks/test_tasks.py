@@ -176,17 +176,6 @@ def test_agent_waiting_for_its_subtask_does_not_block_the_only_worker(peer: Peer
     assert show_task(peer, parent)["result"] == "child"
 
 
-@pytest.mark.integration
-def test_exported_peer_stops_running_and_accepting_tasks(peer: PeerCli) -> None:
-    add_script_engine(peer, "clerk", "echo begun; exec sleep 60")
-    task = peer("do", "take your time").stdout.strip()
-    wait_until(lambda: "begun" in peer("task", "log", task).stdout)
-    peer("member", "export", str(peer.base / "moved.peer"))
-    wait_until(lambda: get_state(peer, task) == "waiting")
-    assert "moved to another machine" in show_task(peer, task)["reason"]
-    assert "peer member export" in peer("do", "echo here", code=6).stderr
-
-
 def test_repairing_a_corrupt_database_preserves_scheduled_tasks(peer: PeerCli) -> None:
     peer("do", "echo morning", "--every", make_distant_cron())
     homes.corrupt_btree(peer.get_peer_dir("core") / "home.db", "neighbour", b"\xff")

@@ -23,7 +23,7 @@ def command(invocation: Invocation) -> None:
     steward runs `peer member revoke`.
     """
     folder, identity = invocation.identity()
-    require_no_agents(folder, identity.name, "leave")
+    require_no_agents(folder, identity.name)
     peer = invocation.open_context()
     hand_back_work(peer)
     seq = leave_network(peer)
