@@ -50,9 +50,8 @@ def run(rounds: int) -> None:
             peer.home.close()
         with run_daemons(network, ("core", "librarian")):
             _measure_notified_latency(network, rounds)
-        with run_daemons(
-            network, ("librarian",), "--watch", "polling", "--poll", str(POLL_SECONDS)
-        ):
+        polling = {"PEER_RUN_WATCH": "polling", "PEER_RUN_POLL_S": str(POLL_SECONDS)}
+        with run_daemons(network, ("librarian",), **polling):
             _measure_polling_latency(network)
         with run_daemons(network, ("librarian",), "--cron", "0 0 29 2 *") as processes:
             _measure_idle_daemon(network, processes[0].pid)
@@ -161,10 +160,10 @@ def _open_read_only(path: str) -> sqlite3.Connection:
 
 @contextmanager
 def run_daemons(
-    network: Network, names: Sequence[str], *options: str
+    network: Network, names: Sequence[str], *options: str, **variables: str
 ) -> Iterator[list[subprocess.Popen[str]]]:
     """Run `peer run` for each peer, and yield the processes after their first ticks."""
-    environment = {**os.environ, "PEER_HOME": network.home, "PYTHONPATH": ROOT}
+    environment = {**os.environ, **variables, "PEER_HOME": network.home, "PYTHONPATH": ROOT}
     with ExitStack() as stack:
         processes = []
         for name in names:

@@ -10,21 +10,17 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from peer.core import lock
 from peer.core.clock import SystemClock
 from peer.core.local_peer import open_peer
 from peer.daemon.supervisor import DAEMON_COMMAND, DaemonSpec, Supervisor, SupervisorTimeouts
 from peer.health.log import read_recent_entries
 from peer.mail.send import send_items
-from peer.storage import open_home_in
 from peer.storage.paths import select_identity
-from peer.web.auth import sync_dashboard_address
 from soma_protocol.messages import Note
 from tests.support.daemon_process import DaemonProcess, read_processed_texts, start_daemon
 from tests.support.peer_cli import PeerCli, make_network
@@ -40,27 +36,6 @@ SLOW_PACKAGES = {"pydantic", "cryptography", "croniter", "watchdog"}
 @pytest.fixture
 def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("killed", [False, True])
-def test_dashboard_started_by_run_web_ends_with_the_daemon(
-    cli: PeerCli, start_daemon: Callable[..., DaemonProcess], killed: bool
-) -> None:
-    core = start_daemon(cli, "--as", "core", "--web")
-    folder = str(cli.get_peer_dir("core"))
-    try:
-        with closing(open_home_in(folder)) as home:
-            wait_until(lambda: sync_dashboard_address(home) or "--port" in core.err)
-        if "--port" in core.err:
-            pytest.skip("the dashboard's default port is in use on this machine")
-        assert lock.is_held(folder, lock.WEB_LOCK)
-    finally:
-        code = core.stop(signal.SIGKILL if killed else signal.SIGTERM)
-    if killed:
-        wait_until(lambda: not lock.is_held(folder, lock.WEB_LOCK))
-    assert code == (-signal.SIGKILL if killed else 0)
-    assert not lock.is_held(folder, lock.WEB_LOCK)
 
 
 def test_two_daemons_exchange_messages_and_exit_cleanly_on_signal(
@@ -158,9 +133,7 @@ def test_second_run_for_same_identity_is_rejected(
 
 
 def test_run_rejects_invalid_options_and_impossible_schedule(cli: PeerCli) -> None:
-    for arguments in (("--cron", "every day"), ("--poll", "0"), ("--watch", "closely")):
-        result = cli("run", "--as", "core", *arguments, code=2)
-        assert arguments[0] in result.stderr
+    assert "--cron" in cli("run", "--as", "core", "--cron", "every day", code=2).stderr
     cli("run", code=2)
     cli("run", "--as", "nobody", code=3)
     (cli.get_peer_dir("core") / "settings.toml").write_text('[schedule]\ncron = "0 3 * * *"\n')
@@ -190,8 +163,8 @@ def test_manual_tick_keeps_the_heartbeat_interval_announced_by_the_running_daemo
 ) -> None:
     """RUN-2."""
     heartbeat = cli.share / "peers/core/heartbeat.json"
-    daily = ("--cron", "0 9 * * *", "--watch", "polling", "--poll", "3600")
-    core = start_daemon(cli, "--as", "core", "--json", *daily)
+    cli.env |= {"PEER_RUN_WATCH": "polling", "PEER_RUN_POLL_S": "3600"}
+    core = start_daemon(cli, "--as", "core", "--json", "--cron", "0 9 * * *")
     wait_until(lambda: core.ticks)
     before = heartbeat.read_bytes()
     for command in ("send librarian hello", "tick"):
@@ -209,7 +182,8 @@ def test_daemon_waits_out_missing_shared_folder_without_writing(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess], empty: bool
 ) -> None:
     """The path may also be an empty directory during the outage (RUN-5)."""
-    core = start_daemon(cli, "--as", "core", "--watch", "polling", "--poll", "1").wait_until_ready()
+    cli.env |= {"PEER_RUN_WATCH": "polling", "PEER_RUN_POLL_S": "1"}
+    core = start_daemon(cli, "--as", "core").wait_until_ready()
     moved = cli.base / "elsewhere"
     cli.share.rename(moved)
     if empty:
@@ -232,7 +206,8 @@ def test_daemon_resumes_watching_for_files_after_shared_folder_is_replaced(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
     """RUN-3, RUN-5."""
-    core = start_daemon(cli, "--as", "core", "--watch", "native", "--json").wait_until_ready()
+    cli.env["PEER_RUN_WATCH"] = "native"
+    core = start_daemon(cli, "--as", "core", "--json").wait_until_ready()
     wait_until(lambda: core.ticks)
     cli.share.rename(cli.base / "elsewhere")
     time.sleep(0.2)

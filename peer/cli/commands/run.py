@@ -32,7 +32,6 @@ from peer.formatting.hints import GIVEN_OPTIONS_KEY
 from peer.formatting.ticks import format_tick_report, label_identities
 from peer.locator import Identities
 from peer.platform.system import list_stop_signals
-from peer.web.background import run_dashboard_in_background
 from soma_protocol.errors import HomeError, UsageError
 
 _TOKEN_VARIABLE = "PEER_WORKER_TOKEN"
@@ -62,17 +61,6 @@ EVENT_MESSAGES = {
 )
 @click.option("--all", "all_peers", is_flag=True, help="Run every peer of this home")
 @click.option("--cron", metavar="TEXT", help="When to sync, as in the setting schedule.cron")
-@click.option(
-    "--poll",
-    metavar="SECONDS",
-    help="Interval between checks for messages, as in the setting run.poll_s",
-)
-@click.option(
-    "--watch",
-    type=click.Choice(["auto", "native", "polling"]),
-    help="How to detect new files, as in the setting run.watch",
-)
-@click.option("--web", is_flag=True, help="Also serve the `peer web` dashboard")
 @click.option("--token-file", metavar="FILE", help=f"Work for a pool  [or {_TOKEN_VARIABLE}]")
 @click.option(
     "--exit-when-idle", metavar="TIME", help="Leave the pool after this long without work"
@@ -84,9 +72,6 @@ def command(
     *,
     all_peers: bool,
     cron: str | None,
-    poll: str | None,
-    watch: str | None,
-    web: bool,
     token_file: str | None,
     exit_when_idle: str | None,
     config: str | None,
@@ -103,35 +88,28 @@ def command(
     home instead. That worker needs no setup, and hands its tasks back on SIGTERM or Ctrl-C.
     """
     token = os.environ.pop(_TOKEN_VARIABLE, None)  # No child process may inherit it.
-    overrides = _options_to_environment(cron, poll, watch)
+    if cron is not None:  # The daemons inherit the variable.
+        parse_setting("schedule.cron", cron, "--cron")
+        os.environ[environment_name("schedule.cron")] = cron
     if (token is not None or token_file is not None) and not is_service:
         from peer.cli import pool_worker  # noqa: PLC0415 - it would enlarge every service
 
         given = click.get_current_context().meta.get(GIVEN_OPTIONS_KEY, {})
-        if all_peers or web or given.keys() - {"json_option"}:
+        if all_peers or given.keys() - {"json_option"}:
             raise UsageError(
                 "a pool worker has its own home, in TMPDIR",
-                "remove --all, --web, --home, --network and --as",
+                "remove --all, --home, --network and --as",
             )
-        os.environ.update(overrides)
         options = pool_worker.read_worker_options(token or "", token_file, config, exit_when_idle)
         pool_worker.run_pool_worker(options, _EventPrinter({}, invocation).print_event)
     elif exit_when_idle is not None or config is not None:
         raise UsageError("--exit-when-idle and --config need a worker token", "add --token-file")
     else:
-        _run_peers(invocation, overrides, all_peers=all_peers, web=web, is_service=is_service)
+        _run_peers(invocation, all_peers=all_peers, is_service=is_service)
 
 
-def _run_peers(
-    invocation: Invocation,
-    overrides: dict[str, str],
-    *,
-    all_peers: bool,
-    web: bool,
-    is_service: bool,
-) -> None:
-    """Supervise the daemons of this home's peers, which get `overrides` in their environment."""
-    environment = {**os.environ, **overrides}
+def _run_peers(invocation: Invocation, *, all_peers: bool, is_service: bool) -> None:
+    """Supervise the daemons of this home's peers."""
     errors: list[HomeError] = []
     identities = invocation.identities(errors) if all_peers else [invocation.identity()]
     if errors and not identities:
@@ -155,16 +133,8 @@ def _run_peers(
             jobs,
             _EventPrinter(_label_by_absolute_path(identities), invocation).print_event,
             SystemClock(),
-            environment=environment,
         )
         locks.enter_context(_handle_signals(supervisor, jobs))
-        if web:
-            _, mailbox = invocation.identity()
-            locks.enter_context(
-                run_dashboard_in_background(
-                    ["--home", invocation.home, "--network", mailbox.share, "--as", mailbox.address]
-                )
-            )
         code = supervisor.run()
     if supervisor.outdated:
         output.print_note(
@@ -179,23 +149,6 @@ def _label_by_absolute_path(identities: Identities) -> dict[str, str]:
     return {
         os.path.abspath(folder): label for folder, label in label_identities(identities).items()
     }
-
-
-def _options_to_environment(
-    cron: str | None, poll: str | None, watch: str | None
-) -> dict[str, str]:
-    """Validate the options and convert them to environment variables for the daemons."""
-    options = {
-        "schedule.cron": (cron, "--cron"),
-        "run.poll_s": (poll, "--poll"),
-        "run.watch": (watch, "--watch"),
-    }
-    overrides = {}
-    for name, (text, option) in options.items():
-        if text is not None:
-            parse_setting(name, text, option)
-            overrides[environment_name(name)] = text
-    return overrides
 
 
 @contextmanager

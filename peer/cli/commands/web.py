@@ -14,7 +14,7 @@ from peer.core import lock
 from peer.formatting import output
 from peer.platform.terminal import is_terminal
 from peer.platform.web import open_browser
-from peer.web import auth, background
+from peer.web import auth
 from soma_protocol.errors import NotFoundError, UsageError
 
 DEFAULT_PORT = 8420
@@ -61,7 +61,6 @@ class A2aOptions(NamedTuple):
     help="With --a2a: a member that clients can reach; repeatable  [default: all]",
 )
 @click.option("--keep-token", is_flag=True, help="With --a2a: keep the current token")
-@click.option("--kept", is_flag=True, hidden=True)  # Set by `peer run --web`.
 def command(
     invocation: Invocation,
     /,
@@ -70,7 +69,6 @@ def command(
     no_open: bool,
     plain_address: bool,
     for_a2a: bool,
-    kept: bool,
     **a2a_values: Any,
 ) -> None:
     """Open the dashboard, which shows peers, issues, messages, knowledge and tasks.
@@ -91,8 +89,7 @@ def command(
     folder, identity = invocation.identity()
     with lock.try_acquire(folder, lock.WEB_LOCK) as is_server:
         with Peer(folder, identity) as peer:
-            if not kept:
-                fetch_updates(peer)
+            fetch_updates(peer)
             clock = peer.local.clock
             entropy = peer.local.entropy
             host = auth.get_dashboard_host(peer.home, entropy, identity.cluster)
@@ -108,15 +105,13 @@ def command(
         if plain_address and not address.startswith(f"{server.ADDRESS}:"):
             output.print_note(
                 "peer: the dashboard is already running at another address; stop the `peer web` "
-                "or `peer run --web` that serves it, then try again"
+                "that serves it, then try again"
             )
         if not no_open and is_terminal(sys.stdout):
             open_browser(credential["link"])
         if server_socket is not None:
             if is_terminal(sys.stdin):
                 output.print_note("press Ctrl-C to stop the dashboard")
-            if kept:
-                background.exit_with_parent()
             server.serve_dashboard(server.Dashboard(folder, identity, address), server_socket)
 
 
