@@ -1,4 +1,4 @@
-"""Compute a peer's tick times from a cron expression, time zone, active hours and jitter.
+"""Compute a peer's tick times from a cron expression, time zone and jitter.
 
 The functions are pure: the current time is an argument, in milliseconds since the Unix epoch. A
 *slot* is a local time that the cron expression selects, and each slot runs once.
@@ -22,12 +22,10 @@ from typing import NoReturn
 from soma_protocol import DAY_MS
 from soma_protocol.records import record
 
-DAY_MINUTES = 24 * 60
 MAX_COMPLETED_LEAD = timedelta(days=1)
 SEARCH_HORIZON = timedelta(days=8 * 366)  # The next 29 February can be eight years away.
 _SECOND = timedelta(seconds=1)
 _find_random_field = re.compile(r"(?:^|[\s,])[rRhH](?:[\s,/(]|$)").search
-_match_active_hours = re.compile(r"([01]\d|2[0-3]):([0-5]\d)-([01]\d|2[0-4]):([0-5]\d)\Z").match
 
 
 @record
@@ -50,14 +48,12 @@ class Timetable:
     Attributes:
         cron: A five-field cron expression.
         zone: An IANA time zone name, or "" for the machine's time zone.
-        active_hours: A range such as `08:00-20:00`, or "" for all hours.
         spread_s: The maximum jitter that is added to each slot.
         address: The peer's full address, which determines its jitter.
     """
 
     cron: str
     zone: str
-    active_hours: str
     spread_s: int
     address: str
 
@@ -71,7 +67,7 @@ class Timetable:
                 wrong clock.
 
         Raises:
-            ValueError: No slot lies within the active hours.
+            ValueError: The expression selects no date.
         """
         time_zone = load_zone(self.zone)
         if self._runs_every_hour:
@@ -95,10 +91,7 @@ class Timetable:
         return next_due or self._raise_never_due()
 
     def _raise_never_due(self) -> NoReturn:
-        raise ValueError(
-            f"the schedule {self.cron} never runs"
-            + (f" within {self.active_hours}" if self.active_hours else "")
-        )
+        raise ValueError(f"the schedule {self.cron} never runs")
 
     def last_slot(self, until_ms: int) -> Slot | None:
         """Return the latest scheduled tick due by `until_ms`, used to catch up after a sleep."""
@@ -185,13 +178,12 @@ class Timetable:
         return None
 
     def _iter_local_slots(self, start: datetime, *, forwards: bool) -> Iterator[datetime]:
-        """Yield the local slot times within the active hours, forwards or backwards from `start`.
+        """Yield the local slot times, forwards or backwards from `start`.
 
         The search ends after `SEARCH_HORIZON`, or when croniter finds no further time.
         """
         from croniter import CroniterBadDateError, croniter
 
-        span = parse_active_hours(self.active_hours)
         start = start.replace(tzinfo=None, fold=0)
         cron_times = croniter(self.cron, start)
         step = cron_times.get_next if forwards else cron_times.get_prev
@@ -201,10 +193,7 @@ class Timetable:
                 local_time = step(datetime)
             except CroniterBadDateError:
                 return
-            if span is None or _is_within_hours(local_time, span):
-                yield local_time
-            else:  # Skip the whole inactive period, in which cron may select every minute.
-                cron_times.set_current(_skip_inactive_hours(local_time, span, forwards), force=True)
+            yield local_time
 
 
 def check_cron(text: str) -> None:
@@ -218,12 +207,6 @@ def check_cron(text: str) -> None:
         )
 
 
-def check_hours(text: str) -> None:
-    """Raise ValueError unless the text is empty or a time range such as `08:00-20:00`."""
-    if text and parse_active_hours(text) is None:
-        raise ValueError("use a time range such as 08:00-20:00, or 22:00-06:00 across midnight")
-
-
 def check_zone(text: str) -> None:
     """Raise ValueError unless the text is empty or the name of a time zone."""
     from zoneinfo import ZoneInfoNotFoundError
@@ -232,18 +215,6 @@ def check_zone(text: str) -> None:
         load_zone(text)
     except (ZoneInfoNotFoundError, ValueError) as error:
         raise ValueError("unknown time zone; use a name such as Europe/Berlin or UTC") from error
-
-
-def parse_active_hours(text: str) -> tuple[int, int] | None:
-    """Parse `HH:MM-HH:MM` into (start, end) minutes of the day, or return None if invalid.
-
-    The end is exclusive.
-    """
-    match = _match_active_hours(text)
-    if match is None:
-        return None
-    start, end = (int(match[group]) * 60 + int(match[group + 1]) for group in (1, 3))
-    return (start, end) if start != end and end <= DAY_MINUTES else None
 
 
 def load_zone(name: str) -> tzinfo | None:
@@ -327,19 +298,3 @@ def _slot_timestamp_ms(text: str, time_zone: tzinfo | None) -> int:
         if with_offset.tzinfo is None
         else int(with_offset.timestamp()) * 1000
     )
-
-
-def _is_within_hours(local_time: datetime, span: tuple[int, int]) -> bool:
-    minute = local_time.hour * 60 + local_time.minute
-    start, end = span
-    return start <= minute < end if start < end else minute >= start or minute < end
-
-
-def _skip_inactive_hours(local_time: datetime, span: tuple[int, int], forwards: bool) -> datetime:
-    """Return the second before the next active period, or the end of the previous one."""
-    midnight = local_time.replace(hour=0, minute=0, second=0)
-    if forwards:
-        edge = midnight + timedelta(minutes=span[0]) - _SECOND
-        return edge if edge >= local_time else edge + timedelta(days=1)
-    edge = midnight + timedelta(minutes=span[1])
-    return edge if edge <= local_time else edge - timedelta(days=1)

@@ -104,8 +104,7 @@ class HostedBridges:
                 self._ends[folder] = _BridgeEnd(self._host, folder)
             end = self._ends[folder]
             end.peer.next_tick_ms = self._host.next_tick_ms
-            if not end.peer.settings.schedule.active_hours:
-                end.sync()
+            end.sync()
         except SomaError:  # `peer network link` shows an outage, and a tick logs its own errors.
             self._retry_at_ms[folder] = self._host.clock.monotonic_ms() + RETRY_MS
 

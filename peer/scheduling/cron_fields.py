@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
-from peer.core.schedule import check_cron, parse_active_hours
+from peer.core.schedule import check_cron
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
 
@@ -36,15 +36,8 @@ class CronFields:
     weekdays: Numbers | None
 
 
-def parse_cron(cron: str, active_hours: str = "") -> tuple[CronFields, ...]:
-    """Expand a cron expression, keeping only the times within the active hours.
-
-    Args:
-        cron: A five-field cron expression.
-        active_hours: A daily time span such as `08:00-18:30`, or empty for the whole day.
-
-    Returns:
-        One set of fields, or several if the span starts or ends in the middle of an hour.
+def parse_cron(cron: str) -> CronFields:
+    """Expand a five-field cron expression.
 
     Raises:
         UsageError: The expression is invalid, uses non-standard syntax or never matches.
@@ -55,28 +48,13 @@ def parse_cron(cron: str, active_hours: str = "") -> tuple[CronFields, ...]:
             f"the cron expression {cron} names a date that never occurs; change the setting "
             "schedule.cron"
         )
-    start, end = parse_active_hours(active_hours) or (0, 24 * 60)
-    hours_by_minutes: dict[Numbers, list[int]] = {}
-    for hour in fields.hours:
-        active_minutes = tuple(
-            minute for minute in fields.minutes if _is_within(hour * 60 + minute, start, end)
-        )
-        if active_minutes:
-            hours_by_minutes.setdefault(active_minutes, []).append(hour)
-    if not hours_by_minutes:
-        raise UsageError(
-            f"the cron expression {cron} has no run time within active_hours {active_hours}"
-        )
-    return tuple(
-        replace(fields, minutes=minutes, hours=tuple(hours))
-        for minutes, hours in hours_by_minutes.items()
-    )
+    return fields
 
 
-def find_nearest_cron(cron: str, is_supported: Callable[[tuple[CronFields, ...]], bool]) -> str:
+def find_nearest_cron(cron: str, is_supported: Callable[[CronFields], bool]) -> str:
     """Return the closest simpler cron expression that the predicate `is_supported` accepts."""
     for simplified in _list_simplifications(_expand_cron(cron)):
-        if is_supported((simplified,)):
+        if is_supported(simplified):
             return " ".join(format_cron_fields(simplified))
     raise AssertionError("every scheduler must support a daily schedule")
 
@@ -185,10 +163,6 @@ def _find_single_letters(cron: str) -> Iterator[str]:
 def _has_valid_date(fields: CronFields) -> bool:
     months = fields.months or range(1, 13)
     return any(min(fields.days or (1,)) <= _MAX_DAYS_PER_MONTH[month - 1] for month in months)
-
-
-def _is_within(minute: int, start: int, end: int) -> bool:
-    return start <= minute < end if start < end else minute >= start or minute < end
 
 
 def _list_simplifications(fields: CronFields) -> Iterator[CronFields]:

@@ -70,9 +70,9 @@ class Crontab:
             return str(error)
         return None
 
-    def can_express(self, fields: tuple[CronFields, ...]) -> bool:
+    def can_express(self, fields: CronFields) -> bool:
         """Return whether cron can represent these run times exactly."""
-        return bool(fields)
+        return True
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """Return the crontab lines for a plan, keyed by location."""
@@ -115,7 +115,7 @@ class Crontab:
         """Return the log location, test command and caveats for a schedule in cron."""
         notes = []
         # With hourly runs, a missed one hardly matters.
-        if any(len(fields.hours) < 24 for fields in plan.expand_cron()):
+        if len(plan.expand_cron().hours) < 24:
             notes += ["cron runs ticks only while this machine is on, and skips missed ones"]
         if not is_cron_running():
             notes.append(
@@ -145,10 +145,8 @@ def render_block(plan: SchedulePlan) -> str:
     require_local_time_zone(plan, "cron")
     begin, end = _build_markers(plan.label)
     command = _format_command(plan)
-    lines = [f"{' '.join(format_cron_fields(fields))} {command}" for fields in plan.expand_cron()]
-    if plan.is_daemon:
-        lines = [f"@reboot {command}"]
-    return "\n".join([begin, *lines, end, ""])
+    times = "@reboot" if plan.is_daemon else " ".join(format_cron_fields(plan.expand_cron()))
+    return "\n".join([begin, f"{times} {command}", end, ""])
 
 
 def split_crontab(text: str, label: str) -> _CrontabSections:

@@ -55,11 +55,11 @@ class Launchd:
             )
         return None
 
-    def can_express(self, fields: tuple[CronFields, ...]) -> bool:
+    def can_express(self, fields: CronFields) -> bool:
         """Return whether launchd can represent these run times exactly."""
-        if any(group.weekdays and group.months for group in fields):
+        if fields.weekdays and fields.months:
             return False
-        return sum(_count_entries(group) for group in fields) <= MAX_ENTRIES
+        return _count_entries(fields) <= MAX_ENTRIES
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """Return the property list for a plan, keyed by location."""
@@ -186,7 +186,7 @@ def build_plist(plan: SchedulePlan) -> dict[str, Any]:
     plist["AbandonProcessGroup"] = True  # Workers must outlive the tick that starts them.
     if plan.is_daemon:
         return plist | {"RunAtLoad": True, "KeepAlive": {"SuccessfulExit": False}}
-    times = [entry for fields in plan.expand_cron() for entry in build_calendar_entries(fields)]
+    times = build_calendar_entries(plan.expand_cron())
     return plist | {"StartCalendarInterval": times}
 
 

@@ -39,7 +39,6 @@ class SchedulePlan:
         test_command: A command that runs one tick immediately.
         cron: The cron expression.
         zone: The schedule's time zone, or empty for the machine's.
-        active_hours: The daily span in which ticks run, or empty for the whole day.
         is_daemon: Whether this is the service's job, which only systemd and launchd can run.
         folder: The identity's directory.
         log: The output file, for schedulers that have no log of their own.
@@ -52,7 +51,6 @@ class SchedulePlan:
     test_command: tuple[str, ...]
     cron: str
     zone: str
-    active_hours: str
     is_daemon: bool
     folder: str
     log: str
@@ -74,9 +72,9 @@ class SchedulePlan:
         """The command that runs one tick immediately, quoted for a shell."""
         return join_command(self.test_command)
 
-    def expand_cron(self) -> tuple[CronFields, ...]:
-        """Return the run times of the cron expression that lie within the active hours."""
-        return parse_cron(self.cron, self.active_hours)
+    def expand_cron(self) -> CronFields:
+        """Return the run times of the cron expression."""
+        return parse_cron(self.cron)
 
     def find_nearest_cron(self, scheduler: Scheduler) -> str:
         """Return the cron expression closest to this plan's that a scheduler can represent."""
@@ -161,7 +159,7 @@ class Scheduler(Protocol):
     def find_problem(self) -> str | None:
         """Return why this scheduler cannot be used on this machine and how to fix it, or None."""
 
-    def can_express(self, fields: tuple[CronFields, ...]) -> bool:
+    def can_express(self, fields: CronFields) -> bool:
         """Return whether this scheduler can represent these run times exactly."""
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:

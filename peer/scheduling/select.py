@@ -175,7 +175,6 @@ def build_plan(
         test_command=(*PEER_COMMAND, "tick", *identity_options),
         cron=schedule.cron,
         zone=schedule.zone,
-        active_hours=schedule.active_hours,
         is_daemon=is_daemon,
         folder=folder,
         log=os.path.join(folder, log.LOG_FILE_NAME),

@@ -46,7 +46,5 @@ def compute_jitter_ms(folder: str, identity: Identity) -> int:
         with suppress(HomeError), closing(open_home_in(folder)) as home:
             if (wait_ms := get_turn_wait_ms(home, SystemClock().wall_ms())) is not None:
                 return wait_ms
-    timetable = Timetable(
-        schedule.cron, schedule.zone, schedule.active_hours, schedule.spread_s, identity.address
-    )
+    timetable = Timetable(schedule.cron, schedule.zone, schedule.spread_s, identity.address)
     return timetable.jitter_ms()

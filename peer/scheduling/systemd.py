@@ -53,9 +53,9 @@ class Systemd:
             f"or set XDG_RUNTIME_DIR=/run/user/{self._host.user_id}"
         )
 
-    def can_express(self, fields: tuple[CronFields, ...]) -> bool:
+    def can_express(self, fields: CronFields) -> bool:
         """Return whether systemd can represent these run times exactly."""
-        return bool(fields)
+        return True
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """Return the service and timer files for a plan, keyed by location."""
@@ -193,11 +193,7 @@ def render_service(plan: SchedulePlan) -> str:
 
 def render_timer(plan: SchedulePlan) -> str:
     """Return the text of the timer unit that starts the service at the plan's run times."""
-    times = [
-        f"OnCalendar={line}"
-        for fields in plan.expand_cron()
-        for line in format_calendar_events(fields, plan.zone)
-    ]
+    times = [f"OnCalendar={line}" for line in format_calendar_events(plan.expand_cron(), plan.zone)]
     return "\n".join(
         [
             "[Unit]",

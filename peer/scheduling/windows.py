@@ -78,7 +78,7 @@ class TaskScheduler:
             )
         return None
 
-    def can_express(self, fields: tuple[CronFields, ...]) -> bool:
+    def can_express(self, fields: CronFields) -> bool:
         """Return whether Task Scheduler can represent these run times exactly."""
         return plan_triggers(fields) is not None
 
@@ -158,28 +158,19 @@ class TaskScheduler:
         return self._host.run_tool(["schtasks", "/Query", "/TN", label]).exit_code == 0
 
 
-def plan_triggers(fields: tuple[CronFields, ...]) -> list[tuple[Repetition, CronFields]] | None:
-    """Return the times and days of each Task Scheduler trigger, or None if too many are needed."""
+def plan_triggers(fields: CronFields) -> list[Repetition] | None:
+    """Return the times of each Task Scheduler trigger, or None if too many are needed."""
     by_hour = [
-        [
-            Repetition(hour * 60 + run.first_minute, run.step_minutes, run.times)
-            for hour in group.hours
-            for run in _split_into_runs(group.minutes)
-        ]
-        for group in fields
+        Repetition(hour * 60 + run.first_minute, run.step_minutes, run.times)
+        for hour in fields.hours
+        for run in _split_into_runs(fields.minutes)
     ]
-    by_day = [
-        _split_into_runs(
-            sorted(hour * 60 + minute for hour in group.hours for minute in group.minutes)
-        )
-        for group in fields
-    ]
-    for layout in (by_hour, by_day):
-        triggers = [
-            (run, group) for group, runs in zip(fields, layout, strict=True) for run in runs
-        ]
-        if sum(_count_day_rules(group) for _, group in triggers) <= MAX_TRIGGERS:
-            return triggers
+    by_day = _split_into_runs(
+        sorted(hour * 60 + minute for hour in fields.hours for minute in fields.minutes)
+    )
+    for runs in (by_hour, by_day):
+        if len(runs) * _count_day_rules(fields) <= MAX_TRIGGERS:
+            return runs
     return None
 
 
@@ -213,7 +204,8 @@ def _add_settings(parent: ElementTree.Element) -> None:
 
 
 def _add_triggers(parent: ElementTree.Element, plan: SchedulePlan) -> None:
-    for run, fields in plan_triggers(plan.expand_cron()) or []:
+    fields = plan.expand_cron()
+    for run in plan_triggers(fields) or []:
         if fields.days is None and fields.weekdays is None and fields.months is None:
             day = ElementTree.SubElement(_add_calendar_trigger(parent, run), "ScheduleByDay")
             _add_text_element(day, "DaysInterval", "1")

@@ -4,8 +4,8 @@ The identity that was asked to tick finishes its own work first, so that trouble
 cluster's folder cannot silence it. Each linked identity then ticks and forwards into its cluster.
 Finally the first identity forwards into its own. Both directions therefore act on fresh state.
 
-A linked identity with its own daemon or active hours is not ticked, because that would take its
-messages away from them. It only forwards.
+A linked identity with its own daemon is not ticked, because that would take its messages away from
+that daemon. It only forwards.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def _sync_linked_identity(
 ) -> None:
     """Tick a linked identity, or only let it forward if its ticks belong to another program."""
     key_state.require_not_paused(remote)
-    if not _controls_own_ticks(remote):
+    if not lock.is_held(remote.folder, lock.DAEMON_LOCK):
         linked_report = tick_linked(remote)
         if linked_report is None:
             return
@@ -91,10 +91,6 @@ def _sync_linked_identity(
                 _forward_and_deliver(remote, TickReport(remote.name, problems=report.problems))
                 return
         sleep_ms(_LOCK_RETRY_MS)
-
-
-def _controls_own_ticks(peer: LocalPeer) -> bool:
-    return bool(peer.settings.schedule.active_hours or lock.is_held(peer.folder, lock.DAEMON_LOCK))
 
 
 def _forward_and_deliver(peer: LocalPeer, report: TickReport) -> None:

@@ -40,7 +40,7 @@ def compute_next_turn_ms(every: str, zone: str, last_ms: int, idle_turns: int) -
 
     def find_slot_ms(after_ms: int) -> int:
         if " " in every:
-            return Timetable(every, zone, "", 0, "").next_slot(after_ms).at_ms
+            return Timetable(every, zone, 0, "").next_slot(after_ms).at_ms
         return after_ms + parse_duration_ms(every, "--every")
 
     next_ms = find_slot_ms(last_ms)

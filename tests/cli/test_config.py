@@ -98,7 +98,6 @@ def test_config_set_rejects_invalid_name_or_value(peer: PeerCli) -> None:
         (("schedule.cron", "at noon"), "0 */6 * * *"),
         (("run.poll_s",), "--default"),
         (("run.poll_s", "3", "--default"), "--default"),
-        (("schedule.active_hours", "08:00-12:00"), 'schedule.cron "0 8 * * *"'),
         (("schedule.cron", "0 9 30 2 *"), 'schedule.cron "0 6 * * *"'),
     ):
         assert expected in peer("config", "set", *args, "--as", "core", code=2).stderr
@@ -148,11 +147,11 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
 ) -> None:
     """The log and the doctor both report it."""
     file = peer.get_peer_dir("core") / "settings.toml"
-    file.write_text('[schedule]\nactive_hours = "08:00-12:00"\nspread_s = 0\n')
+    file.write_text('[schedule]\ncron = "0 9 30 2 *"\nspread_s = 0\n')
     for tick_command in ("tick", "tick --spread", "run"):
         result = peer(*tick_command.split(), "--as", "core", code=2)
-        assert "08:00-12:00" in result.stderr
-        assert 'schedule.cron "0 8 * * *"' in result.stderr
+        assert "0 9 30 2 *" in result.stderr
+        assert 'schedule.cron "0 6 * * *"' in result.stderr
     for command in (
         "send librarian hello",
         "member list",
@@ -167,10 +166,10 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
         peer(*command.split(), "--as", "core")
     entries = peer("status", "log", "--as", "core", "--level", "error", "--json").json
     assert [(row["event"], row["exit"]) for row in entries] == [("failure", 2)] * 3
-    assert "08:00-12:00" in entries[0]["text"]
+    assert "0 9 30 2 *" in entries[0]["text"]
     result = peer("doctor", "--as", "core", "--json", code=1)
     (check,) = [row for row in result.json["checks"] if row["severity"] == "critical"]
-    assert "08:00-12:00" in check["text"]
+    assert "0 9 30 2 *" in check["text"]
     assert "`peer config set schedule.cron" in check["remedy"]
 
 

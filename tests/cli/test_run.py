@@ -136,10 +136,9 @@ def test_run_rejects_invalid_options_and_impossible_schedule(cli: PeerCli) -> No
     assert "--cron" in cli("run", "--as", "core", "--cron", "every day", code=2).stderr
     cli("run", code=2)
     cli("run", "--as", "nobody", code=3)
-    (cli.get_peer_dir("core") / "settings.toml").write_text('[schedule]\ncron = "0 3 * * *"\n')
-    result = cli("run", "--as", "core", code=2, env={"PEER_SCHEDULE_ACTIVE_HOURS": "08:00-09:00"})
-    assert "0 3 * * *" in result.stderr
-    assert "08:00-09:00" in result.stderr
+    (cli.get_peer_dir("core") / "settings.toml").write_text('[schedule]\ncron = "0 3 30 2 *"\n')
+    result = cli("run", "--as", "core", code=2)
+    assert "0 3 30 2 *" in result.stderr
 
 
 def test_daemon_applies_changed_schedule_to_next_heartbeat(

@@ -250,7 +250,7 @@ def test_scheduled_job_still_works_after_the_same_peer_name_joins_a_second_netwo
 
 def test_schedule_install_saves_schedule_environment_variables_as_settings(peer: PeerCli) -> None:
     """The scheduled job lacks these variables, so its heartbeats would announce the wrong time."""
-    env = {"PEER_SCHEDULE_CRON": "0 9 * * *", "PEER_SCHEDULE_ACTIVE_HOURS": "08:00-12:00"}
+    env = {"PEER_SCHEDULE_CRON": "0 9 * * *", "PEER_SCHEDULE_SPREAD_S": "7"}
     peer("config", "schedule", "install", "--dry-run", env=env)
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()
     peer("config", "schedule", "install", env=env)
@@ -260,10 +260,7 @@ def test_schedule_install_saves_schedule_environment_variables_as_settings(peer:
     peer("config", "schedule", "install", "--cron", "30 11 * * *", env=env)
     rows = {row["name"]: row["value"] for row in peer("config", "show", "--json").json}
     assert rows["schedule.cron"] == "30 11 * * *"
-    assert rows["schedule.active_hours"] == "08:00-12:00"
-    for option in ("", "--daemon"):
-        args = ["config", "schedule", "install", "--cron", "0 13 * * *", option]
-        assert "08:00-12:00" in peer(*filter(None, args), code=2).stderr
+    assert rows["schedule.spread_s"] == 7
 
 
 def test_status_warns_only_when_peer_is_unscheduled(peer: PeerCli) -> None:

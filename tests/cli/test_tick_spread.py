@@ -33,7 +33,7 @@ def test_staggered_ticks_run_peers_in_order_of_their_distinct_start_delays(tmp_p
     assert waits[0] >= 0
     assert waits[-1] <= 60_000
     for wait, _, peer in ordered:
-        assert wait == Timetable("", "", "", 60, peer.address).jitter_ms()
+        assert wait == Timetable("", "", 60, peer.address).jitter_ms()
 
 
 def test_tick_start_delay_is_zero_without_spread_option_or_with_invalid_settings(

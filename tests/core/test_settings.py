@@ -107,7 +107,6 @@ def test_unsetting_a_setting_without_settings_file_creates_no_file(tmp_path: Pat
         ('# a\ncron = ""\n', "line 2: cron is outside any section"),
         ("[schedule]\ncron = \n", "is not valid TOML: .*line 2.*; fix or remove that file"),
         ('[nothing]\nx = "y"\n', "`peer config show`"),
-        ('[schedule]\nactive_hours = "8-20"\n', "use a time range"),
         ('[schedule]\nzone = "Mars/Olympus"\n', "unknown time zone"),
         ('[run]\nwatch = "never"\n', "choose from"),
         ('[api]\nurl = "ftp://x"\n', "use a URL"),
@@ -154,9 +153,6 @@ def test_invalid_setting_from_environment_or_command_line_is_rejected(tmp_path: 
 @pytest.mark.parametrize(
     ("before", "change", "suggestion"),
     [
-        ("", {"schedule.active_hours": "08:00-12:00"}, 'schedule.cron "0 8'),
-        ('active_hours = "08:30-12:00"', {"schedule.cron": "0 13 * * *"}, 'schedule.cron "30 8'),
-        ('cron = "0 9 * * *"\nactive_hours = "08:00-12:00"', {"schedule.cron": None}, '"0 8 '),
         ("", {"schedule.cron": "0 9 30 2 *"}, 'schedule.cron "0 6'),
     ],
 )

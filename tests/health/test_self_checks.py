@@ -200,7 +200,7 @@ def test_wrong_date_does_not_inflate_missed_tick_count(network: Network, core: L
 
 
 def test_inactive_hours_do_not_count_as_missed_ticks(network: Network, core: LocalPeer) -> None:
-    hours = ScheduleSettings(cron="0 * * * *", zone="UTC", active_hours="08:00-12:00")
+    hours = ScheduleSettings(cron="0 8-11 * * *", zone="UTC")
     core.settings = Settings(schedule=hours)
     core.next_tick_ms = SIX_HOURS_MS // 6
     network.clock.advance(DAY_MS)

@@ -16,7 +16,7 @@ import pytest
 from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
-from peer.core.schedule import Slot, Timetable, check_cron, parse_active_hours
+from peer.core.schedule import Slot, Timetable, check_cron
 from soma_protocol.failure_detector import classify_phi, compute_phi
 from tests.support.strategies import scaled_examples
 
@@ -76,14 +76,12 @@ def timetables(draw: st.DrawFn) -> tuple[Timetable, frozenset[int], frozenset[in
     if draw(st.booleans()):
         hours = frozenset(range(24))
     minutes = draw(st.sampled_from([minutes, frozenset({0}), frozenset(range(0, 60, 15))]))
-    spans = ["", "08:00-20:00", "22:30-02:15", "01:10-24:00"]
-    active = draw(st.sampled_from(spans if {0, 1, 9} <= hours else spans[:1]))
     cron = f"{','.join(map(str, sorted(minutes)))} {','.join(map(str, sorted(hours)))} * * *"
     begin = to_ms(datetime(2026, draw(st.integers(1, 12)), draw(st.integers(1, 28)), tzinfo=UTC))
     near_change = find_offset_changes(zone) and draw(st.sampled_from([True, True, True, False]))
     if near_change:
         begin = draw(st.sampled_from(find_offset_changes(zone))) - draw(st.integers(0, 40)) * HOUR
-    return Timetable(cron, zone, active, 60, "core@lab"), minutes, hours, begin
+    return Timetable(cron, zone, 60, "core@lab"), minutes, hours, begin
 
 
 def list_slots_by_brute_force(
@@ -91,7 +89,6 @@ def list_slots_by_brute_force(
 ) -> list[Slot]:
     """Return the slots after `begin` by checking every minute."""
     zone_info = ZoneInfo(table.zone)
-    span = parse_active_hours(table.active_hours)
     first_instant: dict[datetime, int] = {}
     for instant in range(begin - 2 * DAY, begin + (DAYS + 2) * DAY, MINUTE):
         local = datetime.fromtimestamp(instant // 1000, zone_info).replace(tzinfo=None, fold=0)
@@ -102,13 +99,7 @@ def list_slots_by_brute_force(
     for n in reversed(range((DAYS + 3) * 24 * 60)):
         local = earliest + timedelta(minutes=n)
         due = first_instant.get(local, due)  # A skipped local time maps to the next one.
-        minute = local.hour * 60 + local.minute
-        within = span is None or (
-            span[0] <= minute < span[1]
-            if span[0] < span[1]
-            else minute >= span[0] or minute < span[1]
-        )
-        if due is not None and local.minute in minutes and local.hour in hours and within:
+        if due is not None and local.minute in minutes and local.hour in hours:
             slots.setdefault(due, local.isoformat(timespec="minutes"))
     return [Slot(slots[due], due) for due in sorted(slots) if begin < due <= begin + DAYS * DAY]
 
@@ -178,8 +169,7 @@ def test_hourly_schedule_also_runs_in_repeated_dst_hour(
     zone: str, minutes: str, data: st.DataObject
 ) -> None:
     """RUN-1."""
-    active = data.draw(st.sampled_from(["", "22:30-02:15"]))
-    table = Timetable(f"{minutes} * * * *", zone, active, 0, "core@lab")
+    table = Timetable(f"{minutes} * * * *", zone, 0, "core@lab")
     zone_info = ZoneInfo(zone)
     changes = find_offset_changes(zone) or [local_ms("2026-11-21T00:00", zone)]
     begin = data.draw(st.sampled_from(changes)) - data.draw(st.integers(0, 20)) * HOUR
@@ -187,8 +177,7 @@ def test_hourly_schedule_also_runs_in_repeated_dst_hour(
     expected = []
     for instant in range(begin + MINUTE, begin + DAY, MINUTE):
         local = datetime.fromtimestamp(instant // 1000, zone_info)
-        of_day = local.hour * 60 + local.minute
-        if local.minute in cron_minutes and (not active or of_day >= 22 * 60 + 30 or of_day < 135):
+        if local.minute in cron_minutes:
             expected.append(instant)
     now = begin
     done = ""
@@ -208,7 +197,7 @@ def test_hourly_schedule_also_runs_in_repeated_dst_hour(
 
 def test_run_recorded_under_far_future_clock_does_not_block_the_schedule() -> None:
     """RUN-1."""
-    table = Timetable("0 * * * *", "UTC", "", 0, "core@lab")
+    table = Timetable("0 * * * *", "UTC", 0, "core@lab")
     now = local_ms("2026-11-21T09:30", "UTC")
     assert table.next_slot(now, "2027-11-21T09:00").local == "2026-11-21T10:00"
     assert table.latest_completed(now, "2027-11-21T09:00") == "2026-11-21T09:00"
@@ -217,7 +206,7 @@ def test_run_recorded_under_far_future_clock_does_not_block_the_schedule() -> No
 
 def test_daily_run_scheduled_during_daylight_saving_change_happens_once() -> None:
     """RUN-1."""
-    table = Timetable("30 1 * * *", "Europe/London", "", 0, "core@lab")
+    table = Timetable("30 1 * * *", "Europe/London", 0, "core@lab")
     autumn = table.next_slot(local_ms("2026-10-25T00:00", "Europe/London"))
     assert autumn == Slot("2026-10-25T01:30", to_ms(datetime(2026, 10, 25, 0, 30, tzinfo=UTC)))
     assert table.next_slot(autumn.at_ms).local == "2026-10-26T01:30"
@@ -233,8 +222,8 @@ def test_system_time_zone_is_used_when_none_is_configured(
     monkeypatch.setenv("TZ", "Europe/Berlin")
     time.tzset()
     try:
-        default = Timetable("*/20 * * * *", "", "", 0, "core@lab")
-        named = Timetable("*/20 * * * *", "Europe/Berlin", "", 0, "core@lab")
+        default = Timetable("*/20 * * * *", "", 0, "core@lab")
+        named = Timetable("*/20 * * * *", "Europe/Berlin", 0, "core@lab")
         for change in ("2026-10-25T00:30", "2026-03-29T00:30"):
             now = local_ms(change, "Europe/Berlin")
             for _ in range(15):
@@ -247,9 +236,9 @@ def test_system_time_zone_is_used_when_none_is_configured(
 
 
 @pytest.mark.integration
-def test_schedule_with_impossible_date_or_only_inactive_hours_has_no_run_times() -> None:
-    for cron, active in (("0 0 30 2 *", ""), ("* 3 * * *", "08:00-09:00")):
-        table = Timetable(cron, "UTC", active, 0, "core@lab")
+def test_schedule_with_impossible_date_has_no_run_times() -> None:
+    for cron in ("0 0 30 2 *", "0 0 31 4 *"):
+        table = Timetable(cron, "UTC", 0, "core@lab")
         with pytest.raises(ValueError, match=re.escape(cron)):
             table.next_slot(0)
         assert table.last_slot(local_ms("2026-11-21T09:30", "UTC")) is None
@@ -259,9 +248,7 @@ def test_schedule_with_impossible_date_or_only_inactive_hours_has_no_run_times()
 @pytest.mark.integration
 @settings(max_examples=scaled_examples(25))
 @given(timetables(), st.integers(0, 2 * DAY))
-@example(
-    (Timetable("0 * * * *", "UTC", "08:00-20:00", 60, "core@lab"), *[frozenset({0})] * 2, 0), 1
-)
+@example((Timetable("0 8-19 * * *", "UTC", 60, "core@lab"), *[frozenset({0})] * 2, 0), 1)
 def test_peer_that_ticks_on_schedule_is_considered_alive(
     case: tuple[Timetable, frozenset[int], frozenset[int], int], offset_ms: int
 ) -> None:
@@ -285,7 +272,7 @@ def test_peer_that_ticks_on_schedule_is_considered_alive(
 
 
 def test_announced_time_until_next_heartbeat_includes_the_schedules_inactive_hours() -> None:
-    table = Timetable("0 * * * *", "UTC", "08:00-20:00", 0, "core@lab")
+    table = Timetable("0 8-19 * * *", "UTC", 0, "core@lab")
     assert table.announced_interval_ms(local_ms("2026-11-21T12:00", "UTC")) == HOUR
     assert table.announced_interval_ms(local_ms("2026-11-21T12:59", "UTC")) == HOUR
     assert table.announced_interval_ms(local_ms("2026-11-21T19:00", "UTC")) == 13 * HOUR
@@ -308,6 +295,6 @@ def test_day_names_month_names_and_last_day_of_month_are_accepted_in_cron_expres
 
 def test_waking_in_repeated_daylight_saving_hour_catches_up_the_run_missed_in_first_pass() -> None:
     """RUN-1."""
-    table = Timetable("30 2 * * *", "Europe/Berlin", "", 60, "core@lab")
+    table = Timetable("30 2 * * *", "Europe/Berlin", 60, "core@lab")
     due = local_ms("2026-10-25T02:30", "Europe/Berlin")
     assert table.last_slot(due + 40 * MINUTE) == Slot("2026-10-25T02:30", due)

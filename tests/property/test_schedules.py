@@ -7,13 +7,11 @@ import shutil
 import subprocess
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from functools import cache
 from itertools import islice
 
 import pytest
 from hypothesis import assume, given, settings
 
-from peer.core.schedule import parse_active_hours
 from peer.scheduling import cron_fields, crontab, launchd, systemd, windows
 from peer.scheduling.host import Host
 from peer.scheduling.launchd import Launchd
@@ -33,7 +31,6 @@ PLAN = SchedulePlan(
     test_command=("/usr/bin/python3", "-m"),
     cron="0 */6 * * *",
     zone="",
-    active_hours="",
     is_daemon=False,
     folder="/home/kim/core",
     log="/home/kim/core/schedule.log",
@@ -55,9 +52,9 @@ SAMPLE_CRONS = [
 ]
 
 
-def make_plan(cron: str, active_hours: str = "") -> SchedulePlan:
+def make_plan(cron: str) -> SchedulePlan:
     """Build a plan, discarding the example if the expression never runs."""
-    plan = replace(PLAN, cron=cron, active_hours=active_hours)
+    plan = replace(PLAN, cron=cron)
     try:
         plan.expand_cron()
     except UsageError:
@@ -66,14 +63,10 @@ def make_plan(cron: str, active_hours: str = "") -> SchedulePlan:
 
 
 def assert_same_minutes(plan: SchedulePlan, actual: MinutesByDay) -> None:
-    """Check that the run times match croniter's, within active hours, for two years."""
+    """Check that the run times match croniter's for two years."""
     expected = calendars.evaluate_croniter(plan.cron)
-    begin, end = parse_active_hours(plan.active_hours) or (0, 24 * 60)
-    span = range(begin, end) if begin < end else [*range(begin, 1440), *range(end)]
-    active = frozenset(span)
-    within = cache(active.intersection)
     for day in DAYS:
-        assert actual(day) == within(expected(day)), (plan.cron, day)
+        assert actual(day) == expected(day), (plan.cron, day)
 
 
 def get_on_calendar_values(plan: SchedulePlan) -> list[str]:
@@ -91,47 +84,43 @@ def get_expressible_plan(plan: SchedulePlan, scheduler: Scheduler) -> SchedulePl
         return plan
     with pytest.raises(UsageError, match='--cron "'):
         scheduler.render_units(plan)
-    nearest = replace(plan, cron=plan.find_nearest_cron(scheduler), active_hours="")
+    nearest = replace(plan, cron=plan.find_nearest_cron(scheduler))
     scheduler.render_units(nearest)
     return nearest
 
 
 @pytest.mark.integration
-@given(strategies.cron_expressions(), strategies.active_hours())
+@given(strategies.cron_expressions())
 @settings(max_examples=scaled_examples(60))
-def test_systemd_timer_matches_cron_expression(cron: str, active: str) -> None:
-    plan = make_plan(cron, active)
+def test_systemd_timer_matches_cron_expression(cron: str) -> None:
+    plan = make_plan(cron)
     assert_same_minutes(plan, calendars.evaluate_systemd(get_on_calendar_values(plan)))
 
 
 @pytest.mark.slow
-@given(strategies.cron_expressions(), strategies.active_hours())
+@given(strategies.cron_expressions())
 @settings(max_examples=scaled_examples(60))
-def test_crontab_lines_match_cron_expression_under_vixie_semantics(cron: str, active: str) -> None:
+def test_crontab_lines_match_cron_expression_under_vixie_semantics(cron: str) -> None:
     """In `0 0 */2 * 1` croniter ORs the two day fields, whereas Vixie cron ANDs them."""
-    plan = make_plan(cron, active)
+    plan = make_plan(cron)
     assert_same_minutes(plan, calendars.evaluate_crontab(get_cron_lines(plan)))
 
 
 @pytest.mark.slow
-@given(strategies.cron_expressions(), strategies.active_hours())
+@given(strategies.cron_expressions())
 @settings(max_examples=scaled_examples(60))
-def test_launchd_agent_matches_cron_expression_or_its_suggested_alternative(
-    cron: str, active: str
-) -> None:
-    plan = get_expressible_plan(make_plan(cron, active), Launchd(MACHINE))
+def test_launchd_agent_matches_cron_expression_or_its_suggested_alternative(cron: str) -> None:
+    plan = get_expressible_plan(make_plan(cron), Launchd(MACHINE))
     entries = launchd.build_plist(plan)["StartCalendarInterval"]
     assert len(entries) <= launchd.MAX_ENTRIES
     assert_same_minutes(plan, calendars.evaluate_launchd(entries))
 
 
 @pytest.mark.slow
-@given(strategies.cron_expressions(), strategies.active_hours())
+@given(strategies.cron_expressions())
 @settings(max_examples=scaled_examples(60))
-def test_windows_task_matches_cron_expression_or_its_suggested_alternative(
-    cron: str, active: str
-) -> None:
-    plan = get_expressible_plan(make_plan(cron, active), TaskScheduler(MACHINE, "/home/kim/core"))
+def test_windows_task_matches_cron_expression_or_its_suggested_alternative(cron: str) -> None:
+    plan = get_expressible_plan(make_plan(cron), TaskScheduler(MACHINE, "/home/kim/core"))
     document = windows.render_task_xml(plan)
     assert document.count("<CalendarTrigger>") <= windows.MAX_TRIGGERS
     assert_same_minutes(plan, calendars.evaluate_windows(document))
@@ -150,14 +139,6 @@ def test_every_scheduler_matches_sample_cron_expression_or_its_suggested_alterna
     )
     task = get_expressible_plan(plan, TaskScheduler(MACHINE, "/home/kim/core"))
     assert_same_minutes(task, calendars.evaluate_windows(windows.render_task_xml(task)))
-
-
-@pytest.mark.parametrize("active", ["08:00-10:00", "22:30-06:00", "00:00-24:00", "09:05-09:06"])
-def test_active_hours_include_start_and_exclude_end(active: str) -> None:
-    plan = make_plan("*/5 * * * *", active)
-    assert_same_minutes(plan, calendars.evaluate_systemd(get_on_calendar_values(plan)))
-    assert_same_minutes(plan, calendars.evaluate_crontab(get_cron_lines(plan)))
-    assert_same_minutes(plan, calendars.evaluate_windows(windows.render_task_xml(plan)))
 
 
 @pytest.mark.integration
@@ -230,5 +211,3 @@ def test_extended_cron_syntax_is_rejected_with_nearest_alternative(cron: str, ne
 def test_schedule_that_never_runs_is_rejected() -> None:
     with pytest.raises(UsageError, match=r"schedule\.cron"):
         cron_fields.parse_cron("0 0 30 2 *")
-    with pytest.raises(UsageError, match="active_hours 08:00-20:00"):
-        cron_fields.parse_cron("0 3 * * *", "08:00-20:00")

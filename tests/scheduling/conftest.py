@@ -34,7 +34,6 @@ def plan(tmp_path: Path) -> SchedulePlan:
         test_command=(sys.executable, "-P", "-m", "peer", "tick"),
         cron="0 */6 * * *",
         zone="",
-        active_hours="",
         is_daemon=False,
         folder=str(folder),
         log=str(folder / "schedule.log"),

@@ -248,7 +248,6 @@ def test_systemd_analyze_accepts_the_generated_units(
         cron=cron,
         is_daemon=is_daemon,
         zone="Europe/Berlin",
-        active_hours="08:30-20:00",
     )
     scheduler = systemd.Systemd(Host({"HOME": str(tmp_path), "PATH": os.environ["PATH"]}))
     for path, text in scheduler.render_units(custom_plan).items():

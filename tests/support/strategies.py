@@ -297,10 +297,3 @@ def _cron_field(low: int, high: int, names: Sequence[str] = ()) -> st.SearchStra
     stepped = st.builds("{}/{}".format, span, st.integers(1, high))
     element = st.one_of(number, span, stepped, step)
     return st.one_of(st.just("*"), st.lists(element, min_size=1, max_size=3).map(",".join))
-
-
-def active_hours() -> st.SearchStrategy[str]:
-    """Generate an `active_hours` range, which may be empty or cross midnight."""
-    time = st.builds("{:02}:{:02}".format, st.integers(0, 23), st.integers(0, 59))
-    spans = st.tuples(time, time).filter(lambda pair: pair[0] != pair[1]).map("-".join)
-    return st.just("") | spans

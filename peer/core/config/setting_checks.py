@@ -59,13 +59,6 @@ def check_cron_expression(value: str) -> None:
     check_cron(value)
 
 
-def check_active_hours(value: str) -> None:
-    """Accept a range of hours in which ticks run."""
-    from peer.core.schedule import check_hours
-
-    check_hours(value)
-
-
 def check_time_zone(value: str) -> None:
     """Accept the name of a time zone."""
     from peer.core.schedule import check_zone

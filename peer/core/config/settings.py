@@ -21,7 +21,6 @@ from peer.core.caller import AGENT_MARKERS
 from peer.core.config.resource_limits import check_limits
 from peer.core.config.setting_checks import (
     check_absolute_paths,
-    check_active_hours,
     check_command,
     check_cron_expression,
     check_engine_list,
@@ -124,13 +123,8 @@ class ScheduleSettings:
     )
     zone: str = define_setting(
         "",
-        "time zone for cron and active_hours; empty uses the machine's time zone",
+        "time zone for schedules; empty uses the machine's time zone",
         check_time_zone,
-    )
-    active_hours: str = define_setting(
-        "",
-        "tick only within this time range, such as 08:00-20:00; empty means all day",
-        check_active_hours,
     )
     spread_s: int = define_setting(
         60,
@@ -144,14 +138,13 @@ class ScheduleSettings:
         Raises:
             UsageError: The schedule would never run.
         """
-        from peer.core.schedule import Timetable, parse_active_hours
+        from peer.core.schedule import Timetable
 
-        timetable = Timetable(self.cron, self.zone, self.active_hours, self.spread_s, address)
+        timetable = Timetable(self.cron, self.zone, self.spread_s, address)
         try:
             timetable.next_slot(_SCHEDULE_CHECK_TIME_MS)
         except ValueError as error:
-            hour, minute = divmod((parse_active_hours(self.active_hours) or (6 * 60,))[0], 60)
-            suggestion = f'try `peer config set schedule.cron "{minute} {hour} * * *"`'
+            suggestion = 'try `peer config set schedule.cron "0 6 * * *"`'
             raise UsageError(str(error), suggestion) from error
         return timetable
 

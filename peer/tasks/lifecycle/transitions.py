@@ -105,7 +105,7 @@ def next_occurrence_ms(peer: LocalPeer, cron: str, after_ms: int) -> int:
     try:
         check_cron(cron)
         zone = peer.settings.schedule.zone
-        return Timetable(cron, zone, "", 0, peer.address).next_slot(after_ms).at_ms
+        return Timetable(cron, zone, 0, peer.address).next_slot(after_ms).at_ms
     except ValueError as error:
         raise UsageError(f"invalid --every {cron!r}: {error}") from error
 

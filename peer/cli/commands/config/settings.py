@@ -98,7 +98,7 @@ def set_setting(
         output.print_note(f"send a test with `peer config test-notification --as {identity.name}`")
     if name == "memory.postgres":
         output.print_note(f"run `peer knowledge index --as {identity.name}` to update the index")
-    affects_schedule = name in ("schedule.cron", "schedule.zone", "schedule.active_hours")
+    affects_schedule = name in ("schedule.cron", "schedule.zone")
     if affects_schedule and find_installed_scheduler(folder, identity) is not None:
         output.print_note("run `peer config schedule install` to apply the new schedule")
 
