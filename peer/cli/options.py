@@ -37,7 +37,7 @@ _AGENT_COMMANDS = {
     "charter value": "list",
     "charter vote": "cast list propose",
     "config": "completion schedule",
-    "config schedule": "print show",
+    "config schedule": "show",
     "handoff": "start",
     "knowledge": "add ask digest dispute endorse experts export feed graph imports index list"
     " retract search show",

@@ -69,35 +69,6 @@ def inspect_schedule(home: str, folder: str, identity: Identity) -> dict[str, An
     }
 
 
-def preview_schedule(
-    home: str,
-    folder: str,
-    identity: Identity,
-    *,
-    cron: str | None,
-    scheduler: str | None,
-    daemon: bool | None,
-) -> dict[str, Any]:
-    """Return a JSON summary of the job and unit files that an installation would create.
-
-    Args:
-        home: The home that contains the peer.
-        folder: The peer's directory.
-        identity: The peer.
-        cron: A cron expression that replaces the setting `schedule.cron`, or None.
-        scheduler: The scheduler's name, or None for the first one that works.
-        daemon: Whether the peer also gets a service, or None to leave that unchanged.
-    """
-    plan, candidates, host = _build_plan(home, folder, identity, cron, daemon=False)
-    selected, _ = _select_scheduler(scheduler, candidates, host, folder, dry_run=True)
-    daemon = service.is_service_enabled(folder) if daemon is None else daemon
-    service_plan, _, _ = _build_plan(home, folder, identity, cron, daemon=True)
-    units = selected.render_units(plan)
-    if daemon and _can_start_service(selected, service_plan):
-        units |= selected.render_units(service_plan)
-    return _plan_to_json(plan, selected, daemon) | {"units": units}
-
-
 def install_schedule(
     home: str,
     folder: str,

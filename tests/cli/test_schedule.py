@@ -67,7 +67,6 @@ def test_schedule_install_saves_its_cron_option_as_a_setting(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
     peer("config", "schedule", "install", "--cron", "5 */2 * * *", "--dry-run")
-    peer("config", "schedule", "print", "--cron", "5 */2 * * *")
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()
     peer("config", "schedule", "install", "--cron", "5 */2 * * *")
     rows = {row["name"]: row for row in peer("config", "show", "--json").json}
@@ -85,9 +84,7 @@ def test_schedule_install_saves_its_cron_option_as_a_setting(
     assert peer("config", "schedule", "show", "--json").json["current"] is True
 
 
-def test_schedule_dry_run_and_schedule_print_change_nothing(
-    peer: PeerCli, tools: FakeSchedulerTools
-) -> None:
+def test_schedule_dry_run_changes_nothing(peer: PeerCli, tools: FakeSchedulerTools) -> None:
     tools.crontab = "# mine\n"
     value = peer("config", "schedule", "install", "--dry-run", "--json").json
     assert (value["changed"], value["dry_run"]) == (True, True)
@@ -96,12 +93,6 @@ def test_schedule_dry_run_and_schedule_print_change_nothing(
     result = peer("config", "schedule", "install", "--scheduler", "cron", "--dry-run").stdout
     assert "run crontab -" in result
     assert "| # mine" in result
-    for name in ("systemd", "cron", "launchd"):
-        unit_texts = peer("config", "schedule", "print", "--scheduler", name, "--json").json[
-            "units"
-        ]
-        assert all("--spread" in text or ".timer" in path for path, text in unit_texts.items())
-        assert peer("config", "schedule", "print", "--scheduler", name).stdout
     assert tools.modifying_calls == []
     assert list_unit_files(tools) == []
     assert tools.crontab == "# mine\n"
@@ -111,13 +102,12 @@ def test_schedule_dry_run_and_schedule_print_change_nothing(
     assert peer("config", "schedule", "show", "--json").json["scheduler"] == "cron"
 
 
-def test_schedule_print_shows_the_job_even_if_no_scheduler_is_available(
+def test_schedule_dry_run_shows_the_job_even_if_no_scheduler_is_available(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
     for tool in ("systemctl", "crontab"):
         tools.uninstall(tool)
-    assert "[Timer]" in peer("config", "schedule", "print").stdout
-    assert "--spread" in peer("config", "schedule", "print", "--scheduler", "cron").stdout
+    assert "[Timer]" in peer("config", "schedule", "install", "--dry-run").stdout
     stderr = peer("config", "schedule", "install", code=1).stderr
     assert "systemctl" in stderr
     assert "crontab" in stderr

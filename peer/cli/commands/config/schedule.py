@@ -18,7 +18,6 @@ from peer.formatting import output
 from peer.scheduling.install import (
     inspect_schedule,
     install_schedule,
-    preview_schedule,
     remove_schedule,
 )
 from peer.scheduling.plan import SchedulerError
@@ -115,29 +114,6 @@ def remove_job(invocation: Invocation, all_peers: bool, dry_run: bool) -> None:
     """Remove the job and the service; the peer itself is not changed."""
     action = partial(remove_schedule, invocation.home, dry_run=dry_run)
     _run_for_peers(invocation, all_peers, action, _format_removal, output.print_committed)
-
-
-@command.command(
-    "print",
-    short_help="Print the files that `install` would write.",
-    examples=["peer config schedule print", "peer config schedule print --scheduler launchd"],
-)
-@CRON_OPTION
-@SCHEDULER_OPTION
-@DAEMON_OPTION
-@ALL_OPTION
-def print_job(
-    invocation: Invocation,
-    cron: str | None,
-    scheduler: str | None,
-    daemon: bool | None,
-    all_peers: bool,
-) -> None:
-    """Print the files that `install` would write, without changing anything."""
-    action = partial(
-        preview_schedule, invocation.home, cron=cron, scheduler=scheduler, daemon=daemon
-    )
-    _run_for_peers(invocation, all_peers, action, _format_units)
 
 
 def _record_environment(folder: str, identity: Identity) -> None:
@@ -239,9 +215,3 @@ def _format_steps(steps: list[dict[str, str]]) -> Iterator[str]:
         yield output.Verbatim(f"  {action} {output.sanitize_line(step[action])}")
         for text in step.get("text", "").splitlines():
             yield f"    | {output.sanitize_text(text)}"
-
-
-def _format_units(value: dict[str, Any]) -> Iterator[str]:
-    for path, text in value["units"].items():
-        yield output.Verbatim(f"# {output.sanitize_line(path)}")
-        yield output.Verbatim(output.sanitize_text(text))
