@@ -22,9 +22,6 @@ from peer.cli.options import make_common_options, make_help_option, make_version
 from peer.formatting.output import format_examples
 from soma_protocol.errors import UsageError
 
-if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
-
 # The summary of each command, by section of `peer help --all`.
 COMMANDS = {
     "Setup": {
@@ -111,7 +108,7 @@ COMMAND_SUGGESTIONS = {
 
 
 class RootGroup(click.Group):
-    """The top-level `peer` group. Its help and shell completion import no command."""
+    """The top-level `peer` group. Its help imports no command."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the names of all commands, in the order of the help sections."""
@@ -156,17 +153,6 @@ class RootGroup(click.Group):
     def _list_subcommands(self, ctx: click.Context, name: str) -> list[str]:
         command = self.get_command(ctx, name)
         return command.list_commands(ctx) if isinstance(command, click.Group) else []
-
-    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Return the visible commands and the options that start with `incomplete`."""
-        from click.shell_completion import CompletionItem
-
-        completions = [
-            CompletionItem(name, help=line)
-            for name, line in _SUMMARIES.items()
-            if name.startswith(incomplete)
-        ]
-        return completions + click.Command.shell_complete(self, ctx, incomplete)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the command list before the options, because most users look for a command."""

@@ -71,7 +71,7 @@ def reason_option(
 
     def check(ctx: click.Context, param: click.Parameter, value: str | None) -> str:
         reason = _resolve_text(ctx, param, value)
-        if reason is None and required and not ctx.resilient_parsing:
+        if reason is None and required:
             raise UsageError("a reason is required; use --reason TEXT or --file F")
         return reason or ""
 
@@ -93,7 +93,7 @@ def _file_option(label: str) -> Callable[[C], C]:
 def _resolve_text(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
     """Return the text from the argument, from `--file` or from stdin."""
     file = ctx.meta.get(_FILE_KEY)
-    if ctx.resilient_parsing or (file is None and value != "-"):
+    if file is None and value != "-":
         return value
     if file is not None and value is not None:
         raise UsageError("both a text and --file were given; use only one")

@@ -77,14 +77,9 @@ def _run_and_report_errors(cli: click.Command, args: list[str]) -> int:
 
 
 def _invoke_command(cli: click.Command, args: list[str]) -> int:
-    """Answer a shell completion request, or parse the arguments and invoke the command."""
+    """Parse the arguments and invoke the command."""
     program = os.path.basename(sys.argv[0]).removesuffix(".exe")
     program = program if program in ("peer", "soma-peer") else "peer"
-    variable = f"_{program.replace('-', '_').upper()}_COMPLETE"
-    if variable in os.environ:
-        from click.shell_completion import shell_complete
-
-        return shell_complete(cli, {}, program, variable, os.environ[variable])
     _warn_about_mistyped_variables()
     # Click detects a terminal by itself, but does not honour NO_COLOR everywhere.
     no_colour = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb"

@@ -5,14 +5,10 @@ from __future__ import annotations
 import importlib
 import os
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import click
 
 from peer.cli.options import PeerCommand
-
-if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
 
 
 def find_command_words(args: Sequence[str]) -> list[int]:
@@ -76,8 +72,7 @@ class PackageGroup(PeerGroup):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, inserting the default subcommand if they name none."""
         word = next((args[index] for index in find_command_words(args)), None)
-        # During shell completion, the missing word may be the one that is being typed.
-        is_omitted = not ctx.resilient_parsing if word is None else word.startswith("-")
+        is_omitted = word is None or word.startswith("-")
         if self._default_takes_arguments and word is not None and not is_omitted:
             is_omitted = self.get_command(ctx, word) is None
         if self._default and is_omitted and word not in ("-h", "--help", "--"):
@@ -93,13 +88,6 @@ class PackageGroup(PeerGroup):
         """Import and return a subcommand, or return None if it does not exist."""
         self._import_until(cmd_name)
         return self.commands.get(cmd_name)
-
-    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Complete the name of a subcommand, or an option of the default one."""
-        if self._default and incomplete.startswith("-"):
-            self._import_until(self._default)
-            return self.commands[self._default].shell_complete(ctx, incomplete)
-        return super().shell_complete(ctx, incomplete)
 
     def _import_until(self, name: str | None) -> None:
         """Import modules until one has added the subcommand `name`, starting with its namesake."""

@@ -36,7 +36,7 @@ _AGENT_COMMANDS = {
     "charter goal": "list",
     "charter value": "list",
     "charter vote": "cast list propose",
-    "config": "completion schedule",
+    "config": "schedule",
     "config schedule": "show",
     "handoff": "start",
     "knowledge": "add ask digest dispute endorse experts export feed graph imports index list"
@@ -99,7 +99,7 @@ def _make_exit_option(
     """Create a flag that prints a text and exits."""
 
     def show(ctx: click.Context, option: click.Parameter, value: object) -> None:
-        if value and not ctx.resilient_parsing:
+        if value:
             click.echo(get_text(ctx), color=ctx.color)
             ctx.exit()
 

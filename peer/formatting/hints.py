@@ -46,7 +46,6 @@ _PEERLESS_COMMANDS = (
     "help",
     "demo",
     "simulate",
-    "config completion",
 )
 
 

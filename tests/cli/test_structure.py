@@ -321,48 +321,6 @@ def test_command_succeeds_with_closed_stdout(peer: PeerCli) -> None:
     assert (process.returncode, process.stderr) == (0, "")
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_completion_script_is_printed_for_each_shell(peer: PeerCli, shell: str) -> None:
-    script = peer("config", "completion", shell).stdout
-    assert "_PEER_COMPLETE" in script
-    assert peer("config", "completion", shell, "--json").json == {
-        "shell": shell,
-        "script": script[:-1],
-    }
-
-
-@pytest.mark.parametrize(
-    ("line", "position", "expected"),
-    [
-        ("peer in", 1, "inbox"),
-        ("peer network c", 2, "create"),
-        ("peer send --rep", 2, "--reply-to"),
-        ("peer config completion z", 3, "zsh"),
-        ("peer send --kind q", 3, "question"),
-    ],
-)
-def test_shell_completion_offers_matching_prefix(
-    peer: PeerCli, line: str, position: int, expected: str
-) -> None:
-    env = {"_PEER_COMPLETE": "bash_complete", "COMP_WORDS": line, "COMP_CWORD": str(position)}
-    assert expected in peer.run([], env=env).stdout
-
-
-@pytest.mark.integration
-def test_shell_completion_imports_no_command(peer: PeerCli) -> None:
-    peer.env.update({"_PEER_COMPLETE": "bash_complete", "COMP_WORDS": "peer ", "COMP_CWORD": "1"})
-    try:
-        loaded = list_imports(peer)
-    finally:
-        peer.env.clear()
-    assert not {name for name in loaded if name.startswith("peer.cli.")} - {
-        "peer.cli.options",
-        "peer.formatting.output",
-        "peer.cli.errors",
-    }
-
-
 def test_main_returns_exit_code_when_called_in_process(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
