@@ -227,18 +227,6 @@ class InboxApi(PeerBase):
             self.local, self.home.messages.get(self.message(id).id), os.path.abspath(folder), name
         )
 
-    def search(self, query: str, *, author: str | None = None, limit: int = 20) -> list[Message]:
-        """Search messages and published items by full text, best match first.
-
-        Args:
-            query: Words that must all occur in an item, each as the prefix of a word.
-            author: Search only this peer's items.
-            limit: The maximum number of results.
-        """
-        return self.filter_readable(
-            self._mailbox().search(query, author, 0, limit, lambda done, total, label: None)
-        )
-
     def thread(self, id: str) -> list[Message]:
         """Return all messages in the conversation that contains item `id`, oldest first.
 

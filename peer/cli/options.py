@@ -42,7 +42,7 @@ _AGENT_COMMANDS = {
     "knowledge": "add ask digest dispute endorse experts export feed graph imports index list"
     " retract search show",
     "member": "list reputation show",
-    "message": "alert cancel erase outbox reply save search show thread trace",
+    "message": "alert cancel erase outbox reply save show thread trace",
     "network": "clusters link show",
     "network link": "list",
     "squad": "list skill",

@@ -8,7 +8,6 @@ Peers in the local cluster are shown by short name, others by full address.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from peer.core.effective_documents import load_effective_roster
@@ -53,8 +52,6 @@ _OPTIONAL_BODY_FIELDS = (
     "roster",
     "squad",
 )
-
-Progress = Callable[[int, int, str], None]
 
 
 @record
@@ -231,35 +228,6 @@ class Mailbox:
 
         squads = load_own_squads(self.home, self.identity)
         return [message for message in messages if required.get(message.id, set()).issubset(squads)]
-
-    def search(
-        self, query: str, author: str | None, since_ms: int, max_items: int, progress: Progress
-    ) -> list[Message]:
-        """Find the messages that contain all query words, best match first, each with a `snippet`.
-
-        Args:
-            query: The words to search for.
-            author: If set, the only sender to include.
-            since_ms: The earliest arrival time to include.
-            max_items: The maximum number of results.
-            progress: Receives (done, total, label) while the index is updated.
-
-        Raises:
-            UsageError: The query has no words.
-        """
-        from peer.storage.tokenizer import make_snippet, tokenize_query
-
-        query_words = tokenize_query(query)
-        index = self.home.mail_index
-        index.update(progress)
-        address = author and to_full_address(author, self.identity.cluster)
-        row_ids = index.search(query_words, author=address, since_ms=since_ms, max_hits=max_items)
-        hits = self._exclude_other_squads(
-            self.to_messages(self.home.messages.get_by_row_ids(row_ids))
-        )
-        return [
-            message.with_fields(snippet=make_snippet(message.text, query_words)) for message in hits
-        ]
 
     def to_messages(self, stored_messages: list[StoredMessage]) -> list[Message]:
         """Convert stored messages to their display form."""

@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from peer.storage.mail.attachments import AttachmentStore
     from peer.storage.mail.erasures import ErasureStore
     from peer.storage.mail.expiry import ExpiryStore
-    from peer.storage.mail.index import MailIndex
     from peer.storage.mail.lasting import LastingStore
     from peer.storage.mail.message_events import MessageEventStore
     from peer.storage.mail.messages import MessageStore
@@ -121,7 +120,6 @@ class Home:
     knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore("knowledge.index", "KnowledgeIndex")
     lesson_cues: _LazyStore[LessonCueStore] = _LazyStore("knowledge.lesson_cues", "LessonCueStore")
     lessons: _LazyStore[LessonStore] = _LazyStore("tasks.lessons", "LessonStore")
-    mail_index: _LazyStore[MailIndex] = _LazyStore("mail.index", "MailIndex")
     message_events: _LazyStore[MessageEventStore] = _LazyStore(
         "mail.message_events", "MessageEventStore"
     )

@@ -6,34 +6,15 @@ A query is plain words, never a query language. The words of the knowledge index
 
 from __future__ import annotations
 
-import re
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from functools import lru_cache
 from typing import Any
 
-from soma_protocol.errors import UsageError
-
 MAX_QUERY_WORDS = 32
 MAX_QUERY_CHARS = 1_000
 STEMMING_TOKENIZER = "porter unicode61 remove_diacritics 2"
-_SNIPPET_CHARS = 160
-_LEADING_CHARS = 40
-
-
-def tokenize_query(text: str) -> list[str]:
-    """Split a search query into words.
-
-    Raises:
-        UsageError: The query has no words or is too long.
-    """
-    words = [word for word in re.findall(r"\w+", text) if any(char.isalnum() for char in word)]
-    if not words:
-        raise UsageError("the search query has no words; use letters or digits")
-    if len(words) > MAX_QUERY_WORDS or len(text) > MAX_QUERY_CHARS:
-        raise UsageError(f"the search query is too long; use at most {MAX_QUERY_WORDS} words")
-    return words
 
 
 def stem_words(words: Iterable[str]) -> dict[str, str]:
@@ -55,15 +36,6 @@ def _compute_stems(distinct: tuple[str, ...]) -> dict[str, str]:
         for position, stem in connection.execute("SELECT doc, term FROM stem"):
             stems[position] += stem
     return {word: stem or word for word, stem in zip(distinct, stems, strict=True)}
-
-
-def make_snippet(text: str, words: list[str]) -> str:
-    """Return a one-line excerpt of a text around the first literal match of any word."""
-    line = " ".join(text.split())
-    offsets = [line.casefold().find(word.casefold()) for word in words]
-    start = max(min((offset for offset in offsets if offset >= 0), default=0) - _LEADING_CHARS, 0)
-    excerpt = line[start : start + _SNIPPET_CHARS]
-    return f"{'… ' if start else ''}{excerpt}{' …' if start + _SNIPPET_CHARS < len(line) else ''}"
 
 
 def extract_body_text(body: Any) -> str:

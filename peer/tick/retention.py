@@ -87,14 +87,12 @@ def _prune_home(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
     # Deferred, because only one tick a day needs these modules.
     from peer.delivery.download import delete_orphaned_blobs
     from peer.sessions.registry import prune_sessions
-    from peer.storage.mail.index import prune_index
 
     with peer.home.transaction():
         retention.record_day(day, ITEM_DAYS + 1)
         retention.prune_received_pages(MAX_TRACKED_PAGES, day - FEED_PAGE_DAYS)
         peer.home.knowledge.prune(day - ITEM_DAYS)
         unread = retention.prune_items(retention.get_cutoff(day - ITEM_DAYS))
-        prune_index(peer.home.db)
         peer.home.relays.requeue_rejected()
         peer.home.erasures.prune(day - ITEM_DAYS - FEED_PAGE_DAYS, peer.address)
         now_ms = peer.clock.wall_ms()

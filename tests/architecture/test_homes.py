@@ -26,7 +26,6 @@ EXEMPT = (
     "simulation/bugs/",
     "crash/planted_bugs.py",
     "knowledge/test_full_text_search.py",
-    "storage/test_mail_index.py",
     "storage/test_schema.py",
     "storage/test_paths.py",
     "storage/test_quarantine_limits.py",

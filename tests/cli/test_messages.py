@@ -103,29 +103,6 @@ def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     assert peer("message", "erase", "--as", "core", third, "--json").json["share"] == "queued"
 
 
-@pytest.mark.integration
-def test_search_matches_word_prefixes_without_marking_read(peer: PeerCli) -> None:
-    peer("send", "--as", "core", "scout", "copper conducts\nheat")
-    peer("send", "--as", "scout", "core", "so does tin")
-    peer.tick_all(2)
-    (row,) = peer("message", "search", "copper", "heat", "--as", "scout", "--json").json
-    assert (row["from"], row["snippet"]) == ("core", "copper conducts heat")
-    assert row["text"] == "copper conducts\nheat"
-    (sent,) = peer(
-        "message", "search", "tin", "--from", "scout", "--since", "1d", "--as", "scout", "--json"
-    ).json
-    assert sent["to"] == "core"
-    assert "copper conducts heat" in peer("message", "search", "copp", "--as", "core").stdout
-    assert peer("message", "search", "zinc", "--as", "core", "--json").json == []
-    for query in ('"', "🙂", "", "x " * 40):
-        peer("message", "search", query, "--as", "core", code=2)
-    for query in ('a" OR "b', "NEAR(", "text:copper", "é*"):
-        peer("message", "search", query, "--as", "core")
-    peer("message", "search", "--as", "core", code=2)
-    (row,) = peer("inbox", "--as", "scout", "--json").json
-    assert row["read"] is False
-
-
 def test_inbox_lists_urgent_messages_first(peer: PeerCli) -> None:
     peer("send", "--as", "core", "scout", "whenever", "--priority", "4")
     peer("send", "--as", "core", "scout", "at once", "--priority", "0")
@@ -149,7 +126,6 @@ def test_message_text_is_wrapped_and_escaped_on_terminal(peer: PeerCli) -> None:
         ["message", "show", id],
         ["inbox", "--all"],
         ["message", "thread", id],
-        ["message", "search", "電池"],
     ):
         screen = run_on_terminal(peer, [*args, "--as", "scout"], columns=60)
         assert "\x1b[31m" not in screen

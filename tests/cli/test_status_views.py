@@ -316,7 +316,6 @@ def test_commands_report_a_cancelled_message_differently_from_an_unknown_id(peer
     assert "peer inbox --all" in peer("message", "trace", "zzzzzz", "--as", "core", code=3).stderr
     peer("tick", "--as", "core")
     assert peer("message", "outbox", "--as", "core", "--json").json == []
-    assert "hello" not in peer("message", "search", "hello", "--as", "core").stdout
 
 
 def test_trace_rejects_receipt_signed_with_wrong_key(peer: PeerCli) -> None:

@@ -25,7 +25,6 @@ READ_COMMANDS = (
     "status attention --as core",
     "message quarantine list --as core",
     "knowledge search --as core known",
-    "message search --as core known",
     "agent briefing --as core",
     "network show --as core",
 )
@@ -114,7 +113,7 @@ def test_read_commands_work_on_a_read_only_home(peer: PeerCli) -> None:
     _make_read_only(peer.home)
     for command in READ_COMMANDS:
         peer(*command.split())
-    assert "known to all" in peer("message", "search", "--as", "core", "known").stdout
+    assert "known to all" in peer("inbox", "--as", "core").stdout
     assert "paused: the disk is read-only" in peer("status", "--as", "core").stdout
     result = peer("inbox", "--as", "core", "--mark-read", code=1)
     assert "known to all" in result.stdout

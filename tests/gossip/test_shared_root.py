@@ -86,7 +86,6 @@ def test_same_name_in_another_cluster_does_not_resolve_to_local_member(
     door("tick")
     for author, count in (("gate", 1), ("gate@eu", 1), ("gate@lab", 0)):
         assert len(door("knowledge", "feed", author, "--json").json) == count
-        assert len(door("message", "search", "copper", "--from", author, "--json").json) == count
         assert (
             len(door("knowledge", "search", "copper", "--from", author, "--json").json["hits"])
             == count

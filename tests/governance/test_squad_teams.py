@@ -75,7 +75,6 @@ def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) ->
         ("knowledge", "search", "glaze", "--keywords-only"),
         ("knowledge", "search", "--since", "1d", "--keywords-only"),
         ("knowledge", "list", "kiln"),
-        ("message", "search", "glaze"),
         (
             "knowledge",
             "feed",

@@ -104,7 +104,6 @@ def test_erased_text_remains_in_no_file_of_any_home(tmp_path: Path) -> None:
     peer.tick_all(2)
     for name in NAMES:
         assert "xyzzyfoo" in peer("knowledge", "search", "mat", "--as", name).stdout
-        peer("message", "search", "mat", "--as", name)
     peer("message", "erase", output.split()[0], "--as", "scout")
     peer.tick_all(3)
     for name in NAMES:

@@ -115,7 +115,6 @@ def test_no_command_shows_an_agent_the_text_of_a_guest(
         f"message show {message_id}",
         "inbox --all",
         f"message thread {message_id}",
-        "message search billing",
         "knowledge search billing",
         "knowledge feed",
         f"knowledge show {insight_id}",

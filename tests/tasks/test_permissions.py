@@ -108,7 +108,6 @@ def test_agent_of_another_peers_task_cannot_read_or_send_messages(user_home: Use
     _, env = user_home.start_task(submitter="kay@lab")
     for argv in (
         ("inbox",),
-        ("message", "search", "password"),
         ("send", "kay", "copper"),
         ("knowledge", "search", "copper"),
         ("knowledge", "add", "copper"),

@@ -55,7 +55,6 @@ def test_turn_cannot_read_the_reply_of_a_guest_that_it_has_asked(laptop: Machine
         ["inbox"],
         ["message", "thread", question_id],
         ["message", "trace", question_id],
-        ["message", "search", "Inject"],
     ):
         assert "Injected" not in str(laptop(*command, "--json", env=as_agent).json)
     assert len(laptop("inbox", "--json", "--as", "asker").json) == 1

@@ -115,7 +115,7 @@ class ErasureStore(Store):
             is None
         ):
             return
-        if self._db.purge_deleted(("knowledge_fts", "mail_fts", "private_record_fts")):
+        if self._db.purge_deleted(("knowledge_fts", "private_record_fts")):
             with self._db.transaction(durable=False):
                 self._db.write(
                     "DELETE FROM key_value WHERE name = ?", state_keys.PURGE_PENDING.name
@@ -125,7 +125,6 @@ class ErasureStore(Store):
         """Remove a published item's content from every table. An opinion keeps its effect."""
         from peer.storage.knowledge import relays
         from peer.storage.knowledge.graph import KnowledgeStore
-        from peer.storage.mail.index import remove_from_index
 
         was_known = KnowledgeStore(self._db).erase(author, item_id, strip_content)
         row = self._db.read_one(
@@ -153,7 +152,6 @@ class ErasureStore(Store):
             "UPDATE task SET text = '', result = NULL, result_metadata = '{}' WHERE cause = ?",
             item_id,
         )
-        remove_from_index(self._db, row_id)
 
     def _delete_private_records(self, item_id: str) -> None:
         from peer.storage.tasks.private_records import PrivateRecordStore

@@ -319,7 +319,6 @@ class RetentionStore(Store):
             Whether there was such an item.
         """
         from peer.storage.knowledge import graph
-        from peer.storage.mail.index import remove_from_index
 
         row = self._db.read_one(
             "SELECT row_id, data FROM item WHERE id = ? AND is_local = 1"
@@ -337,7 +336,6 @@ class RetentionStore(Store):
             strip_content(data),
             row_id,
         )
-        remove_from_index(self._db, row_id)
         graph.remove_node(self._db, item_id)
         return True
 
