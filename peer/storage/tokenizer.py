@@ -1,4 +1,4 @@
-"""Split search queries into words, and extract searchable text, for both full-text indexes.
+"""Stem the words of search queries, and extract searchable text, for the full-text indexes.
 
 A query is plain words, never a query language. The words of the knowledge index are defined in
 `soma_protocol.words`.

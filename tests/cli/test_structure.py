@@ -1,4 +1,4 @@
-"""The command line as a whole: help, start-up imports, colour and shell completion."""
+"""The command line as a whole: help, start-up imports and colour."""
 
 from __future__ import annotations
 
