@@ -81,9 +81,7 @@ def _list_target_settings(peer: LocalPeer) -> tuple[str, ...]:
 
 
 def _summarize_home(peer: LocalPeer) -> str:
-    targets = zlib.crc32(
-        ascii((*_list_target_settings(peer), *peer.settings.repositories)).encode()
-    )
+    targets = zlib.crc32(ascii(_list_target_settings(peer)).encode())
     updates = peer.home.state.get(state_keys.NOTIFIER_UPDATES)
     alerts = sum(peer.home.agent_sessions.list_alert_times(peer.clock.wall_ms()))
     return f"{targets} {updates} {alerts} {statistics.summarize_pending_actions(peer.home.db)}"

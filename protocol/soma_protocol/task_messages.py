@@ -151,7 +151,6 @@ class SharedOrigin:
         is_repair: Whether the task repairs a check that fails on the submitter's commit.
         is_handoff: Whether the task continues an interactive session. It always runs in the
             sandbox, and its input files may include the session's conversation.
-        from_chat: Whether the bot's `/do` started the task, so that it always runs in the sandbox.
         review_of: The task whose result this one reviews. Only a coordinator sets it.
         review_cost: The cost of the reviews under earlier coordinators, in millionths of a dollar.
         succession: The peers that may coordinate the task without another word from the submitter.
@@ -168,7 +167,6 @@ class SharedOrigin:
     forge: ForgeOrigin | None = None
     is_repair: bool = False
     is_handoff: bool = False
-    from_chat: bool = False
     review_of: ItemId | Unset = ""
     review_cost: Counter = 0
     succession: Succession | None = None

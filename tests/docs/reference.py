@@ -56,8 +56,7 @@ default. `peer config show` lists the source of each value. An unknown name or a
 never ignored: it stops a tick with exit code 2.
 
 The settings `providers.NAME.*`, whose names you choose, are described in
-[Use a model API or a local model](../guides/engines.md#use-a-model-api-or-a-local-model), and
-`repositories.NAME` in [Get notified](../guides/notifications.md#change-code-from-the-chat).
+[Use a model API or a local model](../guides/engines.md#use-a-model-api-or-a-local-model).
 
 | setting | default | description | environment variable |
 |---|---|---|---|

@@ -1,4 +1,4 @@
-"""The bot starts, lists, tails and returns tasks once, whether the laptop kay is on or off."""
+"""The bot lists, tails and returns tasks once, whether the laptop kay is on or off."""
 
 from __future__ import annotations
 
@@ -6,25 +6,20 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.config.settings import load_settings
 from peer.core.config.settings_editor import save_setting
 from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import LOG, get_task_dir
-from peer.integrations.notifications import machine_commands, replies, telegram
-from peer.integrations.notifications.sync import sync_notifications
-from peer.storage.tasks.options import TaskOrigin
+from peer.integrations.notifications import replies
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch import launcher
 from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.policy import confinement
 from peer.tasks.transfer import attempt_logs
 from peer.tasks.transfer.live_output import OutputSender
 from peer.tasks.transfer.publish import publish_records
 from peer.worker.loop import run_slot
-from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.agents.sessions import SessionOpener, open_session
-from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, repo, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, repo, shop
 from tests.support.tasks.network import STUB_ENGINE_SETTINGS
 from tests.support.tasks.night import ALL, SERVERS, Night, night
 
@@ -50,48 +45,6 @@ def disks(bot: Night, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         chat = {"telegram.chat": "42", "telegram.url": bot.url} if name == "kay" else {}
         for key, value in (STUB_ENGINE_SETTINGS | {"work.sandbox": "off"} | chat).items():
             save_setting(str(tmp_path / name), key, value)
-
-
-def register(bot: Night, repo: Path) -> None:
-    for name in ALL:
-        bot[name].settings = replace(bot[name].settings, repositories={"shop": str(repo)})
-
-
-def list_submitted(bot: Night) -> list[tuple[str, Task]]:
-    tasks = [(name, task) for name in ALL for task in machine_commands.list_chat_tasks(bot[name])]
-    return [(name, task) for name, task in tasks if task.is_own]
-
-
-@pytest.mark.usefixtures("disks")
-def test_do_sends_a_sandboxed_agent_task_to_the_usual_machines(bot: Night, repo: Path) -> None:
-    """HANDOFF-50."""
-    register(bot, repo)
-    for target in (repo, "other", f"kay/{repo}", "nobody/shop", "shop"):
-        bot.reply(f"/do {target} echo the price")
-    bot.run(*ALL[::-1])
-    [(submitter, task)] = list_submitted(bot)
-    assert (submitter, task.method, task.options.repo) == ("kay", "agent", str(repo))
-    assert not confinement.is_trusted(bot["kay"], task)
-    remote = bot.get("scout", task)
-    assert remote.is_coordinated_here
-    assert remote.options.private
-    assert remote.origin.requires_sandbox
-
-
-@pytest.mark.usefixtures("disks")
-@pytest.mark.parametrize("awake", [ALL, SERVERS])
-def test_do_runs_once_on_the_named_machine(bot: Night, repo: Path, awake: tuple[str, ...]) -> None:
-    """HANDOFF-51."""
-    register(bot, repo)
-    bot.reply("/do scout/shop fix the price")
-    with pytest.MonkeyPatch.context() as patch:  # As if it were killed after the submission.
-        patch.setattr(telegram, "_mark_seen", lambda *_: None)
-        bot.run(*awake, minutes=1)
-    [(submitter, task)] = list_submitted(bot)
-    bot.reply(f"/tell {task.id[:8]} in cents")
-    bot.run(*ALL)
-    assert (submitter, len(list_submitted(bot))) == ("scout", 1)
-    assert bot.list_notes("scout", task) == ["in cents"]
 
 
 @pytest.mark.parametrize("awake", [ALL, SERVERS])
@@ -170,29 +123,3 @@ def test_tail_shows_a_running_remote_attempt_once(bot: Night, awake: tuple[str, 
     bot.run(*ALL)
     assert senders == bot.list_senders("first coat") == [awake[0]]
     assert not bot.list_senders("aB3d")
-
-
-def test_only_a_repository_can_be_registered(shop: RepositoryPeer, tmp_path: Path) -> None:
-    for path, code in ((shop.repo, 0), (tmp_path / "absent", 2)):
-        result = shop.cli.run(["config", "set", "repositories.shop", str(path), "--as", "core"])
-        assert result.exit_code == code
-
-
-def test_do_changes_the_repository_and_reports_to_the_chat(
-    night: Night, shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(TaskOrigin, "requires_sandbox", False)
-    monkeypatch.setattr(launcher, "_is_worker_needed", lambda peer: False)
-    folder = str(shop.peer.folder)
-    chat = {"telegram.chat": "42", "telegram.url": night.url}
-    for key, value in (chat | {"repositories.shop": str(shop.repo), "work.normal": "hand"}).items():
-        save_setting(folder, key, value)
-    shop.peer.settings = load_settings(folder, {})
-    night.reply("/do shop fix the price")
-    sync_notifications(shop.peer)
-    [task] = machine_commands.list_chat_tasks(shop.peer)
-    shop.run_until_idle(f"echo right > price.txt; {FINISH}")
-    sync_notifications(shop.peer)
-    assert shop.reload(task).state == "done"
-    assert shop.read_branch_file(task, "price.txt") == "right"
-    assert len(night.list_senders(f"{task.id[:8]} is done")) == 1

@@ -123,12 +123,6 @@ check_variable_names = _words_matching(
 )
 
 
-def check_repository_path(value: str) -> None:
-    """Accept one path that does not depend on the current directory."""
-    if not os.path.isabs(os.path.expanduser(value)):
-        raise ValueError("use an absolute path")
-
-
 def check_required_command(value: str) -> None:
     """Accept a command that is not empty."""
     check_command(value)

@@ -28,7 +28,6 @@ from peer.core.config.setting_checks import (
     check_labels,
     check_postgres_url,
     check_price,
-    check_repository_path,
     check_required_command,
     check_time_zone,
     check_url,
@@ -81,9 +80,6 @@ CUSTOM_SECTIONS = {
         "",
         "command that starts an agent which speaks the Agent Client Protocol on stdin and stdout",
         check_required_command,
-    ),
-    "repositories": define_setting(
-        "", "path of a repository in which the Telegram bot may start tasks", check_repository_path
     ),
 }
 _PROVIDERS = "providers"  # This section has a table for each name that the user chooses.
@@ -392,7 +388,6 @@ class Settings:
         engines: The commands of user-defined agent engines, by name.
         providers: The model APIs besides `api`, by name.
         acp: The commands of user-defined agents that speak the Agent Client Protocol, by name.
-        repositories: The paths in which the Telegram bot may start tasks, by name.
     """
 
     schedule: ScheduleSettings = ScheduleSettings()
@@ -409,7 +404,6 @@ class Settings:
     engines: Mapping[str, str] = field(default_factory=dict)
     providers: Mapping[str, ProviderSettings] = field(default_factory=dict)
     acp: Mapping[str, str] = field(default_factory=dict)
-    repositories: Mapping[str, str] = field(default_factory=dict)
 
 
 _DEFAULTS = Settings()

@@ -6,7 +6,6 @@ that names one of the user's machines belongs to that machine, and any other to 
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -18,19 +17,17 @@ from peer.governance.squads import list_own_machines
 from peer.mail.replies import send_reply
 from peer.mail.send import Sent, build_message_body, send_items
 from peer.mail.wake_report import explain_sent
-from peer.storage.tasks.options import TaskOptions, TaskOrigin
+from peer.storage.tasks.options import TaskOptions
 from peer.storage.tasks.rows import Task
 from peer.tasks.lifecycle.evidence import qualify_state
 from peer.tasks.lifecycle.states import OPEN_STATES
 from peer.tasks.submission import submit
 from peer.tasks.submission.chat_commands import is_acting_notifier
-from peer.tasks.submission.prepare import PreparedTasks, prepare_tasks
+from peer.tasks.submission.prepare import prepare_tasks
 from peer.tasks.submission.request import NewTask
 from peer.tick.agents import tick_unattended_agents
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, ShareError
-from soma_protocol.records import replace
-from soma_protocol.tasks import AGENT
 
 LABEL = "telegram"
 _MAX_LISTED_TASKS = 20
@@ -39,7 +36,7 @@ _MAX_LISTED_TASKS = 20
 def find_named_machine(peer: LocalPeer, text: str) -> str:
     """Return the name of the user's machine to which a chat message is addressed, or ""."""
     match text.split(maxsplit=2):
-        case ["/do" | "/send", target, _] if "/" in target:
+        case ["/send", target, _] if "/" in target:
             name = target.partition("/")[0]
         case ["/tasks", target]:
             name = target
@@ -51,42 +48,9 @@ def find_named_machine(peer: LocalPeer, text: str) -> str:
 def start_plain_task(peer: LocalPeer, text: str, key: str) -> str:
     """Add a local task without a repository once for each key, and return the reply."""
     request = NewTask(text, options=TaskOptions(labels=(LABEL,), private=True))
-    return _submit_task(peer, prepare_tasks(peer, request, "chat", key=key))
-
-
-def start_repository_task(peer: LocalPeer, name: str, text: str, key: str) -> str:
-    """Add a sandboxed agent task in a registered repository, and return the reply.
-
-    Args:
-        peer: The local peer, which becomes the submitter.
-        name: A key of the settings section `repositories`, optionally after `MACHINE/`.
-        text: The task description.
-        key: The idempotency key.
-
-    Raises:
-        SomaError: The name is not registered, or the task is refused.
-    """
-    repositories = peer.settings.repositories
-    path = repositories.get(name.removeprefix(f"{peer.name}/").lower())
-    if path is None:
-        known = f"choose from {', '.join(sorted(repositories))}, or " if repositories else ""
-        raise NotFoundError(
-            f"{peer.name} has no repository named {one_line(name, 40)}; {known}register it there "
-            "with `peer config set repositories.NAME PATH`"
-        )
-    request = NewTask(text, AGENT, TaskOptions(labels=(LABEL,), repo=os.path.expanduser(path)))
-    prepared = prepare_tasks(peer, request, "chat", key=key, origin=TaskOrigin(from_chat=True))
-    # This follows the choice of the destination, because a private task would stay here.
-    task = prepared.tasks[""]
-    prepared.tasks[""] = replace(task, options=replace(task.options, private=True))
-    return _submit_task(peer, prepared)
-
-
-def _submit_task(peer: LocalPeer, prepared: PreparedTasks) -> str:
+    prepared = prepare_tasks(peer, request, "chat", key=key)
     [task], _, warnings = submit.submit_tasks(peer, prepared)
-    state = "is queued" + (f" for {runner}" if (runner := prepared.runners.get("")) else "")
-    if task.awaiting_approval:
-        state = "is waiting for a steward's approval"
+    state = "is waiting for a steward's approval" if task.awaiting_approval else "is queued"
     return "\n".join([f"task {task.id[:8]} {state}", *warnings])
 
 

@@ -124,8 +124,7 @@ def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
 def _expects_commands(peer: LocalPeer) -> bool:
     """Return whether this machine has anything that a command in the chat could refer to."""
     return bool(
-        peer.settings.repositories
-        or get_authorization(peer).list_agents()
+        get_authorization(peer).list_agents()
         or peer.home.agent_sessions.list_open()
         or machine_commands.list_chat_tasks(peer)
     )

@@ -62,7 +62,7 @@ def _is_followed(peer: LocalPeer, task: Task) -> bool:
 
 
 def _list_senders(peer: LocalPeer, task: Task) -> tuple[str, ...]:
-    if not (task.options.is_remote or task.origin.from_chat) or is_unaccepted(task):
+    if not task.options.is_remote or is_unaccepted(task):
         return ()
     return task.coordinator or peer.address, task.submitter or peer.address
 
@@ -96,7 +96,7 @@ def _list_finished_work(peer: LocalPeer) -> Iterator[Notification]:
         (task.plan or task.id, task.allowance_holder): task
         for task in store.list_recent(peer.clock.wall_ms() - DAY_MS)
         if task.state == "done" and not task.is_merged and task.method != PLAN
-        if task.plan or task.options.is_remote or task.origin.is_handoff or task.origin.from_chat
+        if task.plan or task.options.is_remote or task.origin.is_handoff
         if _is_followed(peer, task)
         if not (task.origin.review_of or task.origin.is_repair)
     }

@@ -49,7 +49,6 @@ _SPLIT_UNITS = 4_096
 _MAX_PART_GAP_S = 5
 _PART_WAIT_MS = 2_000
 _HOLD_MS = HOUR_MS  # The time for which a command is left for another of the user's machines.
-_CONSUMER_WAIT_MS = 2 * 60_000  # A consumer that is on has read a message by then.
 _REMEDY = "check telegram.token and telegram.chat with `peer config show`"
 # The command that a reply to the bot stands for. Only a tag at the very start of a message counts,
 # because untrusted text may follow it.
@@ -59,7 +58,6 @@ _COMMAND = re.compile(
 )
 _HELP = """Send any text to run it as a task.
 /ask AGENT TEXT writes to an agent; reply to its answer to continue
-/do REPOSITORY TEXT starts a task in a registered repository
 /tasks lists open and recent tasks
 /tail ID shows a task's latest output
 /report summarizes the last 24 hours
@@ -201,23 +199,12 @@ def _inspect_updates(
 
 def _describe_wait(peer: LocalPeer, entry: _Input) -> str:
     """Return a notifier's reply to a command that the user may expect it to apply, or ""."""
-    text = entry.command + entry.text
-    command = replies.parse_command(text)
-    if command and (task := replies.find_task(peer, command)):
-        if replies.needs_submitter(task, command):
-            name = peer.short_name(task.submitter)
-            return f"only {name} can return task {task.id[:8]}; it replies when it has done so"
-        return ""
-    is_overdue = peer.clock.wall_ms() - entry.date_s * 1_000 >= _CONSUMER_WAIT_MS
-    if not (is_overdue and text.startswith("/do ") and peer.settings.repositories):
-        return ""
-    if machine_commands.find_named_machine(peer, text):
-        return ""
-    return (
-        f"If {_summarize_command(text)} has no reply, it starts when the machine with the bot's "
-        f"settings is on. /do {peer.name}/{min(peer.settings.repositories)} TEXT starts a separate "
-        "task now."
-    )
+    command = replies.parse_command(entry.command + entry.text)
+    task = replies.find_task(peer, command) if command else None
+    if command and task and replies.needs_submitter(task, command):
+        name = peer.short_name(task.submitter)
+        return f"only {name} can return task {task.id[:8]}; it replies when it has done so"
+    return ""
 
 
 def _is_for_notifier(peer: LocalPeer, text: str) -> bool:
@@ -344,8 +331,6 @@ def _handle_text(peer: LocalPeer, text: str, key: str, mark_used: Callable[[], N
     """Run a bot command or add a task with an idempotency key, and return the reply."""
     try:
         match text.split(maxsplit=2):
-            case ["/do", name, description]:
-                answer = machine_commands.start_repository_task(peer, name, description, key)
             case ["/tasks"] | ["/tasks", peer.name]:
                 answer = machine_commands.format_task_list(peer)
             case ["/send", session, note]:
@@ -385,7 +370,6 @@ def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> l
         Notification(task.id, replies.format_task(peer, task))
         for task in reversed(recent)
         if task.state == "done" and task.is_own and LABEL in task.options.labels
-        if not task.origin.from_chat  # Its coordinator reports it as finished work.
     ]
     rows = peer.home.messages.list_inbox(include_read=False, limit=1_000)
     for message in Mailbox(peer.home, peer.identity).to_messages(rows):

@@ -123,7 +123,7 @@ class TaskOrigin(SharedOrigin):
     @property
     def requires_sandbox(self) -> bool:
         """Whether no setting or option lets the task's commands run outside the sandbox."""
-        return self.by_agent or self.from_chat or self.is_handoff or self.forge is not None
+        return self.by_agent or self.is_handoff or self.forge is not None
 
     @property
     def is_from_issue(self) -> bool:

@@ -9,7 +9,6 @@ other peer has worked on, is *trusted*:
 | another peer       | `on`          | `no-shell`           | `off`              | refused        |
 | an agent or a task | `on`          | `no-shell`           | ignored            | refused        |
 | a handoff          | `on`          | `no-shell`           | ignored            | refused        |
-| the bot's `/do`    | `on`          | `no-shell`           | ignored            | refused        |
 | text from a forge  | `on`          | `no-shell`           | ignored            | refused        |
 
 If the sandbox stops working although nothing was changed, the user's tasks get `no-shell` too.

@@ -67,7 +67,6 @@ def submit_repair(peer: LocalPeer, paused: Task) -> Task:
     origin = TaskOrigin(
         is_repair=True,
         by_agent=paused.origin.by_agent,
-        from_chat=paused.origin.from_chat,
         account=paused.origin.account,
         forge=paused.origin.forge,
     )

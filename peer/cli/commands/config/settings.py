@@ -17,13 +17,11 @@ from peer.core.config import settings, settings_editor
 from peer.core.config.settings import ResolvedSetting
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
-from peer.git.user_repository import UserRepository
 from peer.scheduling.select import find_installed_scheduler
 from peer.tasks.transfer.notifiers import share_targets
 from soma_protocol.errors import UsageError
 
 MAX_COLUMNS = 80
-_REPOSITORY = "repositories."
 _ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "work.expose_login")
 
 
@@ -66,9 +64,6 @@ def set_setting(
 
     require_user(Caller(), "change settings")
     folder, identity = invocation.identity()
-    if value and name.startswith(_REPOSITORY):
-        value = os.path.abspath(os.path.expanduser(value))
-        UserRepository(value)  # A mistake would otherwise show only when the user is away.
     if value is None:
         path = settings_editor.unset_setting(folder, name)
     elif add:
@@ -106,7 +101,7 @@ def set_setting(
 def _apply_setting(invocation: Invocation, name: str) -> None:
     """Do the part of a setting's change that cannot wait for a tick."""
     # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
-    if name == "telegram.chat" or name.startswith(_REPOSITORY):
+    if name == "telegram.chat":
         record_user_environment(invocation.open_context())
     if name.startswith(("notify.", "telegram.")):
         share_targets(invocation.open_context())
