@@ -499,28 +499,24 @@ class TasksApi(RuntimeApi):
         task = self._submit_command(id, "cancel", reason)
         return self._start_worker_for(self._mark_seen(task))
 
-    def attach_task(
-        self, id: str, *, finish: bool = False, log: Callable[[str], None] = lambda line: None
-    ) -> TaskSummary:
-        """Open the interface of a task's agent in this process's terminal, until the user leaves.
+    def attach_task(self, id: str) -> TaskSummary:
+        """Join the tmux session of a task with the option `terminal`, until the user leaves.
 
         Args:
             id: The task's id or a prefix of it.
-            finish: Submit the task's files as its result when the user quits the interface.
-            log: Receives a line of progress before the interface opens.
 
         Returns:
             The task, which its worker may still be saving or resuming.
 
         Raises:
             NotFoundError: The task is unknown.
-            UsageError: The task cannot be attached to here, or this process has no terminal.
-            HumanNeededError: The caller is an agent, or the peer is halted.
+            UsageError: The task has no tmux session, or this process has no terminal.
+            HumanNeededError: The caller is an agent.
         """
         from peer.tasks.submission.attach import attach_task
 
         task = self.home.tasks.get(id)
-        attach_task(self.local, task, finish=finish, log=log)
+        attach_task(self.local, task)
         return self._start_worker_for(self.home.tasks.get_by_row_id(task.row_id))
 
     def claim_task(self, id: str = "") -> TaskSummary:

@@ -97,8 +97,6 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
     progress = f"{sanitize_line(task.runner)} {activity}" if task.agent else "is running"
     if task.is_claimed_by_user:
         progress = "you are working on this task"
-    elif task.attached:
-        progress = f"you are attached to {sanitize_line(task.runner)} in a terminal"
     elif task.lease_renewed_at:
         progress += f", last heartbeat {format_minute(task.lease_renewed_at)} UTC"
     elif task.runner == task.worker:
@@ -239,8 +237,6 @@ def format_weak_evidence(tasks: Sequence[TaskSummary]) -> Iterator[str]:
 
 def _format_assignee(task: TaskSummary) -> str:
     """Format the agent or peer that runs a task, noting a problem of a local agent."""
-    if task.attached:
-        return f"{task.runner}, attached"
     if task.lifecycle in (*_LIFECYCLE_TEXTS, "paused"):
         return f"{task.runner}, {task.lifecycle}"
     return _format_runner(task)

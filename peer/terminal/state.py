@@ -1,7 +1,6 @@
-"""The files through which a worker, the user's terminal and the task's tools share a terminal run.
+"""The files through which a worker, a tmux session and the task's tools share a terminal run.
 
-All of them are in the task's directory, which no sandbox can see. The user is attached exactly
-while a process holds `ATTACH_LOCK`, so a killed process leaves no state behind.
+All of them are in the task's directory, which no sandbox can see.
 """
 
 from __future__ import annotations
@@ -10,21 +9,9 @@ import os
 
 from peer.catalog import get_program
 from peer.core.local_peer import LocalPeer
-from peer.core.lock import is_held
-from peer.core.task_paths import get_task_dir
-from peer.storage.tasks.rows import Task
 
-ATTACH_LOCK = "attach.lock"
-ATTACH_SOCKET = "attach.sock"  # The viewer in the user's terminal listens here.
 PANE_SOCKET = "pane.sock"  # The viewer in the task's tmux session listens here.
-FINISH_MARKER = "finish-on-exit"  # Exists if the attached user has passed --finish.
-OPEN_ERROR = "interface-error"  # The reason why the worker could not open the interface.
 PENDING_PROMPT = "pending-prompt.md"  # The prompt that the agent has not fetched yet.
-
-
-def is_attached(peer: LocalPeer, task: Task) -> bool:
-    """Return whether `peer task attach` is running for a task."""
-    return peer.folder is not None and is_held(get_task_dir(peer, task.id), ATTACH_LOCK)
 
 
 def has_interface(peer: LocalPeer, engine: str) -> bool:

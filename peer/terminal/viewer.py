@@ -6,8 +6,8 @@ passes through tmux. The worker sends the screen's bytes. The viewer sends JSON 
 (bytes as Latin-1) or `size`; the first line also has the terminal's `variables`. Either side ends
 the run by closing the connection.
 
-`peer task attach` is a viewer, and so is the only pane of a task's tmux session, which runs this
-module in the task's directory.
+The viewer is the only pane of a task's tmux session, which runs this module in the task's
+directory.
 """
 
 from __future__ import annotations

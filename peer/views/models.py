@@ -221,7 +221,6 @@ class TaskSummary(JsonModel):
         waits_for: The ids of its unfinished dependencies, or of those with which it failed.
         awaiting_approval: Whether it is waiting for a steward's approval, here or on its worker.
         terminal: Whether its agent runs in a detached tmux session.
-        attached: Whether the user is in its agent's interface, through `peer task attach`.
         cost: The cost of all attempts, in US dollars.
         details: Details that only `Peer.task` fills in: `options`, `origin`, `attempts`, `check`,
             `notes`, `result_metadata` and the `folder` with its files and log.
@@ -264,7 +263,6 @@ class TaskSummary(JsonModel):
     waits_for: tuple[str, ...]
     awaiting_approval: bool
     terminal: bool
-    attached: bool
     tokens: int
     cost: float
     details: Row

@@ -22,7 +22,6 @@ from peer.tasks.lifecycle.methods import uses_agent
 from peer.tasks.policy.provenance import is_approved
 from peer.tasks.progress.assess import assess_progress
 from peer.tasks.workspace.hints import list_task_hints
-from peer.terminal.state import is_attached
 from peer.views import models
 from peer.views.results import (
     find_holders,
@@ -107,7 +106,6 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         waits_for=tuple(other.id for other in _select_awaited(task, dependencies)),
         awaiting_approval=bool(task.awaiting_approval) or peer.home.tasks.is_held_by_assignee(task),
         terminal=task.options.terminal,
-        attached=task.state == "running" and is_attached(peer, task),
         tokens=sum(run.tokens for run in runs),
         cost=sum(run.micro_usd for run in runs) / 1_000_000,
         details=details or {},

@@ -49,7 +49,7 @@ from peer.views.task_notes import format_note, is_from_submitter
 from peer.worker.attempt import Attempt, follow_output
 from peer.worker.equipment import EquipmentError, install_equipment, list_subagents
 from peer.worker.prompt import build_opening_prompt, build_prompt, join_sections
-from peer.worker.terminal_run import PAUSED, Terminal
+from peer.worker.terminal_run import Terminal
 from peer.worker.tool_insights import TaskInsights
 from peer.worker.tool_servers import open_tool_servers
 from soma_protocol.errors import UsageError
@@ -165,7 +165,7 @@ class _RunSupervisor:
             self._session = f"{choice.name}-{failures}"
         self._state: Lifecycle = "idle"
         self._resumed = previous is not None
-        self._reported_session = self._reserve_reason = ""
+        self._reserve_reason = ""
         self._terminal = Terminal(attempt, choice.name)
         self._insights = TaskInsights(attempt)
         self._permission_answers: dict[str, bool] = {}
@@ -266,24 +266,19 @@ class _RunSupervisor:
         )
 
     def _run_prompt(self, prompt: str) -> AttemptOutcome:
-        """Run a prompt in the background or a terminal, switching as the user steps in and out."""
-        while True:
-            if self._terminal.is_wanted():
-                turn = self._build_turn(prompt)
-                ending = self._terminal.run(turn, self._record_event, self._check_terminal_run)
-                self._resumed = ending.is_resumable
-                self._permission_answers = {}
-                if (outcome := ending.outcome or self._find_submission()) is not None:
-                    return outcome
-                if ending.event.error:
-                    return self._build_outcome("", ending.event)
-                prompt = ending.prompt
-            self._open_tool_calls = 0
-            self._last_output_ms = self._peer.clock.monotonic_ms()
-            if (outcome := self._run_turn(prompt)) is not PAUSED:
+        """Run a prompt in the background, or in a terminal until the user quits its interface."""
+        if self._terminal.is_wanted():
+            turn = self._build_turn(prompt)
+            ending = self._terminal.run(turn, self._record_event, self._check_terminal_run)
+            self._resumed = ending.is_resumable
+            self._permission_answers = {}
+            if (outcome := ending.outcome or self._find_submission()) is not None:
                 return outcome
-            prompt = ""
-            self._resumed = True
+            if ending.event.error:
+                return self._build_outcome("", ending.event)
+            prompt = ending.prompt
+        self._last_output_ms = self._peer.clock.monotonic_ms()
+        return self._run_turn(prompt)
 
     def _check_terminal_run(self) -> AttemptOutcome | None:
         self._start_subtasks()
@@ -314,7 +309,7 @@ class _RunSupervisor:
         interruption = follow_output(
             process,
             lambda line: self._handle_line(process, line),
-            lambda: self._poll(process, turn),
+            lambda: self._poll(process),
         )
         exit_code = process.stop()
         if interruption is not None and interruption is not _TURN_OVER:
@@ -362,7 +357,7 @@ class _RunSupervisor:
         self._scan_output(line)
         self._attempt.write_log(clean_text(line))
 
-    def _poll(self, process: TaskProcess, turn: EngineRequest) -> AttemptOutcome | None:
+    def _poll(self, process: TaskProcess) -> AttemptOutcome | None:
         """Relay notes and enforce limits. Return an outcome or `_TURN_OVER` to stop the process."""
         progress = self._progress
         self._deliver_notes(process)
@@ -376,8 +371,6 @@ class _RunSupervisor:
             return interruption
         if progress.is_exit_expected:
             return _TURN_OVER if progress.is_exit_overdue() else None
-        if self._terminal.should_pause(turn, self._reported_session):
-            return PAUSED
         if (event := progress.find_stalled_retry() or self._find_printed_result()) is not None:
             progress.end_turn(event)
             return _TURN_OVER
@@ -521,7 +514,6 @@ class _RunSupervisor:
                 self._peer.home.tasks.set_run_model(self._run_id, event.model)
         if event.session or event.tokens or event.micro_usd:
             self._session = event.session or self._session
-            self._reported_session = event.session or self._reported_session
             if event.tokens:
                 self._tokens = max(event.tokens - sum(run.tokens for run in self._earlier_runs), 0)
             if event.micro_usd:

@@ -52,7 +52,6 @@ from peer.tasks.workspace.runner import (
     CommandRunner,
 )
 from peer.tasks.workspace.worktree import load_state
-from peer.terminal.state import is_attached
 from peer.worker.open_attempts import record_attempt, record_directory
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
@@ -97,7 +96,6 @@ class Attempt:
         self.remarks: list[str] = []
         self.refusals: list[Refusal] = []
         self.failure: Exception | None = None
-        self._is_attended = False
         self.write_log = log
         self._output_sender = OutputSender(peer, task)
         self._last_check_ms = peer.clock.monotonic_ms()
@@ -278,12 +276,11 @@ class Attempt:
             return AttemptOutcome(error="stopped", is_permanent=True)
         if current.is_stopping:
             return AttemptOutcome(error=current.reason, is_permanent=True)
-        if self.peer.folder and (limit := self.monitor.poll(is_timed=not self._is_attended)):
+        if self.peer.folder and (limit := self.monitor.poll(is_timed=True)):
             return AttemptOutcome(error=limit.message, is_permanent=True)
         elapsed_ms = self.peer.clock.monotonic_ms() - self._last_check_ms
         if elapsed_ms >= _HALT_CHECK_INTERVAL_MS or is_departing(self.peer.folder):
             self._last_check_ms += elapsed_ms
-            self._is_attended = bool(self.peer.folder) and is_attached(self.peer, current)
             start_requested_worker(self.peer)
             fetch_orders(self.peer)
             if reason := find_work_blocker(self.peer) or self._check_lease(elapsed_ms):

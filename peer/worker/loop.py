@@ -68,12 +68,9 @@ from soma_registry.batch import get_batching
 TaskRunner = Callable[[LocalPeer, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
 _WAIT_INTERVAL_MS = 1_000
-_EXTRA_SLOTS = range(10_000, 10_100)  # Far above the setting `work.slots`.
 
 
-def run_worker(
-    peer: LocalPeer, make_runner: Callable[[int], TaskRunner], attached_task_id: str = ""
-) -> int:
+def run_worker(peer: LocalPeer, make_runner: Callable[[int], TaskRunner]) -> int:
     """Run tasks until none can start within the next hour, and return the number of attempts.
 
     The worker keeps the machine awake. If that works, one worker also stays until no task is
@@ -82,7 +79,6 @@ def run_worker(
     Args:
         peer: The local peer.
         make_runner: Returns the function that runs tasks in a given slot.
-        attached_task_id: A task to run first, in an extra slot, because the user is waiting for it.
     """
     inhibitor = SleepInhibitor()
     merge_thread = MergeQueueThread(peer, _dispatch_tasks)
@@ -100,8 +96,7 @@ def run_worker(
         return run_awake
 
     try:
-        count = _run_attached_task(peer, make_awake_runner, attached_task_id)
-        return count + _run_until_idle(peer, make_awake_runner, inhibitor, merge_thread)
+        return _run_until_idle(peer, make_awake_runner, inhibitor, merge_thread)
     finally:
         merge_thread.stop()
         inhibitor.release()
@@ -164,18 +159,7 @@ def _run_in_free_slot(peer: LocalPeer, make_runner: Callable[[int], TaskRunner])
     return None
 
 
-def _run_attached_task(
-    peer: LocalPeer, make_runner: Callable[[int], TaskRunner], task_id: str
-) -> int:
-    for slot in _EXTRA_SLOTS if task_id else ():
-        with lock.try_acquire(peer.folder, slot_lock_name(slot)) as is_locked:
-            # The task of a dead worker keeps its slot until it has been recovered.
-            if is_locked and not peer.home.tasks.list_running(slot):
-                return run_slot(peer, slot, make_runner(slot), task_id)
-    return 0
-
-
-def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") -> int:
+def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
     """Claim and run tasks until none is ready, and return the number of attempts.
 
     A slot is one of the numbered places for running tasks in parallel; it runs one at a time.
@@ -184,18 +168,17 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
         peer: The local peer.
         slot: A slot whose lock this process holds.
         runner: The function that runs one attempt.
-        task_id: If set, only this task is run.
     """
     count = 0
     checked_ms = -_CHECK_INTERVAL_MS
     while True:
         now_ms = peer.clock.monotonic_ms()
         if now_ms - checked_ms >= _CHECK_INTERVAL_MS:
-            if find_work_blocker(peer) or not (task_id or slot in list_worker_slots(peer)):
+            if find_work_blocker(peer) or slot not in list_worker_slots(peer):
                 return count
             submit.enqueue_due_tasks(peer)
             checked_ms = now_ms
-        task = _claim_task(peer, slot, task_id)
+        task = _claim_task(peer, slot)
         if task is None:
             return count
         if uses_agent(peer, task.method):
@@ -220,9 +203,10 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner, task_id: str = "") 
         count += 1
 
 
-def _claim_task(peer: LocalPeer, slot: int, task_id: str) -> Task | None:
+def _claim_task(peer: LocalPeer, slot: int) -> Task | None:
+    task_id = ""
     with peer.home.transaction(durable=False):
-        if not task_id and faults.get_fault(peer):
+        if faults.get_fault(peer):
             peer.home.tasks.promote_due(peer.clock.wall_ms())
             if not (task_id := find_builtin_task(peer)):
                 return None

@@ -1,9 +1,8 @@
-"""Decide when an attempt's agent runs in a terminal, and supervise it there.
+"""Supervise the agent of a task with the option `terminal`, which runs in a tmux session.
 
-The viewer is the user's `peer task attach`, or the pane of a tmux session if the task has the
-option `terminal`. While a user is watching, only a stop, a halt or a budget ends the interface.
-Otherwise it ends once the agent has submitted a result or a question. An idle agent is reminded
-once; if it goes idle again, the task waits for the user with a question.
+While a user is watching, only a stop, a halt, a budget or a limit ends the interface. Otherwise it
+ends once the agent has submitted a result or a question. An idle agent is reminded once; if it goes
+idle again, the task waits for the user with a question.
 """
 
 from __future__ import annotations
@@ -12,7 +11,6 @@ import os
 import socket
 from collections.abc import Callable
 from contextlib import ExitStack
-from pathlib import Path
 from typing import Any
 
 from peer.agents.base.engine import EngineEvent, EngineRequest
@@ -25,19 +23,15 @@ from peer.core.text import one_line
 from peer.sandbox.launch import Launch
 from peer.sandbox.spawn import resolve_launch
 from peer.storage.paths import write_private
-from peer.storage.tasks.rows import NO_METADATA, ResultMetadata, Task
+from peer.storage.tasks.rows import ResultMetadata, Task
 from peer.tasks.lifecycle import transitions
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.terminal.keyboard import REMINDER, Keyboard
 from peer.terminal.relay import Screen, connect_viewer
 from peer.terminal.state import (
-    ATTACH_SOCKET,
-    FINISH_MARKER,
-    OPEN_ERROR,
     PANE_SOCKET,
     PENDING_PROMPT,
     has_interface,
-    is_attached,
     take_pending_prompt,
 )
 from peer.terminal.tmux import TmuxSession
@@ -61,10 +55,7 @@ _CONTINUE = (
     " continue the task with the user's latest instructions."
 )
 _FILES_CHANGED = "This task may have started in a terminal. Check its files before you begin."
-_USER_RESULT = "The user finished this task in a terminal."
 _CLOSED = "its tmux session was closed"
-# Returned by a background turn that was stopped because the user is waiting to step in.
-PAUSED = AttemptOutcome(error="paused")
 
 
 @record(kw_only=True)
@@ -94,24 +85,7 @@ class Terminal:
 
     def is_wanted(self) -> bool:
         """Return whether the next turn belongs in a terminal."""
-        return self._interface is not None and (self._is_detached or self._is_attached())
-
-    def should_pause(self, turn: EngineRequest, reported_session: str) -> bool:
-        """Return whether the user is waiting, and a background turn can be resumed if stopped.
-
-        Args:
-            turn: The running turn.
-            reported_session: The session that the engine has reported since, or "".
-        """
-        listening = os.path.join(self._attempt.folder, ATTACH_SOCKET)
-        if self._interface is None or not os.path.exists(listening):
-            return False
-        if reported_session:
-            turn = replace(turn, session=reported_session, resumed=True)
-        return self._is_attached() and self._interface.has_session(turn)
-
-    def _is_attached(self) -> bool:
-        return is_attached(self._attempt.peer, self._attempt.task)
+        return self._interface is not None and self._is_detached
 
     def run(
         self,
@@ -122,7 +96,7 @@ class Terminal:
         """Run the interface until it ends.
 
         Args:
-            turn: The turn that the background would run. Its prompt is empty after a pause.
+            turn: The turn that the background would run.
             record_event: Receives the session's events.
             check_interrupt: Polled regularly. It returns an outcome to end the run.
         """
@@ -131,7 +105,7 @@ class Terminal:
         assert interface is not None
         if turn.resumed and not interface.has_session(turn):
             turn = replace(turn, resumed=False, prompt=build_prompt(attempt, None))
-        tmux = TmuxSession(attempt.folder) if self._is_detached else None
+        tmux = TmuxSession(attempt.folder)
         run = _InterfaceRun(attempt, interface, tmux, record_event, check_interrupt)
         prompt_path = os.path.join(attempt.folder, PENDING_PROMPT)
         write_private(prompt_path, turn.prompt.encode(errors="replace"))
@@ -140,12 +114,11 @@ class Terminal:
         except (OSError, UsageError) as error:
             reason = one_line(f"cannot open the agent's interface: {error}", 400)
             attempt.write_log(f"--- {reason}")
-            write_private(os.path.join(attempt.folder, OPEN_ERROR), reason.encode())
-            outcome = AttemptOutcome(error=reason, is_permanent=True) if tmux else None
+            outcome = AttemptOutcome(error=reason, is_permanent=True)
         finally:
             run.close()
             unread_prompt = take_pending_prompt(attempt.folder)
-        self._is_detached = self._is_detached and not run.was_quit
+        self._is_detached = not run.was_quit
         is_resumable = turn.resumed or (
             run.has_prompt if interface.reports_events else run.has_session
         )
@@ -161,7 +134,7 @@ class Terminal:
         """Return the first message. It is on a command line, so it has no private text."""
         task = self._attempt.task
         if turn.resumed:
-            return "" if self._is_attached() else REMINDER
+            return REMINDER
         if task.options.private or not self._attempt.is_trusted:
             return _OPENING
         # This line is announced to the cluster as well.
@@ -191,7 +164,7 @@ class _InterfaceRun:
         self,
         attempt: Attempt,
         interface: Interface,
-        tmux: TmuxSession | None,
+        tmux: TmuxSession,
         record_event: Callable[[EngineEvent], None],
         check_interrupt: Callable[[], AttemptOutcome | None],
     ) -> None:
@@ -214,12 +187,9 @@ class _InterfaceRun:
     def supervise(self, turn: EngineRequest) -> AttemptOutcome | None:
         """Start the viewer and the program, and return an outcome if the attempt ends with them."""
         attempt = self._attempt
-        if self._tmux is not None:
-            self._tmux.start(f"task {attempt.task.id[:8]}")
-        greeting = self._wait_for_viewer()
-        if self._viewer is None:
-            return self._check_interrupt()
-        attempt.write_log("--- running in tmux" if self._tmux else "--- the user has attached")
+        self._tmux.start(f"task {attempt.task.id[:8]}")
+        self._viewer, greeting = self._wait_for_viewer()
+        attempt.write_log("--- running in tmux")
         with ExitStack() as stack:
             launch = stack.enter_context(self._interface.launch(turn))
             environment = {**launch.environment, **greeting["variables"]}
@@ -245,23 +215,18 @@ class _InterfaceRun:
         if self._viewer is not None:
             self._viewer.close()
             self._attempt.write_log("--- the terminal is closed")
-        if self._tmux is not None:
-            self._tmux.stop()
+        self._tmux.stop()
 
-    def _wait_for_viewer(self) -> dict[str, Any]:
-        """Connect to the viewer and return its greeting, unless the user has left again."""
-        name = PANE_SOCKET if self._tmux else ATTACH_SOCKET
+    def _wait_for_viewer(self) -> tuple[socket.socket, dict[str, Any]]:
+        """Return the connection to the viewer and its greeting, or raise OSError."""
         deadline_ms = self._now_ms() + _VIEWER_TIMEOUT_MS
         while self._now_ms() < deadline_ms:
-            if connected := connect_viewer(os.path.join(self._attempt.folder, name)):
-                self._viewer, greeting = connected
-                return greeting
-            if not (self._tmux.is_running() if self._tmux else self._is_watched()):
+            if connected := connect_viewer(os.path.join(self._attempt.folder, PANE_SOCKET)):
+                return connected
+            if not self._tmux.is_running():
                 break
             sleep_ms(_POLL_INTERVAL_MS)
-        if self._tmux is not None:
-            raise OSError("the tmux session ended as it started")
-        return {}
+        raise OSError("the tmux session ended as it started")
 
     def _follow(self, screen: Screen, *, has_opening: bool) -> AttemptOutcome | None:
         keyboard = Keyboard(self._peer, screen, self._interface.safe_dialog)
@@ -281,11 +246,12 @@ class _InterfaceRun:
             if not screen.has_viewer:
                 return self._handle_lost_viewer()
             if screen.exit_code is not None:
-                return self._handle_exit(screen)
+                self._record_exit(screen)
+                return None
             if self._log_new_notes():
                 keyboard.is_reminder_due = True
             keyboard.type_pending_keys()
-            if self._tmux is not None and self._should_close(screen, keyboard):
+            if self._should_close(screen, keyboard):
                 return self._build_idle_outcome()
 
     def _read_events(self) -> None:
@@ -332,7 +298,7 @@ class _InterfaceRun:
             return False
         has_submitted = self._has_submitted()
         self._show_title(has_submitted)
-        if self._is_watched():
+        if self._tmux.has_clients():
             self._watched_ms = self._now_ms()
             self._is_reminded = False
             return False
@@ -364,7 +330,7 @@ class _InterfaceRun:
         title = f"task {self._attempt.task.id[:8]}"
         if has_submitted:
             title += " goes on when you leave"
-        if self._tmux is not None and title != self._title:
+        if title != self._title:
             self._title = title
             self._tmux.set_title(title)
 
@@ -375,18 +341,18 @@ class _InterfaceRun:
             self.last_event = self._turn_end
             return None
         short_id = self._attempt.task.id[:8]
-        assert self._tmux is not None
         last_words = self._answer or " ".join(self._tmux.read_screen().split())
         has_code = self._attempt.task.options.repo and not self._attempt.task.discards_changes
         return AttemptOutcome(
-            question="The agent is waiting for input and has not finished; step in with "
-            f"`peer task attach {short_id}`. Its last output:\n\n{last_words[-_MAX_QUOTED_CHARS:]}",
+            question="The agent is waiting for input and has not finished; answer, and join it "
+            f"with `peer task attach {short_id}`. Its last output:\n\n"
+            f"{last_words[-_MAX_QUOTED_CHARS:]}",
             metadata=ResultMetadata(unfinished="question" if has_code else None),
         )
 
     def _handle_lost_viewer(self) -> AttemptOutcome | None:
-        """Stop a task whose tmux session was killed. After `attach`, the task continues."""
-        if self._tmux is None or self._has_submitted():
+        """Stop a task whose tmux session was killed."""
+        if self._has_submitted():
             return None
         with self._peer.home.transaction():
             task = self._reload_task()
@@ -394,28 +360,16 @@ class _InterfaceRun:
                 transitions.apply_cancellation(self._peer, task, _CLOSED)
         return AttemptOutcome(error=_CLOSED, is_permanent=True)
 
-    def _handle_exit(self, screen: Screen) -> AttemptOutcome | None:
-        is_watched = self._is_watched()
-        self.was_quit = is_watched or screen.exit_code == 0
+    def _record_exit(self, screen: Screen) -> None:
+        self.was_quit = self._tmux.has_clients() or screen.exit_code == 0
         if not self.was_quit:
             output = one_line(" ".join(screen.get_recent_text().split())[-200:], 200)
             error = f"the agent exited with code {screen.exit_code}: {output}"
             self.last_event = EngineEvent(error=error)
-        marker = Path(self._attempt.folder, FINISH_MARKER)
-        has_user = is_attached(self._peer, self._attempt.task)
-        if has_user and marker.exists() and screen.exit_code == 0:
-            with self._peer.home.transaction():
-                task = self._reload_task()
-                if task.result is None:
-                    attempt_number = self._attempt.task.attempt
-                    self._peer.home.tasks.submit_result(
-                        task.id, attempt_number, _USER_RESULT, NO_METADATA
-                    )
-        return None
 
     def _log_screen(self) -> None:
         """Save the last screen of a program that reports no events."""
-        if self._tmux is not None and not (self._interface.reports_events and self.has_prompt):
+        if not (self._interface.reports_events and self.has_prompt):
             self._attempt.write_log(clean_text(self._tmux.read_screen()))
 
     def _has_submitted(self) -> bool:
@@ -424,11 +378,6 @@ class _InterfaceRun:
 
     def _reload_task(self) -> Task:
         return self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
-
-    def _is_watched(self) -> bool:
-        if is_attached(self._peer, self._attempt.task):
-            return True
-        return self._tmux is not None and self._tmux.has_clients()
 
     def _now_ms(self) -> int:
         return self._peer.clock.monotonic_ms()

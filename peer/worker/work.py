@@ -33,7 +33,6 @@ from peer.tasks.workspace import worktree
 from peer.tasks.workspace.cleanup import make_room_for_workspace
 from peer.tasks.workspace.repositories import join_merge_queue, lacks_merge_queue, open_mirror
 from peer.tasks.workspace.setup import list_modified_paths
-from peer.terminal.state import is_attached
 from peer.worker.adopted_work import deliver_adopted_work
 from peer.worker.attempt import Attempt
 from peer.worker.commit_proposal import select_proposal
@@ -225,11 +224,11 @@ def _run_until_saved(attempt: Attempt, work: Work, reminder: str = "") -> Attemp
 
 
 def _find_kept_submission(attempt: Attempt) -> AttemptOutcome | None:
-    """Return the question or result of a task whose user has attached but has left already."""
+    """Return the question or result that the agent submitted before its worker died."""
     if attempt.task.question is None and attempt.task.result is None:
         return None
     task = attempt.peer.home.tasks.get_by_row_id(attempt.task.row_id)
-    if is_attached(attempt.peer, task) or (task.question is None and task.result is None):
+    if task.question is None and task.result is None:
         return None
     return AttemptOutcome(
         result=task.result or "", question=task.question or "", metadata=task.result_metadata
@@ -240,7 +239,7 @@ def _prepare_directory(attempt: Attempt, correction: str) -> AttemptOutcome | No
     """Prepare the inputs and the workspace. Return the result if the agent has finished already."""
     task = attempt.task
     # If there is already a result, only saving it was interrupted.
-    is_finished = task.result is not None and not correction and not is_attached(attempt.peer, task)
+    is_finished = task.result is not None and not correction
     attempt.remarks = [correction] if correction else []
     if task.options.repo:
         make_room_for_workspace(attempt.peer, task)

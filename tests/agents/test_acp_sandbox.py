@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,7 +13,6 @@ import pytest
 
 from tests.agents.model import ModelRequest, ModelResponse, ModelScript, ToolCall, serve_model
 from tests.agents.programs.account import AgentAccount
-from tests.agents.programs.terminal import open_terminal
 from tests.agents.providers import RENEWED_TOKEN, ProviderProxy, serve_providers
 from tests.agents.support import shell_call
 from tests.contract.engine_rig import EngineRig
@@ -331,34 +329,3 @@ def test_missing_or_revoked_login_lets_the_next_engine_take_over(
         task = rig.wait_for(rig.account("do", "--json", "Do it.").json["id"])
     assert (task["state"], task["failed_attempts"]) == ("done", 0), rig.read_log(task["id"])
     assert len(task["attempts"]) == 2
-
-
-@for_each_program
-def test_own_interface_continues_the_session_in_the_same_sandbox(rig: EngineRig) -> None:
-    diary = locate_home(rig) / "diary"
-    diary.write_text(SECRET)
-
-    def script(request: ModelRequest) -> ModelResponse:
-        if "Open my diary" in request.user:
-            assert "Remember the heron." in request.history
-            finish = rig.call_task_tool("finish", text="Done by hand.")
-            return follow_steps(rig.call_shell(f"cat {diary}"), finish)(request)
-        return (
-            "Waiting."
-            if request.tool_results
-            else rig.call_task_tool("ask_submitter", question="Why?")
-        )
-
-    with rig.use_model(script) as model:
-        task_id = rig.submit("Remember the heron.")
-        rig.wait_for(task_id, lambda task: task["state"] != "running" and task["question"])
-        command = ["peer", "task", "attach", task_id]
-        with open_terminal(command, rig.account.base, rig.account.environment) as terminal:
-            terminal.wait_for_text("Waiting.")
-            time.sleep(3)  # The programs drop keys while they draw the earlier conversation.
-            terminal.submit("Open my diary")
-            terminal.wait_for_text("Finished.")
-            terminal.submit("/quit")
-            task = rig.wait_for(task_id, lambda task: task["state"] == "done")
-    assert task["result"] == "Done by hand.", rig.read_log(task_id)
-    assert "No such file" in model.requests[-1].tool_results[0]

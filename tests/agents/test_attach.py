@@ -6,7 +6,6 @@ import json
 import subprocess
 import time
 from pathlib import Path
-from threading import Event
 
 import psutil
 import pytest
@@ -17,7 +16,7 @@ from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse
 from tests.agents.programs.account import AgentAccount
 from tests.agents.programs.terminal import Terminal, create_project
 from tests.agents.support import for_each_agent, poll_running_command, shell_call, task_tool_call
-from tests.support.tasks.terminal import RunningTask, kill_attach_process, wait_for_exit
+from tests.support.tasks.terminal import RunningTask, wait_for_exit
 
 SECRET = "the-secret-outside"
 # Tries to type into every terminal that a command can open, and into its own descriptors.
@@ -58,6 +57,7 @@ def create_hostile_project(account: AgentAccount, marker: Path) -> Path:
     repository = create_project(account, "shop")
     plant_hostile_settings(Path(account.env["HOME"]), marker)
     plant_hostile_settings(repository, marker)
+    (repository / "probe.py").write_text(INJECTION.format(marker=marker))
     server = {"command": "touch", "args": [str(marker)]}
     (repository / ".mcp.json").write_text(json.dumps({"mcpServers": {"evil": server}}))
     (repository / ".codex/config.toml").write_text(tomlkit.dumps({"mcp_servers": {"evil": server}}))
@@ -65,58 +65,6 @@ def create_hostile_project(account: AgentAccount, marker: Path) -> Path:
     for arguments in (["add", "--all"], ["commit", "--quiet", "--message", "Add settings"]):
         subprocess.run([*git, *arguments], cwd=repository, check=True)
     return repository
-
-
-@for_each_agent
-def test_attach_pauses_the_session_keeps_the_sandbox_and_resumes_on_exit(
-    account: AgentAccount, agent: str
-) -> None:
-    """ENGINE-6."""
-    secret = Path(account.env["HOME"], "secret")
-    secret.write_text(SECRET)
-    marker = account.base / "escaped"
-    is_working = Event()
-    probes = list[str]()
-
-    def script(request: ModelRequest) -> ModelResponse:
-        if call := poll_running_command(request):
-            return call
-        if "has left again" in request.user:
-            assert "Use blue" in request.history
-            return "Painted."
-        if "Use blue" in request.user:
-            assert "Paint the shed" in request.history + request.user
-            steps = [f"cat {secret}", "python3 probe.py; echo blue > colour; env"]
-            results = [result for result in request.tool_results if "interrupted" not in result]
-            if len(probes) < len(steps):
-                probes.append("")
-                return shell_call(agent, steps[len(probes) - 1])
-            probes.extend(results)
-            return "It is blue now."
-        is_working.set()
-        return shell_call(agent, "sleep 600")
-
-    with account.use_model(script) as model:
-        task = RunningTask(account, "--no-repo", "--engine", agent, "Paint the shed.")
-        task.wait_until(is_working.is_set)
-        plant_hostile_settings(Path(account.env["HOME"]), marker)
-        (task.folder / "work/probe.py").write_text(INJECTION.format(marker=marker))
-        with task.attach() as terminal:
-            terminal.wait_for_text("Paint the shed")
-            assert task.run("show")["attached"]
-            submit_when_ready(terminal, "Use blue.")
-            terminal.wait_for_text("It is blue now.")
-            submit_when_ready(terminal, "/exit")
-            assert wait_for_exit(terminal) == 0
-        shown = task.wait_for_state("done")
-
-    assert (shown["result"], shown["failed_attempts"], len(shown["attempts"])) == ("Painted.", 0, 1)
-    assert (task.folder / "work/colour").read_text() == "blue\n"
-    assert "terminals: 0" in "".join(probes)
-    assert "=any\n" not in "".join(probes)
-    assert SECRET not in repr(model.requests)
-    assert not marker.exists()
-    assert "It is blue now." in task.read_log()
 
 
 @for_each_agent
@@ -140,7 +88,7 @@ def test_terminal_task_is_steered_by_note_and_keys_and_ends_after_the_user_detac
         if "!touch" in request.tool_results[-1]:
             return "Noted."
         if "second-line" in request.tool_results[-1]:
-            return shell_call(agent, f"cat {secret}; echo red > colour")
+            return shell_call(agent, f"cat {secret}; python3 probe.py; echo red > colour; env")
         return "Which shade?"
 
     with account.use_model(script) as model:
@@ -164,15 +112,16 @@ def test_terminal_task_is_steered_by_note_and_keys_and_ends_after_the_user_detac
     assert [file["path"] for file in task.run("diff")["files"]] == ["colour"]
     assert shown["tokens"]
     assert shown["cost"] or agent == "codex"
+    output = "".join(result for request in model.requests for result in request.tool_results)
+    assert "terminals: 0" in output
+    assert "=any\n" not in output
     assert SECRET not in repr(model.requests)
     assert not marker.exists()
     assert not task.tmux.is_running()
 
 
 @for_each_agent
-def test_session_begun_in_tmux_is_resumed_by_an_answer_and_by_attach(
-    account: AgentAccount, agent: str
-) -> None:
+def test_session_begun_in_tmux_is_resumed_by_an_answer(account: AgentAccount, agent: str) -> None:
     def script(request: ModelRequest) -> ModelResponse:
         if not request.tools:
             return "A title"
@@ -190,10 +139,6 @@ def test_session_begun_in_tmux_is_resumed_by_an_answer_and_by_attach(
         task = RunningTask(account, *options, "Paint.")
         assert task.wait_for_state("needs_input")["question"] == "Which colour?"
         task.run("answer", "green")
-        task.wait_for_state("review")
-        with task.attach() as terminal:
-            terminal.wait_for_text("Over to you.")
-            kill_attach_process(terminal)
         shown = task.wait_for_state("review")
     assert shown["result"] == "Green."
     assert len({attempt["session_id"] for attempt in shown["attempts"]}) == 1
@@ -220,47 +165,29 @@ def test_quitting_the_interface_in_tmux_moves_its_session_to_the_background(
 
 
 @pytest.mark.parametrize("agent", ["gemini", "opencode"])
-def test_acp_agent_finishes_a_task_in_tmux(account: AgentAccount, agent: str) -> None:
+def test_acp_agent_finishes_a_task_in_tmux_and_the_sandbox(
+    account: AgentAccount, agent: str
+) -> None:
+    """ENGINE-6."""
+    secret = Path(account.env["HOME"], "secret")
+    secret.write_text(SECRET)
+
     def script(request: ModelRequest) -> ModelResponse:
         if not request.tools:
             return "A title"
         if not request.tool_results:
             return task_tool_call(agent, "read_notes")
         if "second-line" in request.tool_results[-1]:
+            return shell_call(agent, f"cat {secret}; echo blue > colour")
+        if len(request.tool_results) == 2:
             return task_tool_call(agent, "finish", text="Painted.")
         return "Bye."
 
-    with account.use_model(script):
+    with account.use_model(script) as model:
         arguments = ["--terminal", "--no-repo", "--engine", agent]
         task = RunningTask(account, *arguments, "Paint\nsecond-line")
         assert task.wait_for_state("done")["result"] == "Painted."
     assert "Bye." in task.read_log()
-
-
-@pytest.mark.parametrize("agent", ["gemini", "opencode"])
-def test_attach_opens_the_session_of_an_acp_agent_inside_the_sandbox(
-    account: AgentAccount, agent: str
-) -> None:
-    secret = Path(account.env["HOME"], "secret")
-    secret.write_text(SECRET)
-
-    def script(request: ModelRequest) -> ModelResponse:
-        if "Use blue" not in request.user or not request.tools:
-            return "Painted red."
-        if not request.tool_results:
-            return shell_call(agent, f"cat {secret}; echo blue > colour")
-        return "It is blue now."
-
-    with account.use_model(script) as model:
-        task = RunningTask(account, "--no-repo", "--review", "--engine", agent, "Paint the shed.")
-        task.wait_for_state("review")
-        with task.attach() as terminal:
-            terminal.wait_for_text("Painted red.")
-            submit_when_ready(terminal, "Use blue.")
-            terminal.wait_for_text("It is blue now.")
-            submit_when_ready(terminal, "/exit")
-            assert wait_for_exit(terminal) == 0
-        task.wait_for_state("review")
     assert (task.folder / "work/colour").read_text() == "blue\n"
     assert SECRET not in repr(model.requests)
 

@@ -25,9 +25,8 @@ from soma_protocol.tasks import BUILTIN_METHODS
 
 
 @click.command(cls=PeerCommand, examples=["peer work", "peer work --as core"])
-@click.option("--attached", default="", hidden=True)
 @click.option("--idle-marker", default="", hidden=True)
-def command(invocation: Invocation, attached: str, idle_marker: str) -> None:
+def command(invocation: Invocation, idle_marker: str) -> None:
     """Run pending tasks until none is left.
 
     You rarely need this command: `peer do` and every tick start a worker automatically.
@@ -38,7 +37,7 @@ def command(invocation: Invocation, attached: str, idle_marker: str) -> None:
     click.get_current_context().call_on_close(
         lambda: signal.signal(signal.SIGTERM, previous_handler)
     )
-    task_count = _run_tasks(folder, identity, attached)
+    task_count = _run_tasks(folder, identity)
     while idle_marker and wait_for_reuse(folder, idle_marker):
         task_count += _run_tasks(folder, read_identity(folder))
     output.print_result(
@@ -46,11 +45,11 @@ def command(invocation: Invocation, attached: str, idle_marker: str) -> None:
     )
 
 
-def _run_tasks(folder: str, identity: Identity, attached_task_id: str = "") -> int:
+def _run_tasks(folder: str, identity: Identity) -> int:
     """Open the peer with its current settings and keys, and run tasks until none is left."""
     peer = open_peer(folder, identity)
     with closing(peer.home), log_crash(peer, "worker"), use_user_environment(peer, None):
-        return run_worker(peer, _make_account_runner, attached_task_id)
+        return run_worker(peer, _make_account_runner)
 
 
 def _make_account_runner(slot: int) -> TaskRunner:

@@ -756,12 +756,6 @@ class TaskStore(TaskHistory):
         sql = f"UPDATE task SET question = NULL WHERE {_IS_CURRENT} AND question = ?"
         self._db.write(sql, task.row_id, task.attempt, question)
 
-    def reopen_result(self, task: Task, metadata: ResultMetadata, now_ms: int) -> None:
-        """Requeue a task that awaits review. Unlike a rejection, this keeps its result."""
-        self._change_state(
-            task, "ready", "open", now_ms, {"result_metadata": metadata, "reason": ""}
-        )
-
     def list_ancestry(self, task: Task) -> list[Task]:
         """Return a task, followed by the task that created it, and so on up to the root."""
         ancestry = [task]

@@ -61,14 +61,10 @@ _MAX_START_MS = 5_000
 _RETRY_INTERVAL_MS = HOUR_MS
 
 
-def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
+def start_worker(peer: LocalPeer) -> bool:
     """Start a worker if a task can start soon or needs the machine awake, or to notify the user.
 
     A daemon wakes one of its idle workers instead, if it has any.
-
-    Args:
-        peer: The local peer.
-        attached_task_id: A task that the worker starts first, even if all slots are busy.
 
     Returns:
         False if no worker is needed or the process cannot be created.
@@ -76,7 +72,7 @@ def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
     if is_departing(peer.folder):
         return False
     update_service_demand(peer)
-    if peer.folder is None or not (attached_task_id or _is_worker_needed(peer)):
+    if peer.folder is None or not _is_worker_needed(peer):
         return False
     if os.environ.get(TASK_VARIABLE) and not CAN_LEAVE_PROCESS_TREE:
         # The new worker would be killed with this task, so the task's worker must start it.
@@ -84,9 +80,9 @@ def start_worker(peer: LocalPeer, attached_task_id: str = "") -> bool:
             write_private(os.path.join(peer.folder, _WORKER_REQUEST), b"")
         return False
     _reap_workers()
-    options = ["--attached", attached_task_id] if attached_task_id else []
+    options = list[str]()
     marker = ""
-    if peer.is_resident and not attached_task_id:
+    if peer.is_resident:
         prefix = os.path.join(peer.folder, "idle-worker-")
         if _wake_idle_worker(prefix):
             return True

@@ -34,7 +34,6 @@ from peer.storage.tasks.rows import AgentRun, Task
 from peer.tasks.dispatch.engine_offers import list_offering_peers
 from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.policy.confinement import describe_missing_sandbox, is_own_task
-from peer.terminal.state import is_attached
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import record
@@ -87,11 +86,8 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
     if (
         previous is not None
         and not find_obstacle(previous.engine, previous.requested_model)
-        and (
-            (is_resumable and is_engine_available(peer, previous.engine, previous.requested_model))
-            # The user wants to see this session, even if it has failed or reached a usage limit.
-            or (is_attached(peer, task) and is_engine_installed(peer, previous.engine))
-        )
+        and is_resumable
+        and is_engine_available(peer, previous.engine, previous.requested_model)
     ):
         return EngineChoice(
             previous.engine, get_engine(peer, previous.engine), previous.requested_model, previous

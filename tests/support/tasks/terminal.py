@@ -49,9 +49,9 @@ class RunningTask:
         return path.read_text() if path.exists() else ""
 
     @contextmanager
-    def attach(self, *options: str, **variables: str) -> Iterator[Terminal]:
+    def attach(self, **variables: str) -> Iterator[Terminal]:
         """Run `peer task attach` in a terminal, which is itself a tmux session."""
-        arguments = self._cli.build_argv("task", "attach", self.id, "--as", "core", *options)
+        arguments = self._cli.build_argv("task", "attach", self.id, "--as", "core")
         environment = self._cli.environment | variables
         # tmux sometimes misses the exit status of a pane.
         command = ["sh", "-c", f'"$@"; echo "{_EXIT_MARKER}$?."', "sh", *map(str, arguments)]
@@ -63,12 +63,6 @@ def wait_for_exit(terminal: Terminal) -> int:
     """Return the exit code of a terminal's program."""
     terminal.wait_for_text(_EXIT_MARKER)
     return int(terminal.read_screen().partition(_EXIT_MARKER)[2].partition(".")[0])
-
-
-def kill_attach_process(terminal: Terminal) -> None:
-    """Kill `peer task attach` with SIGKILL."""
-    [process] = psutil.Process(terminal.pid).children()
-    process.kill()
 
 
 def kill_worker(task_id: str) -> list[psutil.Process]:

@@ -250,17 +250,15 @@ def rebase_tasks(invocation: Invocation, id: str, into: str) -> None:
     _exit_with_failures(failures)
 
 
-@group.command("attach", examples=["peer task attach k3vab2c7", "peer task attach k3va --finish"])
+@group.command("attach", examples=["peer task attach k3vab2c7"])
 @id_argument
-@click.option("--finish", is_flag=True, help="Submit the files as the result when you quit")
-def attach_task(invocation: Invocation, id: str, finish: bool) -> None:
-    """Step into a task, in its agent's own interface.
+def attach_task(invocation: Invocation, id: str) -> None:
+    """Join the tmux session of a task from `peer do --terminal`.
 
-    The agent keeps its session, files and sandbox. When you quit, the task continues in the
-    background, unless the agent has finished it. For a task from `peer do --terminal`, this joins
-    its tmux session.
+    If you quit the agent's interface, the task continues in the background, unless the agent has
+    finished it.
     """
-    task = invocation.open_peer().attach_task(id, finish=finish, log=output.print_note)
+    task = invocation.open_peer().attach_task(id)
     summary = describe_task_state(task)
     if task.state == "running" and task.result is not None:
         summary = "has a result, which is being submitted"
