@@ -32,7 +32,6 @@ from soma_protocol.records import record
 T = TypeVar("T")
 GroupKey = tuple[str, str]
 
-ROUTINE_METHODS = ("report",)  # Their success is not worth reporting.
 MAX_ENTRIES = 7
 MAX_SCANNED = 300  # Applies to published items and to tasks.
 _MAX_SCANNED_ITEMS = 3_000  # Rows searched for published items; most may be messages.
@@ -151,9 +150,7 @@ def _summarize_tasks(peer: LocalPeer, since_ms: int) -> RankedEntries:
     finished = [
         task
         for task in peer.home.tasks.list_by_state(("done", "failed"), limit=MAX_SCANNED)
-        if task.since_ms >= since_ms
-        and (task.state == "failed" or task.method not in ROUTINE_METHODS)
-        and not is_hidden_from_caller(peer, task.submitter)
+        if task.since_ms >= since_ms and not is_hidden_from_caller(peer, task.submitter)
     ]
     for (state, _), tasks in _group_by(finished, _get_outcome_key):
         latest = tasks[0]

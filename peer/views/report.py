@@ -46,7 +46,7 @@ from peer.tasks.merging.refresh import refresh_queues
 from peer.tasks.merging.unmerged import UserBranch, open_task_branch
 from peer.tasks.progress.assess import assess_tasks, lacks_commits
 from peer.views.action_items import list_action_items, summarize_action_items
-from peer.views.activity import ROUTINE_METHODS, ActivityEntry, summarize_activity
+from peer.views.activity import ActivityEntry, summarize_activity
 from peer.views.agents import summarize_turns
 from peer.views.models import ActionItem
 from peer.views.progress import summarize_incidents
@@ -422,9 +422,8 @@ def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
     progress = assess_tasks(peer, tasks)
     for task in reversed(tasks):
         if (
-            task.method not in ROUTINE_METHODS
             # An approval that this peer has requested is listed as an action item.
-            and not (task.awaiting_approval and (task.is_foreign or task.is_coordinated_here))
+            not (task.awaiting_approval and (task.is_foreign or task.is_coordinated_here))
             and not find_reviewed_task(peer, task)
             and not is_hidden_task(peer, task)
         ):

@@ -73,7 +73,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         reason=reason or None,
         reason_code=task.reason_code or None,
         hints=list_task_hints(peer, task),
-        result=_get_visible_result(peer, task),
+        result=task.result,
         evidence=derive_evidence(task),
         changed_tests=list_changed_tests(task),
         needs_acceptance=needs_acceptance(peer, task),
@@ -121,13 +121,6 @@ def _list_lacks(task: Task) -> tuple[Row, ...]:
     reported = task.result_metadata.lacks
     expected = [lack for lack in task.origin.lacks if reported is None or lack.kind != "engine"]
     return tuple(map(wire.dump, dict.fromkeys([*expected, *(reported or ())])))
-
-
-def _get_visible_result(peer: LocalPeer, task: Task) -> str | None:
-    """Return a task's result. An agent gets no stored report, which may quote untrusted peers."""
-    if task.result and task.method == "report" and peer.caller.is_agent:
-        return "only the user can read this report; run `peer status report` instead"
-    return task.result
 
 
 def _find_last_engine(runs: list[AgentRun]) -> Candidate | None:

@@ -199,7 +199,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
         assign.sync_tasks(peer, [task], in_background=True)
         if task.leaves_lesson:
             lessons.publish_lessons_now(peer)
-        _notify_user(peer, force=task.method == "report" or CHAT_LABEL in task.options.labels)
+        _notify_user(peer, force=CHAT_LABEL in task.options.labels)
         count += 1
 
 

@@ -19,7 +19,6 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import FILES
 from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE
-from peer.integrations.notifications.content import format_outgoing_report
 from peer.platform.shell import build_shell_command, split_command
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.probe import update_sandbox_problem
@@ -47,7 +46,6 @@ _OVERLAP_ADVICE = (
 )
 _SLOT_BUSY_RETRY_MS = 60_000
 MAX_RESULT_CHARS = 60_000
-_REPORT_HOURS = 24
 
 
 def make_task_runner(
@@ -152,19 +150,11 @@ def _run_aggregate(peer: LocalPeer, task: Task) -> AttemptOutcome:
     return AttemptOutcome(result="\n".join(sections)[:MAX_RESULT_CHARS])
 
 
-def _run_report(peer: LocalPeer, task: Task) -> AttemptOutcome:
-    """Build the report for the task's `report_hours`. It is sent as a notification."""
-    reload_settings(peer)
-    hours = task.options.report_hours or _REPORT_HOURS
-    return AttemptOutcome(result=format_outgoing_report(peer, hours, with_changes=True))
-
-
 _BUILTIN_RUNNERS = {
     "noop": _run_noop,
     "echo": _run_echo,
     "sleep": _run_sleep,
     "aggregate": _run_aggregate,
-    "report": _run_report,
 }
 
 

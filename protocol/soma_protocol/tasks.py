@@ -176,13 +176,13 @@ SETTLED_STATES: Final = (*FINISHED_STATES, "review", "needs_input")
 LEVELS: Final[tuple[Level, ...]] = ("light", "normal", "hard")
 
 # These methods need no agent. Users can define further methods as commands.
-BUILTIN_METHODS: Final = ("noop", "echo", "sleep", "aggregate", "report")
-TEXTLESS_METHODS: Final = ("noop", "aggregate", "report")
+BUILTIN_METHODS: Final = ("noop", "echo", "sleep", "aggregate")
+TEXTLESS_METHODS: Final = ("noop", "aggregate")
 AGENT = "agent"
 SHELL = "shell"
 PLAN = "plan"  # An agent drafts a plan, which the user can accept.
 # These methods reveal the home's private data, so they never run for other peers.
-LOCAL_ONLY_METHODS: Final = ("aggregate", "report")
+LOCAL_ONLY_METHODS: Final = ("aggregate",)
 WORK_VERSION = 3  # The version of the task protocol that heartbeats announce.
 MAX_ATTEMPTS = 3
 MAX_QUESTION_CHARS = 4_000

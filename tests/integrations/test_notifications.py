@@ -23,7 +23,6 @@ from peer.tasks.lifecycle.outcome import AttemptOutcome
 from peer.tasks.submission import submit
 from peer.tick.runner import run_monitored_tick
 from peer.worker.loop import run_slot
-from peer.worker.methods import make_task_runner
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Escalation, Question
 from tests.support import homes
@@ -178,11 +177,10 @@ def test_untrusted_text_has_no_mentions_markup_or_credentials(service: Service) 
     sync_notifications(kay)
     network.run_rounds(hours=0.01)
     assert is_scan_due(kay)
-    submit.add_task(kay, "", method="report")
-    run_slot(kay, 0, make_task_runner(0))
-    assert len(service.texts) == 3
+    sync_notifications(kay)
+    assert len(service.texts) == 2
     output = "\n".join(service.texts)
-    assert output.count("my_file") == 2
+    assert output.count("my_file") == 1
     assert not re.search(rf"[@<>\[\]*`#]|__|\|\||://|&lt;|{token[4:]}", output)
 
 

@@ -10,7 +10,6 @@ import pytest
 
 from peer.core.config import settings
 from peer.integrations.notifications import telegram
-from peer.storage.tasks.options import TaskOptions
 from peer.tasks.submission import submit
 from peer.worker.loop import run_worker
 from peer.worker.methods import make_task_runner
@@ -69,8 +68,6 @@ def test_text_from_configured_chat_runs_as_task_and_result_is_sent_once(chat: Ch
     assert homes.count_tasks(chat.kay) == {"done": 1}
     assert chat(f"/show {output.split()[1]}").endswith("| hello")
     assert "1 task done" in chat("/report")
-    submit.add_task(chat.kay, "", method="report", options=TaskOptions(labels=("report",)))
-    assert "1 task done" in chat()
     assert chat(f"echo {'x' * 4_090}!").endswith("x!")
 
 

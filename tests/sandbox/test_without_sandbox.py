@@ -337,8 +337,6 @@ def test_subtask_of_a_remote_task_cannot_read_private_results(user: PeerCli) -> 
         submit.add_task(peer, "Sum up.", method="aggregate", after=[sibling.id], parent=parent)
         with pytest.raises(HumanNeededError):
             submit.add_task(peer, "Sum up.", method="aggregate", after=[private.id], parent=parent)
-        with pytest.raises(HumanNeededError):
-            submit.add_task(peer, "", method="report", parent=parent)
 
 
 @pytest.mark.integration

@@ -170,14 +170,6 @@ def test_interrupted_correction_sees_no_step_from_before_the_feedback(shop: Repo
     assert "PRIVATE" not in prompt
 
 
-def test_agents_task_cannot_read_other_tasks_through_a_report(shop: RepositoryPeer) -> None:
-    """SESS-46: a session can always read the result of a task that it has added."""
-    submit.add_task(shop.peer, "", method="report", parent=submit.add_task(shop.peer, "Mine"))
-    parent = submit.add_task(shop.peer, "Repeat the report", origin=TaskOrigin(by_agent=True))
-    with pytest.raises(HumanNeededError):
-        submit.add_task(shop.peer, "", method="report", parent=parent)
-
-
 @pytest.mark.parametrize("by_agent", [False, True])
 def test_only_the_users_task_recalls_other_tasks_results(
     shop: RepositoryPeer, by_agent: bool

@@ -197,7 +197,7 @@ def test_batch_is_accepted_whole_or_not_at_all(night: Night) -> None:
     queue_forged_item(core, "scout", valid)
     night.tick("core", "scout")
     assert homes.count_tasks(scout) == {}
-    invalid = forge_submission(core, scout, method="report", id="c" * 26)
+    invalid = forge_submission(core, scout, method="aggregate", id="c" * 26)
     queue_forged_item(core, "scout", replace(invalid, size=2))
     night.tick("core", "scout")
     assert homes.count_tasks(scout) == {}

@@ -251,7 +251,7 @@ def test_undispatchable_task_is_rejected_when_added() -> None:
         ("x", "", TaskOptions(on="kay", squad="dev"), "not in squad"),
         ("x", "", TaskOptions(on="scout", model="--yolo"), "invalid model"),
         ("x", "tidy", TaskOptions(squad="dev"), "unknown method"),
-        ("x", "report", scout, "only run locally"),
+        ("x", "aggregate", scout, "only run locally"),
         ("ü" * 32_700, "", scout, "--attach"),
     ):
         with pytest.raises(UsageError, match=message):
@@ -262,9 +262,9 @@ def test_peer_does_not_run_its_report_generator_for_another_peers_task() -> None
     """TEAM-22."""
     network = make_squad_network()
     core, scout = network.peers["core"], network.peers["scout"]
-    submission = forge_submission(core, scout, method="report", text="", id="b" * 26)
+    submission = forge_submission(core, scout, method="aggregate", text="", id="b" * 26)
     send_items(
-        core, ["scout"], [forge_assignment(core, scout, method="report", text=""), submission]
+        core, ["scout"], [forge_assignment(core, scout, method="aggregate", text=""), submission]
     )
     network.run_rounds()
     assert run_ready_tasks(network.peers["scout"]) == []

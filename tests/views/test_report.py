@@ -6,16 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.config import settings
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.submission import submit
-from peer.worker.loop import run_slot, run_worker
+from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from tests.support.peer_cli import make_network, run_on_terminal
 from tests.support.polling import wait_until
-from tests.support.servers.json_server import serve_json
 from tests.support.tasks.cli import open_local_peer
-from tests.support.tasks.network import make_governed_network
 
 
 @pytest.mark.integration
@@ -69,24 +66,3 @@ def test_task_that_failed_with_its_dependency_is_reported(tmp_path: Path) -> Non
     rows = cli("status", "report", "--json").json["open"]
     assert [(row["id"], row["state"]) for row in rows] == [(second.id, "failed")]
     assert f"peer task retry {second.id[:8]}" not in cli("task", "show", second.id).stdout
-
-
-def test_stopped_recurring_report_can_be_scheduled_again(tmp_path: Path) -> None:
-    cli = make_network(tmp_path)
-    arguments = ("status", "report", "--every", "0 7 29 2 *", "--as", "core", "--json")
-    cli("task", "cancel", cli(*arguments).json["id"], "--as", "core")
-    assert cli(*arguments).json["state"] == "scheduled"
-
-
-def test_report_is_posted_again_after_url_was_unavailable() -> None:
-    network = make_governed_network()
-    status_codes = [503, 200]
-    core = network.peers["core"]
-    with serve_json(lambda body: (status_codes.pop(0), {})) as (url, requests):
-        core.settings = settings.build_settings({"notify.urls": url})
-        submit.add_task(core, "echo copper")
-        submit.add_task(core, "", method="report", options=TaskOptions(report_hours=100))
-        for _ in range(3):
-            run_worker(core, make_task_runner)
-            network.clock.advance(48 * 3_600_000)
-    assert ["| copper" in request["text"] for request in requests] == [True, True]

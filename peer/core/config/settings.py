@@ -331,7 +331,7 @@ class NotifySettings:
     """The `[notify]` settings, which determine where the user is notified."""
 
     urls: str = define_setting(
-        "", "Apprise or webhook URLs, separated by spaces, that get notifications and reports"
+        "", "Apprise or webhook URLs, separated by spaces, that get notifications"
     )
 
 

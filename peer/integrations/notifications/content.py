@@ -8,7 +8,6 @@ from peer.core.local_peer import LocalPeer
 from peer.core.text import one_line, truncate
 from peer.storage.tasks.rows import Task
 from peer.views.models import ActionItem
-from peer.views.report import build_report
 from soma_protocol import DAY_MS
 
 RESULT_AGE_LIMIT_MS = 7 * DAY_MS
@@ -68,20 +67,6 @@ def _build_question_notification(key: str, task: Task) -> Notification:
         f"→ answer with `peer task answer {short_id} TEXT`"
     )
     return Notification(key, text, short_id)
-
-
-def format_outgoing_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -> str:
-    """Return the result of `build_report` as a text that may leave this machine."""
-    return "\n".join(build_report(peer, hours, with_changes=with_changes).lines())
-
-
-def list_report_notifications(peer: LocalPeer) -> list[Notification]:
-    """Return the latest scheduled report, if there is one. It supersedes the earlier ones."""
-    return [
-        Notification(task.id, task.result or "")
-        for task in peer.home.tasks.list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
-        if task.method == "report" and task.state == "done" and task.is_own
-    ][:1]
 
 
 def quote_text(text: str) -> str:

@@ -10,7 +10,6 @@ from peer.governance.authorization import get_authorization
 from peer.integrations.notifications import machine_commands, replies, stalls, task_events, telegram
 from peer.integrations.notifications.content import (
     Notification,
-    list_report_notifications,
 )
 from peer.integrations.notifications.delivery import (
     Channel,
@@ -89,7 +88,7 @@ def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
     has_chat = _read_chats(peer)
     mark = notification_scan.mark_scan_start(peer)
     states = notifiers.load_states(peer)
-    events = [*task_events.list_notifications(peer), *list_report_notifications(peer)]
+    events = list(task_events.list_notifications(peer))
     turns = Turns(peer, states, events)
     now_ms = peer.clock.wall_ms()
     due_ms = now_ms + notification_scan.SCAN_INTERVAL_MS

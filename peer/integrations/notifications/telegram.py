@@ -29,7 +29,6 @@ from peer.integrations.notifications import machine_commands, replies
 from peer.integrations.notifications.content import (
     RESULT_AGE_LIMIT_MS,
     Notification,
-    format_outgoing_report,
     quote_text,
 )
 from peer.integrations.notifications.delivery import Channel, SendError
@@ -37,6 +36,7 @@ from peer.integrations.notifications.machine_commands import LABEL
 from peer.mail.mailbox import Mailbox
 from peer.storage import state_keys
 from peer.tasks.transfer.notifiers import identify_target, is_valid_token
+from peer.views.report import build_report
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.notifiers import TelegramBot
@@ -340,7 +340,7 @@ def _handle_text(peer: LocalPeer, text: str, key: str, mark_used: Callable[[], N
             case ["/reply", message_id, reply_text]:
                 answer = machine_commands.reply_to_message(peer, message_id, reply_text, mark_used)
             case ["/report"]:
-                answer = format_outgoing_report(peer, 24)
+                answer = "\n".join(build_report(peer, 24).lines())
             case ["/show", task_id]:
                 answer = replies.format_task(peer, peer.home.tasks.get(task_id))
             case [word, *_] if word.startswith("/"):

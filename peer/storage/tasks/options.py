@@ -23,7 +23,6 @@ class TaskOptions(SharedOptions):
         pull_request: Whether to start from the base branch of its remote, apart from other
             submissions, and to publish the result as a pull request.
         every: The cron expression of a recurring task.
-        report_hours: The period that a task with the method `report` covers.
         no_sandbox: Whether the user wants this local task to run unconfined.
         terminal: Whether the agent runs with its own interface, in a detached tmux session.
     """
@@ -32,7 +31,6 @@ class TaskOptions(SharedOptions):
     uncommitted: bool = False
     pull_request: bool = False
     every: str = ""
-    report_hours: int = 0
     no_sandbox: bool = False
     terminal: bool = False
 

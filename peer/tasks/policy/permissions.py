@@ -105,8 +105,6 @@ def authorize_task(
             raise HumanNeededError(
                 f"subtasks can be nested at most {MAX_SUBTASK_DEPTH} deep; do the work in this task"
             )
-        if method == "report" and not may_read_other_tasks(peer, parent):
-            raise HumanNeededError("a report is private; only the user's task can request one")
         if options.check not in ("", parent.options.check):
             raise HumanNeededError(
                 "a subtask can use only the check of its parent task; remove --check"

@@ -5,17 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-import click
-
 from peer.cli.arguments import number_option
 from peer.cli.commands.status import group
 from peer.cli.invocation import Invocation
-from peer.core.notification_scan import has_own_targets
-from peer.core.text import format_minute
 from peer.formatting import output
 from peer.formatting.terminal import wrap_line
 from peer.governance.refresh import read_local_documents
-from peer.storage.tasks.options import TaskOptions
 from peer.tick.presence import fetch_spending
 from peer.views.report import build_report
 
@@ -23,41 +18,22 @@ from peer.views.report import build_report
 @group.command(
     "report",
     short_help="Summarize recent tasks, costs and open issues.",
-    examples=["peer status report", 'peer status report --every "0 7 * * *"'],
+    examples=["peer status report", "peer status report --hours 48"],
 )
 @number_option("--hours", 1, 8_760, default=24, help="Number of hours to cover")
-@click.option(
-    "--every", default="", metavar="CRON", help="Send a report automatically on this schedule"
-)
-def command(invocation: Invocation, hours: int, every: str) -> None:
+def command(invocation: Invocation, hours: int) -> None:
     """Report questions, failures, the tasks that can be merged, and their cost.
 
-    A steward's report covers every peer in this home. With --every, it is sent automatically to
-    notify.urls and telegram.chat.
+    A steward's report covers every peer in this home.
     """
     peer = invocation.open_peer()
-    if not every:
-        peer.sync_tasks()
-        output.print_warning(peer.warning)
-        peer.refresh_merges()
-        read_local_documents(peer.local)
-        fetch_spending(peer.local)
-        report = build_report(peer.local, hours, with_changes=True)
-        output.print_result(invocation, report, lambda: _wrap_quoted_lines(report.lines()))
-        return
-    text = f"the last {hours} hours"
-    options = TaskOptions(every=every, report_hours=hours, labels=("report",))
-    task = peer.do(text, method="report", options=options, key=f"report {hours} {every}")
-    if task.state == "cancelled":
-        task = peer.retry_task(task.id)
-    next_run = format_minute(task.starts_at or "")
-    lines = [
-        f"the next report is due at {next_run} UTC",
-        f"to stop the reports: `peer task cancel {task.id[:8]}`",
-    ]
-    if not has_own_targets(peer.local):
-        lines.append("reports are not sent until you run `peer config set notify.urls URL`")
-    output.print_committed(invocation, task, lambda: lines)
+    peer.sync_tasks()
+    output.print_warning(peer.warning)
+    peer.refresh_merges()
+    read_local_documents(peer.local)
+    fetch_spending(peer.local)
+    report = build_report(peer.local, hours, with_changes=True)
+    output.print_result(invocation, report, lambda: _wrap_quoted_lines(report.lines()))
 
 
 def _wrap_quoted_lines(lines: Iterable[str]) -> Iterator[str]:
