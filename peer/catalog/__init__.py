@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 # In order of preference for tasks. The first also gets the hook calls that no other one claims.
-PROGRAM_NAMES: tuple[str, ...] = ("claude", "codex", "gemini", "agy", "opencode")
+PROGRAM_NAMES: tuple[str, ...] = ("claude", "codex", "gemini", "opencode")
 _SHARED_REPOSITORY_PATHS = {"rules": ("AGENTS.md",), "skills": (".agents/skills",)}
 _BORROWED_RULES = {"opencode": "claude"}  # Without its own, it loads the other's main rule file.
 _SHARED_PERSONAL_PATHS = {"skills": ("~/.agents/skills",)}

@@ -35,12 +35,6 @@ ALLOWED_MENTIONS = {
     # An ACP agent reveals its dialect in its messages, also if `acp.NAME` has started it.
     "peer/agents/acp/client.py": {"gemini-cli"},
     "peer/agents/acp/tool_calls.py": {"gemini-cli"},
-    # Antigravity CLI keeps its files in the directory of Gemini CLI.
-    "peer/agents/agy/connect.py": {
-        "~/.gemini/antigravity-cli",
-        "~/.gemini/antigravity-cli/skills/peer/SKILL.md",
-        "~/.gemini/config/mcp_config.json",
-    },
     # These are settings of opencode.
     "peer/agents/opencode/engine.py": {"OPENCODE_DISABLE_CLAUDE_CODE"},
     "peer/agents/opencode/login.py": {"GEMINI_API_KEY"},

@@ -100,7 +100,7 @@ def test_following_the_uninstall_guide_restores_all_files_outside_the_home(
 
     before = snapshot()
     cli("init", str(cli.share), "--no-passphrase")
-    for agent in ("claude", "codex", "gemini", "agy", "opencode"):
+    for agent in ("claude", "codex", "gemini", "opencode"):
         cli("connect", agent)
     assert tools.crontab or list(account.rglob("*.timer"))
     guide = (ROOT / "docs/guides/upgrade-and-remove.md").read_text(encoding="utf-8")

@@ -142,7 +142,7 @@ def test_disconnecting_keeps_user_entries_identical_to_those_that_connect_adds(
 def test_connect_then_remove_leaves_no_files_in_an_empty_account(
     cli: PeerCli, account: Path
 ) -> None:
-    for agent in ("claude", "codex", "gemini", "agy", "opencode"):
+    for agent in ("claude", "codex", "gemini", "opencode"):
         cli("connect", agent)
         cli("connect", agent, "--remove")
     assert read_files(account) == {}

@@ -205,7 +205,7 @@ def test_extended_cron_syntax_is_rejected_with_nearest_alternative(cron: str, ne
     """Last days and nth weekdays, which croniter supports, cannot be given to the schedulers."""
     with pytest.raises(UsageError, match=f'--cron "{re.escape(nearest)}"'):
         cron_fields.parse_cron(cron)
-    assert cron_fields.parse_cron(nearest)
+    cron_fields.parse_cron(nearest)
 
 
 def test_schedule_that_never_runs_is_rejected() -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -106,7 +106,6 @@ class Connector:
         plugin_settings: The entries that are needed only with the plugin.
         standalone_settings: The entries that are needed only without the plugin.
         notes: Caveats to show to the user after connecting.
-        guards_home: Whether its tool calls that name the home are denied.
         hook_switch: The file, the key and the value that turn off all of the program's hooks.
         check_manual_steps: Reports further steps that only the user can take. Its second argument
             tells whether it may start the program.
@@ -127,7 +126,6 @@ class Connector:
     plugin_settings: tuple[ConfigEntry, ...] = ()
     standalone_settings: tuple[ConfigEntry, ...] = ()
     notes: tuple[str, ...] = ()
-    guards_home: bool = True
     hook_switch: tuple[str, KeyPath, bool] | None = None
     check_manual_steps: Callable[[Connector, bool], Findings] | None = None
     login_query: tuple[tuple[str, ...], str] | None = None
@@ -174,12 +172,8 @@ class Connector:
         return (*common, self.server, *self.standalone_settings, *self.hooks, self.skill)
 
 
-def describe_home_exposure(agents: Iterable[Connector]) -> str:
+def describe_home_exposure(agents: Sequence[Connector]) -> str:
     """Return one line that says how these programs can still read the home, or "" for none."""
-    agents = list(agents)
-    if unguarded := [agent.title for agent in agents if not agent.guards_home]:
-        others = "; others only by indirect commands" if len(unguarded) < len(agents) else ""
-        return f"{' and '.join(unguarded)} can read the peer's home{others}"
     return (
         "the peer's home is denied to agents, but an indirect command can read it" if agents else ""
     )
