@@ -89,10 +89,9 @@ def test_every_member_gets_a_chance_beside_a_flawless_leader() -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("routing", "next_worker"), [("record", "scout"), ("load", "librarian")])
-def test_task_goes_to_the_member_that_did_not_give_up(routing: str, next_worker: str) -> None:
+def test_task_goes_to_the_member_that_did_not_give_up() -> None:
     """ROUTE-1, REP-10."""
-    network = make_squad_network("core", "librarian", "scout", work_routing=routing)
+    network = make_squad_network("core", "librarian", "scout")
     core = network.peers["core"]
     first = dispatch_task(network, "tune the index", squad="dev", labels=("sql",))
     run_workers(network, lambda name: DONE if name == "scout" else GAVE_UP, rounds=2)
@@ -102,11 +101,9 @@ def test_task_goes_to_the_member_that_did_not_give_up(routing: str, next_worker:
     experts = [(row.name, row.accepted, row.disputed) for row in list_experts(core, ["sql"])]
     assert experts == [("scout", 1, 0), ("librarian", 0, 1)]
     second = dispatch_task(network, "add a column", squad="dev", labels=("sql",))
-    assert list_attempts(core, second) == [(next_worker, None)]
-    worker = network.peers[next_worker]
-    assert bool(homes.get_choices(worker, homes.get_task(worker, second.id))) == (
-        routing == "record"
-    )
+    assert list_attempts(core, second) == [("scout", None)]
+    worker = network.peers["scout"]
+    assert homes.get_choices(worker, homes.get_task(worker, second.id))
 
 
 @pytest.mark.integration

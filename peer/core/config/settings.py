@@ -271,11 +271,6 @@ class WorkSettings:
         check_command,
     )
     awake: str = _define_switch("yes", "no lets the machine sleep on idle while it has tasks")
-    routing: str = define_setting(
-        "record",
-        "record prefers the squad member with the best results on a task's topics; load does not",
-        one_of("record", "load"),
-    )
     keep_days: int = define_setting(
         90, "days after which finished tasks and their files are deleted", in_range(1, 3650)
     )

@@ -139,8 +139,6 @@ def _rank_candidates(
     knowledge = peer.home.knowledge
     load = knowledge.count_recent_questions(peer.address, peer.home.state.age_days - RECENT_DAYS)
     addresses = sorted(candidates, key=lambda address: (load.get(address, 0), address))
-    if peer.settings.work.routing == "load":
-        return addresses
     topics, authors = _describe_similar_insights(peer, question)
     records = rank_by_record(peer, addresses, topics, question.text, seed=question.text)
     related = log.list_related(question)

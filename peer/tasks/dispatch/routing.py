@@ -28,18 +28,15 @@ def choose_member(peer: LocalPeer, task: Task, free_slots: Mapping[str, int]) ->
     """Return the member with the best record on a task's topics.
 
     Ties go to the member with the fewest accepted results, who has had the fewest chances to
-    specialise, then to others before the local peer, and then to the most free slots. If
-    `work.routing` is `load`, only the last two of these rules apply.
+    specialise, then to others before the local peer, and then to the most free slots.
 
     Args:
         peer: The task's coordinator.
         task: The task. The choice is the same until its attempt number or the evidence changes.
         free_slots: The number of free slots of each candidate, by short name. It is not empty.
     """
-    if peer.settings.work.routing == "load" or len(free_slots) == 1:
-        return WorkerChoice(
-            min(free_slots, key=lambda name: (name == peer.name, -free_slots[name], name))
-        )
+    if len(free_slots) == 1:
+        return WorkerChoice(next(iter(free_slots)))
     results = peer.home.task_results.list_all()
     workers = (result.worker or peer.address for result in results if result.is_accepted)
     accepted = Counter(map(peer.short_name, workers))
