@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from threading import Event
 from typing import TYPE_CHECKING
 
 from peer.api.base import PeerBase
@@ -22,10 +21,6 @@ if TYPE_CHECKING:
 
 
 _CACHE_ENTRIES = 4_096  # The routes to many clusters share the rosters of their first hops.
-
-
-def _ignore_event(*args: object) -> None:
-    """Discard a daemon event."""
 
 
 class RuntimeApi(PeerBase):
@@ -75,39 +70,6 @@ class RuntimeApi(PeerBase):
             if not peer.identity.is_removable:
                 raise
             return TickReport(self.name, state="outage")
-
-    def run(
-        self,
-        stop: Event | None = None,
-        on_tick: Callable[[TickReport], object] = _ignore_event,
-        on_outage: Callable[[str], object] = _ignore_event,
-        on_recovery: Callable[[], object] = _ignore_event,
-    ) -> None:
-        """Tick on schedule, and whenever a message or a halt order arrives, until `stop` is set.
-
-        The loop runs in this thread. It waits out outages and pauses instead of raising. Unlike
-        the `peer run` command, it blocks if the shared folder hangs.
-
-        Args:
-            stop: Ends the loop after the current item. It is checked at least every two seconds.
-            on_tick: Called with the report of every tick.
-            on_outage: Called once with the error message when the shared folder becomes
-                unavailable.
-            on_recovery: Called once when the shared folder is available again.
-
-        Raises:
-            SomaError: Another daemon is running for this identity.
-        """
-        from peer.daemon.embedded import make_event_handler, run_embedded
-        from peer.health.self_checks import enable_builtin_checks
-
-        stop = stop or Event()
-        emit = make_event_handler(on_tick, on_outage, on_recovery)
-        enable_builtin_checks(self.local)
-        while run_embedded(self.local, stop, emit):
-            # The key, settings or database changed, so reopen the peer.
-            self.close()
-            enable_builtin_checks(self.local)
 
     def goals(self) -> list[Goal]:
         """Return the goals that the stewards have set for this peer, as of the last refresh."""

@@ -8,7 +8,6 @@ import re
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from datetime import UTC
@@ -30,7 +29,6 @@ from peer import (
     UsageError,
     WrongShareError,
 )
-from peer.core.config.settings import RunSettings, Settings
 from peer.mail.message import Message
 from peer.tick.routing import HANDLERS
 from soma_protocol import limits
@@ -539,36 +537,6 @@ def test_every_public_method_has_docstring_and_appears_in_guide() -> None:
     ] == []
 
 
-@pytest.mark.integration
-def test_daemon_processes_messages_and_a_second_daemon_is_rejected(
-    cli: PeerCli, peers: PeersByName
-) -> None:
-
-    stop = threading.Event()
-    ticks = list[str]()
-    errors = list[str]()
-
-    def run_scout() -> None:
-        with Peer.open(home=str(cli.home), name="scout") as scout:
-            scout.run(stop, lambda report: ticks.append(report.state))
-
-    thread = threading.Thread(target=run_scout)
-    thread.start()
-    try:
-        peers["core"].send("scout", "are you there?", kind="question", wait="processed", timeout=30)
-        with (
-            Peer.open(home=str(cli.home), name="scout") as second,
-            pytest.raises(SomaError) as caught,
-        ):
-            second.run(threading.Event())
-        errors.append(str(caught.value))
-    finally:
-        stop.set()
-        thread.join()
-    assert set(ticks) == {"idle"}
-    assert "`peer run`" in errors[0]
-
-
 def test_search_finds_published_item_until_it_is_erased(peers: PeersByName) -> None:
     core = peers["core"]
     scout = peers["scout"]
@@ -578,40 +546,3 @@ def test_search_finds_published_item_until_it_is_erased(peers: PeersByName) -> N
     assert core.erase(id).id == id
     run_rounds(peers, 2)
     assert not scout.recall("copper").hits
-
-
-def test_daemon_calls_outage_and_recovery_callbacks_once_each(
-    cli: PeerCli, peers: PeersByName
-) -> None:
-    """RUN-7."""
-    stop = threading.Event()
-    events = list[str]()
-
-    def run_scout() -> None:
-        with Peer.open(home=str(cli.home), name="scout") as scout:
-            scout.local.settings = Settings(run=RunSettings(watch="polling", poll_s=1))
-            scout.run(
-                stop,
-                lambda report: events.append("tick"),
-                lambda error: events.append("away" if str(cli.share) in error else error),
-                lambda: events.append("back"),
-            )
-
-    def wait_for_event(count: int, event: str) -> None:
-        started = time.monotonic()
-        while events.count(event) < count:
-            assert time.monotonic() - started < 60, events
-            time.sleep(0.02)
-
-    thread = threading.Thread(target=run_scout)
-    thread.start()
-    try:
-        wait_for_event(1, "tick")
-        cli.share.rename(cli.base / "elsewhere")
-        wait_for_event(1, "away")
-        (cli.base / "elsewhere").rename(cli.share)
-        wait_for_event(2, "tick")
-    finally:
-        stop.set()
-        thread.join()
-    assert [event for event in events if event != "tick"] == ["away", "back"]

@@ -16,7 +16,6 @@ from peer.core.local_peer import LocalPeer
 from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.daemon.bootstrap import run_daemon
-from peer.daemon.embedded import make_event_handler
 from peer.daemon.outages import record_hang, record_killed_daemon
 from peer.daemon.supervisor import DaemonSpec, Supervisor
 from peer.health.log import LogEntry, read_recent_entries
@@ -251,23 +250,6 @@ def test_supervisor_passes_kill_reason_to_next_daemon(tmp_path: Path) -> None:
     assert specs[0]["kill_reason"] is None
     assert "61 s" in specs[1]["kill_reason"]
     assert specs[2]["kill_reason"] is None
-
-
-def test_event_handler_reports_outage_once_and_then_recovery() -> None:
-    events: list[object] = []
-    handle_event = make_event_handler(
-        lambda report: events.append(report.state),
-        lambda error: events.append(f"away: {error}"),
-        lambda: events.append("back"),
-    )
-    tick = {"report": TickReport("core").to_json()}
-    handle_event("ready", watch="native")
-    handle_event("tick", **tick)
-    handle_event("outage", error="gone")
-    handle_event("outage", error="still gone")
-    handle_event("tick", **tick)
-    handle_event("tick", **tick)
-    assert events == ["idle", "away: gone", "back", "idle", "idle"]
 
 
 def test_failed_scheduled_tick_without_daemon_records_outage(network: FolderNetwork) -> None:

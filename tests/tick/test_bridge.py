@@ -13,7 +13,10 @@ import pytest
 
 from peer import Peer
 from peer.core import local_peer, lock
+from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
+from peer.daemon.bootstrap import run_daemon
+from peer.daemon.waiter import EventWaiter
 from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.links import ClusterCli, find_admit_commands
 
@@ -66,16 +69,23 @@ def test_daemon_forwards_on_arrival_whether_or_not_the_other_identity_has_one(
     stop = Event()
     reports = Queue[TickReport]()
 
-    def run_daemon() -> None:
+    def emit(event: str, **fields: Any) -> None:
+        if event == "tick":
+            reports.put(TickReport.from_json(fields["report"]))
+
+    def serve() -> None:
         with Peer.open(home=str(lab.home), name="gate") as gate:
-            gate.run(stop, on_tick=reports.put)
+            peer = gate.local
+            peer.raw_share = share = WatchdogShare(peer.raw_share, peer.clock)
+            with lock.try_acquire(peer.folder, lock.DAEMON_LOCK):
+                run_daemon(peer, share, EventWaiter(), stop.is_set, emit)
 
     with (
         Peer.open(home=str(lab.home), name="lab") as other,
         lock.try_acquire(other.folder, other_lock),
         ThreadPoolExecutor() as pool,
     ):
-        daemon = pool.submit(run_daemon)
+        daemon = pool.submit(serve)
         try:
             reports.get(timeout=120)
             lab("send", "pia@plant", "hello", "--as", "kay")
