@@ -55,7 +55,7 @@ class OutboxApi(PeerBase):
             topics: The topics of plain texts.
             reply_to: The id, or id prefix, of the item that this message replies to.
             priority: From 0 (most urgent) to 4.
-            expires_ms: The time to live, in milliseconds. Defaults to the peer's setting.
+            expires_ms: The time to live, in milliseconds. Defaults to 30 days.
             attach: Paths of files to attach.
             encrypt: Fail for a broadcast or on an unencrypted network, and permit credentials in
                 the message. An encrypted network encrypts every message without this.

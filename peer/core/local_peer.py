@@ -42,7 +42,7 @@ HealthCheck = Callable[[], Iterable["HealthIssue"]]
 POLL_THROTTLE_MS = 1_000
 MAX_OFFLINE_AGING_MS = 7 * DAY_MS  # The most that a home ages while its machine is off.
 _IDENTITY_FILES = (DATABASE_FILE, "key", "identity.json", SETTINGS_FILE)
-DEFAULT_TTL_MS = Settings().messages.expires_days * DAY_MS  # The default time to live of a message.
+DEFAULT_TTL_MS = 30 * DAY_MS  # The default time to live of a message.
 
 
 def _ignore_progress(done: int, total: int, label: str) -> None:
@@ -192,13 +192,6 @@ class LocalPeer:
     def age_ms(self) -> int:
         """The age of this home, which a wrong system date cannot inflate (AGE-1)."""
         return self.home.state.get(state_keys.AGE_MS) + self.since_last_tick_ms
-
-    def resolve_ttl_ms(self, requested_ms: int | None = None) -> int | None:
-        """Return the requested or configured message time to live, or None for the default."""
-        configured_ms = self.settings.messages.expires_days * DAY_MS
-        if requested_ms is not None:
-            return requested_ms
-        return None if configured_ms == DEFAULT_TTL_MS else configured_ms
 
     def expiry_age_ms(self, ttl_ms: int | None) -> int | None:
         """Return the value of `age_ms` at which a message sent now expires, or None if no TTL."""

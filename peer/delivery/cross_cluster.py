@@ -146,7 +146,7 @@ def queue_relay(
     )
     relay = build_item(head, Relay(mail=mail, path=path, card=card or _build_local_card(peer)))
     state = "processed" if recipient == peer.address else "waiting"
-    due_ms = peer.expiry_age_ms(peer.resolve_ttl_ms(ttl_ms))
+    due_ms = peer.expiry_age_ms(ttl_ms)
     peer.home.sent.add([relay], recipient, now_ms, due_ms=due_ms, state=state)
     if files:
         peer.home.attachments.add([relay], is_local=True)

@@ -379,7 +379,7 @@ def send_items(
         re: The id of the item that they reply to.
         thread: The id of their thread.
         priority: From 0 (most urgent) to 4.
-        expires_ms: The time to live. Defaults to the peer's setting.
+        expires_ms: The time to live. Defaults to 30 days.
         files: Attachments for every item.
         encrypt: Whether to insist on encryption for single recipients, which permits credentials.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
@@ -416,7 +416,7 @@ def send_items(
                 re=re,
                 thread=thread,
                 priority=priority,
-                ttl_ms=peer.resolve_ttl_ms(expires_ms),
+                ttl_ms=expires_ms,
                 files=_store_files(peer, files, recipients, encrypt),
                 depth=depth,
                 sender=SenderFields() if depth else describe_sender(peer, is_message=is_message),

@@ -126,7 +126,6 @@ def _queue_reply(
         return False, []
     if not decision.exempt and (reason := policy.find_exceeded_budget(peer, decision.effect, 1)):
         return False, [f"{label} refused: {reason}"]
-    due_ms = None if audience == ALL else peer.expiry_age_ms(peer.resolve_ttl_ms())
     try:
         head = _build_reply_head(peer, effect.body, _get_reply_target(effect, received))
         reply = build_item(head, mask_body_secrets(effect.body))
@@ -137,14 +136,12 @@ def _queue_reply(
     except ValueError as error:  # The reply is too large. The item's other effects still apply.
         return False, [f"{label} refused: {error}"]
     if decision.verdict != "approve":
-        peer.home.sent.add([reply], audience, peer.clock.wall_ms(), due_ms=due_ms)
+        peer.home.sent.add([reply], audience, peer.clock.wall_ms())
         ingest.ingest_knowledge(peer, reply, audience)
     elif reason := approval_requests.find_refusal_reason(peer, [reply]):
         return False, [f"{label} refused: {reason}"]
     else:
-        approval_requests.hold_for_approval(
-            peer, reply, audience, decision, due_ms=due_ms, cause=cause
-        )
+        approval_requests.hold_for_approval(peer, reply, audience, decision, cause=cause)
         return False, [f"{label} is waiting for approval {reply.id[:8]}"]
     return True, []
 

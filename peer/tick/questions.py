@@ -304,11 +304,10 @@ class _FollowUp:
             re=re or question.id, thread=head.thread or question.id, depth=parent_depth + 1
         )
         item = compose_item(peer, mask_body_secrets(body), options)
-        due_ms = None if audience == ALL else peer.expiry_age_ms(peer.resolve_ttl_ms())
         with peer.home.transaction():
             if decision.verdict == "notice":
                 peer.home.approvals.count_action("notice", decision.effect, decision.kind)
-            peer.home.sent.add([item], audience, peer.clock.wall_ms(), due_ms=due_ms)
+            peer.home.sent.add([item], audience, peer.clock.wall_ms())
             ingest.ingest_knowledge(peer, item, audience)
         question.reload()
         return True

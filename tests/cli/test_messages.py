@@ -44,16 +44,6 @@ def test_out_of_range_number_error_states_allowed_range(peer: PeerCli) -> None:
         assert peer(*args, "--as", "core", code=2).stderr.startswith(expected)
 
 
-def test_message_sent_without_expires_option_gets_an_expiry_from_the_settings(
-    peer: PeerCli,
-) -> None:
-    """AGE-8."""
-    (peer.get_peer_dir("core") / "settings.toml").write_text("[messages]\nexpires_days = 3\n")
-    peer("send", "--as", "core", "scout", "for three days")
-    (row,) = peer("message", "outbox", "--as", "core", "--json").json
-    assert row["expires"] > row["at"]
-
-
 def test_cancelling_delivered_item_fails_and_suggests_alternatives(peer: PeerCli) -> None:
     sent = peer("send", "--as", "core", "scout", "hello", "--json").json["ids"][0]
     stderr = peer("message", "cancel", sent, "--as", "core", code=1).stderr

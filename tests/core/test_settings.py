@@ -58,7 +58,7 @@ def test_editing_a_setting_preserves_rest_of_file(folder: str) -> None:
     assert read_settings_file(folder).endswith('poll_s = 5\n\n[work]\nworker = "no"\n')
     settings_editor.unset_setting(folder, "work.worker")
     settings_editor.unset_setting(folder, "schedule.spread_s")
-    settings_editor.unset_setting(folder, "messages.expires_days")
+    settings_editor.unset_setting(folder, "messages.attachments_mb")
     assert read_settings_file(folder) == SETTINGS_TEXT.replace('"0 */2 * * *"', '"17 4 * * *"')
 
 

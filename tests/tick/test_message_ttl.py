@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
-from peer.core.config.settings import MessageSettings, Settings
 from peer.core.local_peer import DEFAULT_TTL_MS
 from peer.mail.mailbox import Mailbox
-from peer.storage import state_keys
 from peer.tick import retention
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.limits import stream_pages_unreceipted_max
-from soma_protocol.messages import Question
 from tests.support import homes
-from tests.support.network import Network, fail_always, make_insight, make_network
+from tests.support.network import Network, fail_always, make_network
 
 ONLINE_PEERS = ["core", "smith"]
 
@@ -159,8 +154,7 @@ def test_message_still_queued_behind_unacknowledged_ones_expires_at_its_ttl() ->
 def test_ttl_longer_than_default_extends_delivery_and_page_retention() -> None:
     """AGE-8."""
     network = make_three_peers()
-    network.peers["core"].settings = Settings(messages=MessageSettings(expires_days=90))
-    network.send("core", "scout", "for ninety days")
+    network.send("core", "scout", "for ninety days", expires_ms=90 * DAY_MS)
     network.run_rounds(80, hours=24, only=ONLINE_PEERS)
     assert network.list_files("peers/scout/inbox") != []
     network.run_rounds(2, hours=24)
@@ -219,19 +213,6 @@ def test_expiry_is_postponed_if_page_cannot_be_removed_from_shared_folder() -> N
     network.tick("core")
     assert list_outbox_states(network) == [("one", "expired")]
     assert network.list_files("peers/scout/inbox") == []
-
-
-def test_automatic_answer_uses_ttl_from_settings() -> None:
-    """AGE-8."""
-    network = make_network()
-    core = network.peers["core"]
-    core.settings = replace(core.settings, messages=MessageSettings(expires_days=2))
-    network.send("core", "all", replace(make_insight("copper conducts", "metal"), confidence=900))
-    network.run_rounds(2)
-    network.send("scout", "core", Question(text="what conducts?", topics=("metal",)))
-    network.tick("core")
-    (answer,) = homes.list_written(core, "answer")
-    assert answer.due_ms == homes.get_value(core, state_keys.AGE_MS) + 2 * DAY_MS
 
 
 def test_expired_message_between_two_live_ones_does_not_block_the_later_one() -> None:

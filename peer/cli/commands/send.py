@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 @click.option(
     "--expires",
     metavar="TIME",
-    help="Time to live, such as 12h  [default: from settings, 30d]",
+    help="Time to live, such as 12h  [default: 30d]",
 )
 @click.option(
     "--attach",

@@ -171,13 +171,8 @@ class RunSettings:
 
 @record(kw_only=True)
 class MessageSettings:
-    """The `[messages]` settings for message expiry and attachment storage."""
+    """The `[messages]` settings for the storage of attachments."""
 
-    expires_days: int = define_setting(
-        30,
-        "days until an undelivered message expires, unless `--expires` is given",
-        in_range(1, 365),
-    )
     attachments_mb: int = define_setting(
         1024,
         "maximum MiB of received attachments to store; further messages wait",
