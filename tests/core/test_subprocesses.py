@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import lock
 from peer.core.subprocesses import CommandResult, run_command
 
 pytestmark = pytest.mark.integration
