@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import subprocess
 import threading
@@ -14,6 +15,14 @@ from typing import Any, get_args
 from unittest.mock import patch
 
 import pytest
+from watchdog.events import (
+    FileCreatedEvent,
+    FileModifiedEvent,
+    FileMovedEvent,
+    FileSystemEvent,
+    FileSystemEventHandler,
+)
+from watchdog.observers import Observer
 
 from peer.core.encryption.keyring import get_writing_key
 from peer.core.local_peer import LocalPeer, open_peer
@@ -47,7 +56,7 @@ def repeat_in_background(step: Callable[[], object]) -> Iterator[None]:
     stopped = threading.Event()
 
     def repeat() -> None:
-        while not stopped.wait(0.01):
+        while not stopped.wait(0.2):
             step()
 
     thread = threading.Thread(target=repeat)
@@ -64,15 +73,26 @@ def repeat_in_background(step: Callable[[], object]) -> Iterator[None]:
 def host_folder(directory: Path, versions: set[bytes]) -> Iterator[str]:
     """Yield a folder, and collect the names and contents that appear in it."""
 
-    def scan() -> None:
-        with suppress(OSError):
-            for path in directory.rglob("*"):
-                versions.add(bytes(path))
-                with suppress(OSError):
-                    versions.add(path.read_bytes())
+    def record(path: str | bytes) -> None:
+        versions.add(os.fsencode(path))
+        with suppress(OSError), open(path, "rb") as file:
+            versions.add(file.read())
 
-    with repeat_in_background(scan):
+    class Recorder(FileSystemEventHandler):
+        def on_any_event(self, event: FileSystemEvent) -> None:
+            record(event.dest_path or event.src_path)
+
+    observer = Observer()
+    changes = [FileCreatedEvent, FileModifiedEvent, FileMovedEvent]
+    observer.schedule(Recorder(), str(directory), recursive=True, event_filter=changes)
+    observer.start()
+    try:
         yield str(directory)
+    finally:
+        observer.stop()
+        observer.join()
+    for path in directory.rglob("*"):
+        record(str(path))
 
 
 @contextmanager
