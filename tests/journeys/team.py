@@ -34,8 +34,8 @@ class Account(PeerCli):
         variables = super().environment
         return {name: value for name, value in variables.items() if not name.startswith("PEER_")}
 
-    def start_daemon(self) -> None:
-        daemon = DaemonProcess(self)
+    def start_daemon(self, *, is_forked: bool = True) -> None:
+        daemon = DaemonProcess(self, is_forked=is_forked)
         self._cleanup.callback(daemon.stop)
         daemon.wait_until_ready()
 

@@ -75,7 +75,7 @@ def test_plan_runs_while_the_laptop_is_off_and_is_merged_in_the_morning(
     laptop: Account, server: Account
 ) -> None:
     server.install_agent(NIGHT_AGENT)
-    server.start_daemon()
+    server.start_daemon(is_forked=False)  # Its daemon and its workers start as they do for a user.
     laptop("config", "set", "work.sandbox", "off")
     laptop.create_repository()
     (laptop.directory / "plan.toml").write_text(PLAN)

@@ -19,21 +19,26 @@ from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 
 
 class DaemonProcess:
-    """A running `peer run` process whose output is captured in files."""
+    """A running `peer run` process whose output is captured in files.
 
-    def __init__(self, cli: PeerCli, *arguments: str, python: tuple[str, ...] = ()) -> None:
+    With `is_forked`, the fork server starts it and its children, which saves their imports. They
+    are then not its descendants.
+    """
+
+    def __init__(
+        self, cli: PeerCli, *arguments: str, python: tuple[str, ...] = (), is_forked: bool = False
+    ) -> None:
         self.cli = cli
         self.folder = cli.base / f"run-{time.monotonic_ns()}"
         self.folder.mkdir()
-        command = [*map(os.fsdecode, cli.build_argv("run", *arguments))]
         with (self.folder / "out").open("w") as out, (self.folder / "err").open("w") as err:
-            self.process = subprocess.Popen(
-                [command[0], *python, *command[1:]],
-                stdin=subprocess.DEVNULL,
-                stdout=out,
-                stderr=err,
-                env=cli.environment,
-            )
+            streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": err}
+            if is_forked:
+                self.process = cli.start("run", *arguments, **streams)
+            else:
+                program, *rest = cli.build_argv("run", *arguments)
+                command = [program, *python, *rest]
+                self.process = subprocess.Popen(command, env=cli.environment, **streams)
 
     @property
     def err(self) -> str:

@@ -6,7 +6,7 @@ pydantic validators, already exist.
 
 Run as a program, this module is the server. It runs one command per connection to its socket. Short
 commands share a reusable worker process, and long-running ones get a process of their own. So do
-the detached task workers that commands and tests start; see `start_detached`.
+the task workers, turns and daemons that commands and tests start; see `start_process`.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import json
 import os
 import runpy
 import select
+import selectors
 import shutil
 import signal
 import socket
@@ -28,13 +29,17 @@ import threading
 import time
 import traceback
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import redirect_stderr, redirect_stdout, suppress
+from contextlib import ExitStack, redirect_stderr, redirect_stdout, suppress
 from functools import lru_cache, partial
 from importlib import import_module
+from io import TextIOWrapper
 from pathlib import Path
 from pkgutil import walk_packages
-from typing import Any, NoReturn
+from types import SimpleNamespace
+from typing import IO, Any, NoReturn, cast
 
+from peer.core.version import PEER_COMMAND
+from peer.platform.process_trees import start_background_process
 from soma_protocol.cache import enable_cache
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -115,33 +120,100 @@ def run_command(
         return code, out.read(), err.read()
 
 
-class _DetachedProcess:
-    """The stand-in for the `Popen` of a process that the server reaps."""
+class ForkedProcess:
+    """The stand-in for the `Popen` of a process that the server has forked and will reap."""
 
-    def poll(self) -> int:
-        return 0
+    def __init__(self, connection: socket.socket, pipes: Mapping[int, IO[bytes]]) -> None:
+        self._replies = connection.detach()  # Nobody waits for some processes, or closes this.
+        self.pid = self._read_number()
+        self.returncode: int | None = None
+        self.stdin = pipes.get(0)
+        self.stdout = pipes.get(1)
+
+    def _read_number(self) -> int:
+        line = b""
+        while (byte := os.read(self._replies, 1)) not in (b"", b"\n"):
+            line += byte
+        return int(line or -signal.SIGKILL)
+
+    def poll(self, timeout: float | None = 0) -> int | None:
+        if self.returncode is None:
+            with selectors.DefaultSelector() as selector:
+                selector.register(self._replies, selectors.EVENT_READ)
+                if selector.select(timeout):
+                    self.returncode = self._read_number()
+                    os.close(self._replies)
+        return self.returncode
+
+    def wait(self, timeout: float | None = None) -> int:
+        if (code := self.poll(timeout)) is None:
+            raise subprocess.TimeoutExpired(str(self.pid), timeout or 0)
+        return code
+
+    def send_signal(self, signal_number: int) -> None:
+        if self.poll() is None:
+            with suppress(ProcessLookupError):
+                os.kill(self.pid, signal_number)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+
+def start_process(
+    command: Sequence[str], *, server_path: str = "", **options: Any
+) -> subprocess.Popen[bytes]:
+    """Fork a command from the server, in place of `Popen`, or start a new interpreter if necessary.
+
+    Args:
+        command: A result of `python_command`, and its arguments.
+        server_path: The socket of the server that has forked this process, if any.
+        options: Those of `Popen`. Only the standard streams, `cwd`, `env`, `start_new_session` and
+            `process_group=0` are supported.
+    """
+    environment = dict(options.get("env") or os.environ)
+    # The command's `-E` ignores the variables that `get_overrides` sets.
+    if not can_fork(environment | get_overrides()):
+        return subprocess.Popen(command, **options)
+    sys.audit(AUDIT_EVENT, command)
+    request = {
+        "command": command,
+        "module": command[len(PEER_COMMAND) - 1],
+        "args": command[len(PEER_COMMAND) :],
+        "env": environment,
+        "cwd": str(options.get("cwd") or os.getcwd()),
+        "is_new_session": bool(options.get("start_new_session")),
+        "is_new_group": options.get("process_group") == 0,
+    }
+    files = []
+    pipes: dict[int, IO[bytes]] = {}
+    with ExitStack() as cleanup:
+        for number, name in enumerate(("stdin", "stdout", "stderr")):
+            stream = options.get(name, number)
+            if stream == subprocess.DEVNULL:
+                stream = _open_devnull()
+            elif stream == subprocess.PIPE:
+                reader, writer = os.pipe()
+                own_end, stream = (reader, writer) if number else (writer, reader)
+                pipes[number] = os.fdopen(own_end, "rb" if number else "wb")
+                cleanup.callback(os.close, stream)
+            files.append(stream if isinstance(stream, int) else stream.fileno())
+        connection = cleanup.enter_context(socket.socket(socket.AF_UNIX))
+        _send_request(connection, server_path or start_server(), request, files)
+        return cast("subprocess.Popen[bytes]", ForkedProcess(connection, pipes))
 
 
 def start_detached(
     command: Sequence[str], directory: str, environment: Mapping[str, str], *, server_path: str = ""
-) -> subprocess.Popen[bytes] | _DetachedProcess:
-    """Fork a `peer` command from the server, in place of `start_background_process`.
+) -> subprocess.Popen[bytes]:
+    """Fork a command from the server, in place of `start_background_process`.
 
-    Commands that run in a new interpreter, such as daemons, still start their workers themselves.
+    Commands that run in a new interpreter still start their workers themselves.
     """
-    from peer.core.version import PEER_COMMAND
-    from peer.platform.process_trees import start_background_process
-
-    # The command's `-E` ignores the variables that `get_overrides` sets.
     if not can_fork({**environment, **get_overrides()}):
         return start_background_process(command, directory, environment)
-    sys.audit(AUDIT_EVENT, command)
-    request = {"args": command[len(PEER_COMMAND) :], "env": dict(environment), "cwd": directory}
-    with socket.socket(socket.AF_UNIX) as connection, open(os.devnull, "r+b") as devnull:
-        request["detached_command"] = command
-        _send_request(connection, server_path or start_server(), request, [devnull.fileno()] * 3)
-        connection.recv(16)  # The PID confirms the start.
-    return _DetachedProcess()
+    options: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
+    options |= {"cwd": directory, "env": environment, "start_new_session": True}
+    return start_process(command, server_path=server_path, **options)
 
 
 def _send_request(
@@ -249,7 +321,7 @@ def _warm_up() -> None:
 
 
 def _serve_requests(path: str) -> list[str]:
-    """Serve requests. This returns only in a forked child, with the arguments to run."""
+    """Serve requests. This returns only in a forked child, with the module and its arguments."""
     server = socket.socket(socket.AF_UNIX)
     server.bind(path)
     server.listen()
@@ -267,7 +339,7 @@ def _serve_requests(path: str) -> list[str]:
             pid, client = running.pop(pidfd)
             os.close(pidfd)
             status = os.waitpid(pid, 0)[1]
-            with client, suppress(BrokenPipeError):  # No client waits for a detached process.
+            with client, suppress(ConnectionError):  # No client waits for a detached process.
                 client.sendall(b"%d\n" % os.waitstatus_to_exitcode(status))
         if server not in ready:
             continue
@@ -278,7 +350,8 @@ def _serve_requests(path: str) -> list[str]:
         while part := client.recv(_MAX_REQUEST_BYTES):
             data += part
         request = json.loads(data)
-        if worker.client is None and _LONG_RUNNING_ARGS.isdisjoint(request["args"]):
+        is_short = "command" not in request and _LONG_RUNNING_ARGS.isdisjoint(request["args"])
+        if worker.client is None and is_short:
             worker.submit(client, data, files)
         elif pid := os.fork():
             with suppress(BrokenPipeError):
@@ -287,7 +360,7 @@ def _serve_requests(path: str) -> list[str]:
         else:
             for inherited in filter(None, (client, worker.client, worker.control, *sockets)):
                 inherited.close()
-            return _adopt_request(request, files)
+            return [request.get("module", "peer"), *_adopt_request(request, files)]
         for file in files:
             os.close(file)
 
@@ -401,8 +474,13 @@ def _adopt_request(request: dict[str, Any], files: Sequence[int]) -> list[str]:
         vars(hub)["HF_HUB_CACHE"] = os.environ.get("HF_HUB_CACHE", "")
     os.umask(request["umask"])
     os.chdir(request["cwd"])
-    if command := request.get("detached_command"):
-        os.setsid()
+    if command := request.get("command"):
+        if request["is_new_session"]:
+            os.setsid()
+        elif request["is_new_group"]:
+            os.setpgid(0, 0)
+        if os.isatty(1):
+            cast("TextIOWrapper", sys.stdout).reconfigure(line_buffering=True)
         _update_process_table(command)
     return list(request["args"])
 
@@ -418,12 +496,17 @@ def _update_process_table(command: Sequence[str]) -> None:
         ctypes.memmove(start, data, end - start - 1)
 
 
-def _fork_task_workers(server_path: str) -> None:
-    """Make the commands of this server start their workers through it."""
+def _fork_children(server_path: str) -> None:
+    """Make the commands of this server start their workers, turns and daemons through it."""
+    from peer.daemon import supervisor
+    from peer.platform import process_trees
     from peer.tasks.dispatch import launcher
 
     get_environment()  # Record it before a request replaces it.
-    vars(launcher)["start_background_process"] = partial(start_detached, server_path=server_path)
+    for module in (launcher, process_trees):  # The launcher of turns imports it when it is needed.
+        vars(module)["start_background_process"] = partial(start_detached, server_path=server_path)
+    start = partial(start_process, server_path=server_path)
+    vars(supervisor)["subprocess"] = SimpleNamespace(**vars(subprocess) | {"Popen": start})
 
 
 def _exit_quickly(exit_request: SystemExit) -> None:
@@ -448,12 +531,13 @@ if __name__ == "__main__":
     import_all()
     _cheapen_passphrases()
     _warm_up()
-    _fork_task_workers(sys.argv[1])
+    _fork_children(sys.argv[1])
     gc.collect()
     gc.freeze()  # Untouched memory pages stay shared after a fork.
-    sys.argv = ["peer", *_serve_requests(sys.argv[1])]
+    sys.argv = _serve_requests(sys.argv[1])
     try:
         with enable_cache(4_000):
-            runpy.run_module("peer", run_name="__main__", alter_sys=True)
+            runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
+        sys.exit()
     except SystemExit as end:
         _exit_quickly(end)

@@ -24,6 +24,7 @@ from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.local_peer import open_peer
 from peer.core.shared_folder import open_share
+from peer.core.version import PEER_COMMAND
 from peer.membership.join import join_network
 from peer.stewards.admission import admit_peer
 from peer.stewards.create_network import create_network
@@ -120,6 +121,13 @@ class PeerCli:
         )
         return CliResult(process.returncode, process.stdout.decode(), process.stderr.decode())
 
+    def start(self, *args: str, **options: Any) -> subprocess.Popen[bytes]:
+        """Start a command in its own process, with the options of `fork_server.start_process`."""
+        options = {"env": self.environment, "cwd": self.base, **options}
+        if self.warm:
+            return fork_server.start_process([*PEER_COMMAND, *args], **options)
+        return subprocess.Popen(self.build_argv(*args), **options)
+
     def build_argv(self, *args: Argument) -> list[Argument]:
         """Return the argument vector that runs `peer` with `args`."""
         return [sys.executable, "-m", "peer", *args]
@@ -153,18 +161,13 @@ class PeerCli:
 def run_on_terminal(peer: PeerCli, args: list[str], columns: int) -> str:
     """Run a command on a pseudo-terminal of the given width and return its uncoloured output."""
     leader, follower = os.openpty()
-    with subprocess.Popen(
-        peer.build_argv(*args),
-        stdout=follower,
-        stderr=subprocess.PIPE,
-        cwd=peer.base,
-        env={**peer.environment, "COLUMNS": str(columns), "NO_COLOR": "1"},
-    ) as process:
-        os.close(follower)
-        captured = b""
-        while chunk := _read_terminal(leader):
-            captured += chunk
-        assert process.wait(60) == 0
+    environment = peer.environment | {"COLUMNS": str(columns), "NO_COLOR": "1"}
+    process = peer.start(*args, stdout=follower, stderr=subprocess.DEVNULL, env=environment)
+    os.close(follower)
+    captured = b""
+    while chunk := _read_terminal(leader):
+        captured += chunk
+    assert process.wait(60) == 0
     os.close(leader)
     return captured.decode().replace("\r\n", "\n")
 

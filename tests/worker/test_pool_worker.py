@@ -165,7 +165,7 @@ def test_terminated_worker_hands_its_task_to_one_that_then_exits_when_idle(
     pool: Pool, start_daemon: StartDaemon, tmp_path: Path
 ) -> None:
     """POOL-31, POOL-32, POOL-33, POOL-34."""
-    start_daemon(pool.owner)
+    start_daemon(pool.owner, is_forked=True)
     token = pool.token.read_text().strip()
     first = pool.start(start_daemon)
     wait_until(lambda: first.ticks)
@@ -192,7 +192,7 @@ def test_cancelled_token_ends_a_busy_worker(
     pool: Pool, start_daemon: StartDaemon, tmp_path: Path
 ) -> None:
     """POOL-34."""
-    start_daemon(pool.owner)
+    start_daemon(pool.owner, is_forked=True)
     worker = pool.start(start_daemon)
     wait_until(lambda: worker.ticks)
     pool.submit(f": >{tmp_path}/started; sleep 300")

@@ -6,7 +6,6 @@ import os
 import pty
 import select
 import signal
-import subprocess
 import time
 
 from tests.support.peer_cli import CliResult, PeerCli
@@ -35,14 +34,12 @@ def run_in_terminal(
 ) -> tuple[int, str]:
     """Run a command in a pseudo-terminal, answer each prompt, and return exit code and output."""
     leader, follower = pty.openpty()
-    process = subprocess.Popen(
-        peer.build_argv(*args),
+    process = peer.start(
+        *args,
         stdin=follower,
         stdout=follower,
         stderr=follower,
-        close_fds=True,
         env=peer.environment | {"TERM": "xterm"},
-        cwd=peer.base,
         start_new_session=True,
     )
     os.close(follower)
