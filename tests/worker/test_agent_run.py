@@ -41,7 +41,7 @@ from tests.support.tasks import commands
 
 MINUTE_MS = 60_000
 # The script records its prompts. Each turn costs one cent, and it reports the session's total.
-CLAUDE = """#!{python}
+CLAUDE = """#!{python} -IS
 import json, pathlib, sys
 base = pathlib.Path({base!r})
 told = json.loads(sys.stdin.readline())["message"]["content"][0]["text"]
@@ -283,10 +283,9 @@ def test_endless_output_is_bounded_in_memory_and_in_the_log(
     child = TaskProcess(
         ["sh", "-c", f"yes | tee {copy}"], str(harness.base), {"PATH": "/usr/bin:/bin"}, None
     )
-    time.sleep(0.5)
-    size = copy.stat().st_size
-    time.sleep(0.5)
-    assert 0 < copy.stat().st_size == size
+    wait_until(lambda: copy.exists() and copy.stat().st_size)
+    time.sleep(0.5)  # Without the limit, this much time yields many megabytes.
+    assert copy.stat().st_size < 1 << 20
     child.stop()
     harness.save_setting("methods.count", "seq 20000")
     task = submit.add_task(harness.peer, "count", method="count")

@@ -72,10 +72,9 @@ def test_do_wait_prints_only_the_result_on_stdout(peer: PeerCli) -> None:
 
 @pytest.mark.integration
 def test_do_command_returns_immediately_with_task_id_and_follow_up_commands(peer: PeerCli) -> None:
-    add_script_engine(peer, "clerk", "sleep 30")
-    started = time.monotonic()
-    result = peer("do", "sleep 1 minute")
-    assert time.monotonic() - started < 10
+    add_script_engine(peer, "clerk", "sleep 600")
+    result = peer("do", "sleep 10 minutes")
+    assert get_state(peer, result.stdout.strip()) != "done"
     assert len(result.stdout.strip()) == 26
     assert "peer task log --follow" in result.stderr
     assert "clerk" in peer("do", "count the copper").stderr
@@ -98,41 +97,37 @@ def test_do_command_without_an_installed_agent_fails_before_saving_the_task(
 
 @pytest.mark.integration
 def test_aggregate_task_combines_results_of_its_dependencies(peer: PeerCli) -> None:
-    first = peer("do", "sleep 1 second").stdout.strip()
+    first = peer("do", "--review", "echo first").stdout.strip()
     second = peer("do", "echo second", "--after", first).stdout.strip()
+    wait_until(lambda: get_state(peer, first) == "review")
     assert show_task(peer, second)["waits_for"] == [first]
-    result = peer(
+    peer("task", "accept", first)
+    output = peer(
         "do", "--wait", "--method", "aggregate", "--after", f"{first[:8]},{second}", "Both"
-    )
-    assert (
-        result.stdout.index("Both")
-        < result.stdout.index("slept")
-        < result.stdout.index("## echo second")
-    )
+    ).stdout
+    assert output.index("Both") < output.index("\nfirst") < output.index("## echo second")
 
 
 @pytest.mark.integration
 def test_concurrent_submissions_with_same_idempotency_key_create_one_task(peer: PeerCli) -> None:
+    command = ("do", "echo once", "--key", "k")
     processes = [
-        subprocess.Popen(
-            peer.build_argv("do", "echo once", "--key", "k"),
-            env=peer.environment,
-            cwd=peer.base,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-            text=True,
-        )
-        for _ in range(10)
+        peer.start(*command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) for _ in range(10)
     ]
-    outputs = {process.communicate()[0] for process in processes}
-    assert [process.returncode for process in processes] == [0] * 10
+    outputs = set()
+    for process in processes:
+        assert process.stdout is not None
+        with process.stdout:
+            outputs.add(process.stdout.read())
+    assert [process.wait(TIMEOUT_S) for process in processes] == [0] * 10
     assert len(outputs) == 1
     assert len(peer("task", "list", "--all", "--json").json) == 1
 
 
 @pytest.mark.integration
 def test_task_of_killed_worker_is_resumed_and_finishes_once(peer: PeerCli) -> None:
-    add_script_engine(peer, "clerk", 'echo began >> ../../../began; sleep 2; echo "$1" | head -1')
+    hang_once = "if mkdir ../../../began; then sleep 600; fi 2>/dev/null"
+    add_script_engine(peer, "clerk", f'{hang_once}; echo "$1" | head -1')
     first = peer("do", "one").stdout.strip()
     last = peer("do", "echo last", "--after", first).stdout.strip()
     wait_until(lambda: list(peer.get_peer_dir("core").glob("began")))
@@ -168,7 +163,7 @@ def test_subtask_added_by_agent_belongs_to_parent_tasks_peer(peer: PeerCli) -> N
 def test_agent_waiting_for_its_subtask_does_not_block_the_only_worker(peer: PeerCli) -> None:
     peer("config", "set", "work.slots", "1")
     add_script_engine(
-        peer, "clerk", f'{sys.executable} -m peer do --wait --timeout 30 "echo child" 2>&1'
+        peer, "clerk", f'{sys.executable} -m peer do --wait --timeout 100 "echo child" 2>&1'
     )
     parent = peer("do", "ask somebody else").stdout.strip()
     peer("do", "echo later")
@@ -239,10 +234,12 @@ def test_task_result_under_review_can_be_sent_back_and_then_accepted(peer: PeerC
 
 @pytest.mark.integration
 def test_task_note_reaches_agent_and_is_recorded(peer: PeerCli) -> None:
-    add_script_engine(peer, "clerk", 'echo "heard: $1"; sleep 1')
+    script = 'echo "heard: $1"; until [ -e ../../../go ]; do sleep 0.1; done'
+    add_script_engine(peer, "clerk", script)
     task = peer("do", "count the copper").stdout.strip()
     wait_until(lambda: "heard" in peer("task", "log", task).stdout)
     peer("task", "tell", task, "and the tin")
+    (peer.get_peer_dir("core") / "go").touch()
     wait_until(lambda: get_state(peer, task) == "done")
     details = show_task(peer, task)
     assert "count the copper" in details["result"], (
@@ -314,9 +311,13 @@ def test_task_drain_saves_and_cancels_only_the_pending_tasks_with_the_given_labe
 
 @pytest.mark.integration
 def test_do_wait_timeout_leaves_task_running(peer: PeerCli) -> None:
-    result = peer("do", "--wait", "--timeout", "0.5", "sleep 2 seconds", code=4)
+    may_end = peer.base / "may-end"
+    add_script_engine(peer, "clerk", f"until [ -e {may_end} ]; do sleep 0.1; done; echo done")
+    result = peer.run(["do", "--wait", "--timeout", "0.5", "count the copper"])
+    assert result.exit_code == 4
     assert "peer task log --follow" in result.stderr
     (task,) = peer("task", "list", "--json").json
+    may_end.touch()
     wait_until(lambda: get_state(peer, task["id"]) == "done")
 
 
