@@ -17,6 +17,7 @@ from peer.tasks.merging.refresh import refresh_queues
 from soma_protocol.errors import SecretError, SomaError
 from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git
 from tests.support.tasks.git_repositories import shop as plain_shop
+from tests.support.tasks.merges import land
 
 pytestmark = pytest.mark.integration
 
@@ -88,7 +89,7 @@ def test_sign_off_follows_the_option_or_else_gits_setting(
     shop: RepositoryPeer, setting: str, options: list[str], is_signed: bool
 ) -> None:
     run_git(shop.repo, "config", "format.signOff", setting)
-    run_task(shop, propose(""))
+    land(shop, {"a": "1\n"})
     call(shop, "merge", *options)
     assert (SIGN_OFF in read_log(shop, "%(trailers)")) == is_signed
 
@@ -152,9 +153,8 @@ def test_empty_or_secret_message_and_a_broken_hook_merge_nothing(shop: Repositor
     assert read_log(shop, "%(trailers)") == []
 
 
-@pytest.mark.parametrize("layout", ["link", "relative", "absolute", "tracked", "husky", "outside"])
 def test_hook_runs_the_scripts_of_the_base_while_the_result_is_checked_out(
-    shop: RepositoryPeer, layout: str
+    shop: RepositoryPeer,
 ) -> None:
     """MORN-21."""
     script = write_hook(shop, 'echo "Ticket: base-$(git branch --show-current)" >> "$1"', "tag")
@@ -169,18 +169,22 @@ def test_hook_runs_the_scripts_of_the_base_while_the_result_is_checked_out(
     write_hook(shop, "exit 1", "tools/commit-msg")
     write_hook(shop, '. "$(dirname "$0")/h"', ".husky/_/commit-msg")
     write_hook(shop, 'sh "$(dirname "$0")/../commit-msg" "$1"', ".husky/_/h")
-    if layout == "link":
-        write_hook(shop, "").unlink()
-        (shop.repo / ".git/hooks/commit-msg").symlink_to("../../tag")
-    elif layout == "relative":
-        write_hook(shop, '"$(dirname "$0")/../../tag" "$1"')
-    elif layout == "absolute":
-        write_hook(shop, f'"{script}" "$1"')
-    else:
-        paths = {"tracked": "tools", "husky": ".husky/_", "outside": "../hooks"}
-        run_git(shop.repo, "config", "core.hooksPath", paths[layout])
-    merge_tasks(shop.peer, ())
-    assert "Ticket: base-main" in run_git(shop.repo, "log", "-1", "--format=%(trailers)", "main")
+    layouts = ["link", "relative", "absolute", "tracked", "husky", "outside"]
+    for layout in shop.try_each(layouts):
+        if layout == "link":
+            write_hook(shop, "").unlink()
+            (shop.repo / ".git/hooks/commit-msg").symlink_to("../../tag")
+        elif layout == "relative":
+            write_hook(shop, '"$(dirname "$0")/../../tag" "$1"')
+        elif layout == "absolute":
+            write_hook(shop, f'"{script}" "$1"')
+        else:
+            paths = {"tracked": "tools", "husky": ".husky/_", "outside": "../hooks"}
+            run_git(shop.repo, "config", "core.hooksPath", paths[layout])
+        merge_tasks(shop.peer, ())
+        assert "Ticket: base-main" in run_git(
+            shop.repo, "log", "-1", "--format=%(trailers)", "main"
+        )
 
 
 def test_setup_runs_once_for_all_messages(shop: RepositoryPeer) -> None:

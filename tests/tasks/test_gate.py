@@ -57,7 +57,7 @@ def list_open_findings(shop: RepositoryPeer, task: Task) -> dict[str, str]:
 def test_refused_merge_prints_commands_that_accept_it_or_merge_the_rest(
     shop: RepositoryPeer,
 ) -> None:
-    clean = run_task(shop, "echo 1 > clean")
+    clean = land(shop, {"clean": "1\n"})
     task = run_task(shop, r"""echo 1 > .envrc; echo 1 > "$(printf 'a `b`\033')" """, check="")
     refusal = shop.cli("task", "merge", "--no-signoff", "--json", "--as", "core", code=6)
     reasons = [finding["reason"] for finding in refusal.json["findings"]]
@@ -77,9 +77,9 @@ def test_workflow_leaves_by_no_way_until_the_user_names_it(
 ) -> None:
     """GATE-1."""
     path = ".github/workflows/a.yml"
-    earlier = run_task(shop, "echo 1 > earlier")
-    task = run_task(shop, f"mkdir -p .github/workflows; echo 'on: push' > {path}")
-    later = run_task(shop, "echo 1 > later")
+    earlier = land(shop, {"earlier": "1\n"})
+    task = land(shop, {path: "on: push\n"})
+    later = run_task(shop, "echo 1 > later")  # Its worker updates the user's `peer/` branch.
     assert needs_acceptance(shop.peer, task)
     gate.accept_results(shop.peer, [task])
     with pytest.raises(UsageError):
@@ -144,7 +144,7 @@ def test_file_that_a_follow_up_removes_still_needs_acceptance(shop: RepositoryPe
 def test_change_that_follows_the_users_rename_into_a_hook_is_held_back(
     shop: RepositoryPeer,
 ) -> None:
-    run_task(shop, "echo run >> price.txt")
+    land(shop, {"price.txt": "wrong\nrun\n"})
     run_git(shop.repo, "mv", "price.txt", ".envrc")
     run_git(shop.repo, "commit", "-qm", "rename")
     with pytest.raises(HumanNeededError):
@@ -169,7 +169,7 @@ def test_acceptance_survives_a_rebase_but_not_other_evidence(shop: RepositoryPee
 def test_content_that_is_swapped_after_it_was_shown_is_not_accepted(shop: RepositoryPeer) -> None:
     """GATE-4."""
     task = run_task(shop, "echo harmless > .envrc", check="")
-    other = run_task(shop, "echo harmful > .envrc")
+    other = land(shop, {".envrc": "harmful\n"})
     diff.read_task_diff(shop.peer, task, is_review=True)
     gate.accept_results(shop.peer, [task], [".envrc"])
     homes.update_task_code(shop.peer, task, landed=other.code.landed)
@@ -212,12 +212,12 @@ def test_terminal_asks_about_each_finding_and_defaults_to_no(
 def test_terminal_asks_nothing_if_the_merge_would_be_refused_anyway(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, obstacle: str
 ) -> None:
-    task = run_task(shop, "echo 1 > .envrc")
+    task = land(shop, {".envrc": "1\n"})
     call(shop, "task", "diff")
     if obstacle == "new task":
-        run_task(shop, "echo 1 > a")
+        land(shop, {"a": "1\n"})
     elif obstacle == "new commit":
-        other = run_task(shop, "echo 1 > a")
+        other = land(shop, {"a": "1\n"})
         homes.update_task_code(shop.peer, task, landed=task.code.landed + other.code.landed)
     else:
         shop.commit_files({".envrc": "2\n"})
@@ -231,18 +231,16 @@ def test_terminal_asks_nothing_if_the_merge_would_be_refused_anyway(
 def test_accepted_lines_are_not_accepted_in_another_place(shop: RepositoryPeer) -> None:
     """GATE-4."""
     shop.commit_files({".envrc": "if false\nthen :\nfi\nif true\nthen :\nfi\n"})
-    task = run_task(shop, r"printf 'if false\nthen :\nrun\nfi\nif true\nthen :\nfi\n' > .envrc")
+    task = land(shop, {".envrc": "if false\nthen :\nrun\nfi\nif true\nthen :\nfi\n"})
     gate.accept_results(shop.peer, [task], [".envrc"])
-    other = run_task(
-        shop, r"printf 'if false\nthen :\nrun\nfi\nif true\nthen :\nrun\nfi\n' >.envrc"
-    )
+    other = land(shop, {".envrc": "if false\nthen :\nrun\nfi\nif true\nthen :\nrun\nfi\n"})
     homes.update_task_code(shop.peer, task, landed=other.code.landed)
     assert list_open_findings(shop, task) == {".envrc": "environment"}
 
 
 def test_commit_that_is_reported_for_a_review_passes_the_gate(shop: RepositoryPeer) -> None:
     """GATE-1."""
-    task = run_task(shop, "echo 1 > .envrc")
+    task = land(shop, {".envrc": "1\n"})
     homes.update_task_code(shop.peer, task, landed=(), saved=task.code.landed[0])
     homes.update_task(shop.peer, task, state="failed", origin=TaskOrigin(review_of=task.id))
     with pytest.raises(gate.AcceptanceNeededError):

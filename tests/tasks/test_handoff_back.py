@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -136,14 +137,16 @@ def test_conflict_changes_nothing_and_a_worktree_gets_the_work(shop: RepositoryP
     assert run_git(other, "rev-parse", "HEAD") == run_git(shop.repo, "rev-parse", "HEAD")
 
 
-@pytest.mark.parametrize("script", ["seq 0 9 > draft", "echo agent >> .gitignore; touch agent"])
-def test_edit_during_the_confirmation_changes_nothing(shop: RepositoryPeer, script: str) -> None:
-    plan = plan_return(shop.peer, finish(shop))
-    edit(shop, script)
-    before = read_files(shop.repo)
-    with pytest.raises(MergeError):
-        apply_return(shop.peer, plan)
-    assert read_files(shop.repo) == before
+def test_edit_during_the_confirmation_changes_nothing(shop: RepositoryPeer) -> None:
+    task = finish(shop)
+    scripts = ["seq 0 9 > draft", "echo agent >> .gitignore; touch agent"]
+    for script in shop.try_each(scripts):
+        plan = plan_return(shop.peer, task)
+        edit(shop, script)
+        before = read_files(shop.repo)
+        with pytest.raises(MergeError):
+            apply_return(shop.peer, plan)
+        assert read_files(shop.repo) == before
 
 
 @pytest.mark.parametrize("ending", [FINISH, "exit 1", "echo 'Which colour?'"])
@@ -171,25 +174,28 @@ def test_command_needs_confirmation_and_acceptance_of_gated_files(shop: Reposito
     assert document["resume_command"].startswith("codex resume thread")
 
 
-@pytest.mark.parametrize("damage", ["rm draft; touch agent", "seq 0 3 > draft", WORK])
-def test_repeat_completes_an_interrupted_update(shop: RepositoryPeer, damage: str) -> None:
+def test_repeat_completes_an_interrupted_update(shop: RepositoryPeer) -> None:
     """HANDOFF-23."""
 
-    def fail_halfway(*arguments: object, dry_run: bool = False) -> None:
+    def fail_halfway(damage: str, *arguments: object, dry_run: bool = False) -> None:
         if not dry_run:
             edit(shop, damage)
             raise KeyboardInterrupt
 
     finish(shop)
     edit(shop, "seq 0 9 > draft")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("peer.tasks.handoff.take_back.update_working_tree", fail_halfway)
-        with pytest.raises(KeyboardInterrupt):
-            take_back(shop)
-    edit(shop, "touch later")
-    assert take_back(shop).is_merged
-    assert read_draft(shop.repo) == list(range(11))
-    assert [(shop.repo / name).read_text() for name in ("agent", "later")] == ["new\n", ""]
+    damages = ["rm draft; touch agent", "seq 0 3 > draft", WORK]
+    for damage in shop.try_each(damages):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(
+                "peer.tasks.handoff.take_back.update_working_tree", partial(fail_halfway, damage)
+            )
+            with pytest.raises(KeyboardInterrupt):
+                take_back(shop)
+        edit(shop, "touch later")
+        assert take_back(shop).is_merged
+        assert read_draft(shop.repo) == list(range(11))
+        assert [(shop.repo / name).read_text() for name in ("agent", "later")] == ["new\n", ""]
 
 
 @pytest.mark.parametrize("worker", ["scout", "librarian"])

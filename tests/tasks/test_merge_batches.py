@@ -170,21 +170,20 @@ def test_dependent_results_are_rebuilt_in_one_batch(project: CountingProject) ->
     assert list_verdicts(project, tasks) == ["checked", "checked"]
 
 
-@pytest.mark.parametrize("action", ["cancel", "reject", "race"])
-def test_others_are_mergeable_at_once(project: CountingProject, action: str) -> None:
+def test_others_are_mergeable_at_once(project: CountingProject) -> None:
     """MERGE-17: in the race, the rebuild ends during the merge's check."""
     shop = project.shop
     first, second = project.enqueue({"a": ""}, {"b": ""})
     shop.run_merge_queues()
-    shop.command(first, action.replace("race", "cancel"), "not needed")
-    outcome = merge_tasks(
-        shop.peer, (), log=lambda _: shop.run_merge_queues() if action == "race" else None
-    )
-    assert outcome.merged == (second.id,)
-    assert [(shop.repo / name).exists() for name in "ab"] == [False, True]
-    shop.run_merge_queues()
-    assert not merge_tasks(shop.peer, ()).merged
-    assert (shop.reload(second).state, shop.reload(second).is_merged) == ("done", True)
+    for action in shop.try_each(["cancel", "reject", "race"]):
+        shop.command(first, action.replace("race", "cancel"), "not needed")
+        log = (lambda _: shop.run_merge_queues()) if action == "race" else (lambda _: None)
+        outcome = merge_tasks(shop.peer, (), log=log)
+        assert outcome.merged == (second.id,)
+        assert [(shop.repo / name).exists() for name in "ab"] == [False, True]
+        shop.run_merge_queues()
+        assert not merge_tasks(shop.peer, ()).merged
+        assert (shop.reload(second).state, shop.reload(second).is_merged) == ("done", True)
 
 
 def test_others_are_mergeable_while_another_coordinator_rebuilds(squad: RemoteSquad) -> None:

@@ -91,17 +91,15 @@ HISTORIES = {
 }
 
 
-@pytest.mark.parametrize(("script", "expected"), HISTORIES.values(), ids=HISTORIES)
-def test_state_follows_the_content_of_the_history(
-    shop: RepositoryPeer, script: str, expected: str
-) -> None:
+def test_state_follows_the_content_of_the_history(shop: RepositoryPeer) -> None:
     """MORN-2."""
     shop.commit_files({"list": LINES})
     first = land(shop, {"price.txt": "12\n", "list": f"start\n{LINES}end\n"})
     tasks = [first, land(shop, {"price.txt": "13\n"}), land(shop, {"new": "new\n"})]
     refresh_queues(shop.peer)
-    run_script(shop, script)
-    assert read_states(shop, *tasks) == expected
+    for script, expected in shop.try_each(HISTORIES.values()):
+        run_script(shop, script)
+        assert read_states(shop, *tasks) == expected
 
 
 def test_tasks_that_undo_each_other_are_neither_merged_early_nor_reverted(
@@ -190,47 +188,39 @@ def test_reverted_task_is_merged_again_only_by_its_id(shop: RepositoryPeer) -> N
     assert read_states(shop, task, dependent) == "merged offered"
 
 
-@pytest.mark.parametrize(
-    ("script", "expected"),
-    [
+def test_merged_task_follows_the_fate_of_its_branch(shop: RepositoryPeer) -> None:
+    """MORN-30."""
+    run_script(shop, "git switch -c topic")
+    task = land(shop, {"a": "1\n"})
+    merge_tasks(shop.peer, ())
+    cases = [
         ("git merge --squash topic; git commit -m Title; git branch -D topic", "merged"),
         ("git merge topic; git branch -d topic", "merged"),
         (f"{EDIT}; git rebase main topic", "merged"),
         ("git checkout --orphan a topic; git commit -m A; git branch -M topic", "merged"),
         ("git branch -D topic", "stranded"),
         ("git branch -f topic", "offered"),
-    ],
-)
-def test_merged_task_follows_the_fate_of_its_branch(
-    shop: RepositoryPeer, script: str, expected: str
-) -> None:
-    """MORN-30."""
-    run_script(shop, "git switch -c topic")
-    task = land(shop, {"a": "1\n"})
-    merge_tasks(shop.peer, ())
-    run_script(shop, f"git switch main; {script}; {PRUNE}")
-    assert read_states(shop, task) == expected
+    ]
+    for script, expected in shop.try_each(cases):
+        run_script(shop, f"git switch main; {script}; {PRUNE}")
+        assert read_states(shop, task) == expected
 
 
-@pytest.mark.parametrize(
-    "script",
-    [
-        "git worktree remove ../side",
-        "git worktree remove ../side; git switch side",
-        "git worktree move ../side ../moved",
-        "rm -r ../side; git worktree prune",
-    ],
-)
-def test_merge_follows_a_renamed_branch_out_of_its_worktree(
-    shop: RepositoryPeer, script: str
-) -> None:
+def test_merge_follows_a_renamed_branch_out_of_its_worktree(shop: RepositoryPeer) -> None:
     """MORN-31."""
     run_script(shop, "git worktree add ../side")
     options = TaskOptions(engine="hand", repo=str(shop.repo.parent / "side"))
     task = land(shop, {"a": "1\n"}, task=submit.add_task(shop.peer, "Fix", options=options))
-    run_script(shop, f"{script}; git branch -m side draft; git branch -m draft final")
-    assert merge_tasks(shop.peer, ()).merged == (task.id,)
-    assert run_git(shop.repo, "show", "final:a") == "1"
+    scripts = [
+        "git worktree remove ../side",
+        "git worktree remove ../side; git switch side",
+        "git worktree move ../side ../moved",
+        "rm -r ../side; git worktree prune",
+    ]
+    for script in shop.try_each(scripts):
+        run_script(shop, f"{script}; git branch -m side draft; git branch -m draft final")
+        assert merge_tasks(shop.peer, ()).merged == (task.id,)
+        assert run_git(shop.repo, "show", "final:a") == "1"
 
 
 @pytest.mark.parametrize("command", ["mv", "git clone"])
@@ -435,16 +425,16 @@ def add_commits(shop: RepositoryPeer, count: int) -> None:
     run_git(shop.repo, "reset", "--hard")
 
 
-@pytest.mark.parametrize("earlier", [0, 300])
-def test_squash_is_found_deep_in_a_long_history(shop: RepositoryPeer, earlier: int) -> None:
+def test_squash_is_found_deep_in_a_long_history(shop: RepositoryPeer) -> None:
     """MORN-2."""
     shop.commit_files({"list": LINES})
     task = land(shop, {"list": f"start\n{LINES}"})
     refresh_queues(shop.peer)
-    add_commits(shop, earlier)
-    run_script(shop, SQUASH)
-    add_commits(shop, 300)
-    assert read_states(shop, task) == "merged"
+    for earlier in shop.try_each([0, 300]):
+        add_commits(shop, earlier)
+        run_script(shop, SQUASH)
+        add_commits(shop, 300)
+        assert read_states(shop, task) == "merged"
 
 
 def test_refresh_searches_only_the_new_commits(shop: RepositoryPeer) -> None:
@@ -468,18 +458,16 @@ def test_task_that_undoes_an_unmerged_one_is_not_merged_without_it(shop: Reposit
     assert (shop.repo / "a").read_text() == "safe\n"
 
 
-@pytest.mark.parametrize("is_readable", [True, False])
-def test_retention_keeps_a_task_that_a_reset_has_dropped(
-    shop: RepositoryPeer, is_readable: bool
-) -> None:
+def test_retention_keeps_a_task_that_a_reset_has_dropped(shop: RepositoryPeer) -> None:
     """MORN-30."""
     task = land(shop, {"a": "1\n"})
     merge_tasks(shop.peer, ())
     run_script(shop, f"git reset --hard @^; {PRUNE}")
-    place = shop.repo.rename(shop.repo if is_readable else shop.repo.parent / "unmounted")
-    shop.delete_finished_tasks()
-    place.rename(shop.repo)
-    assert merge_tasks(shop.peer, ()).merged == (task.id,)
+    for is_readable in shop.try_each([True, False]):
+        place = shop.repo.rename(shop.repo if is_readable else shop.repo.parent / "unmounted")
+        shop.delete_finished_tasks()
+        place.rename(shop.repo)
+        assert merge_tasks(shop.peer, ()).merged == (task.id,)
 
 
 def test_files_are_not_copied_from_the_successor_of_a_repository(shop: RepositoryPeer) -> None:

@@ -67,12 +67,11 @@ def run_in_parallel(shop: RepositoryPeer, *texts: str) -> list[Task]:
 
 def test_dependent_task_starts_with_the_commits_of_its_predecessors(shop: RepositoryPeer) -> None:
     """MERGE-1: through a worker process, and without a merge by the user."""
-    first = shop.add_task("touch feature")
-    left = shop.add_task("cp feature left", first)
-    right = shop.add_task("cp feature right", first)
+    left = shop.add_task("touch left")
+    right = shop.add_task("touch right")
     last = shop.add_task("cat left right > both || exit 1", left, right)
     shop.run_worker(OBEY)
-    assert list_branch_tasks(shop) == [task.id for task in (first, left, right, last)]
+    assert list_branch_tasks(shop) == [left.id, right.id, last.id]
     assert shop.get_metadata(last)["changed"] == ["both"]
     assert shop.reload(last).code.authors == (shop.peer.address,)
 
@@ -125,14 +124,14 @@ def test_conflict_returns_to_the_same_directory_with_markers_and_ignored_files(
     assert "| price.txt" in shop.list_prompts()[-1]
 
 
-@pytest.mark.parametrize("script", ["true", "sed -i.log '/^[<>]/d' price.txt"])
-def test_leftover_conflict_markers_never_land(shop: RepositoryPeer, script: str) -> None:
+def test_leftover_conflict_markers_never_land(shop: RepositoryPeer) -> None:
     """MERGE-3, MERGE-5."""
     left, right = run_in_parallel(shop, "echo left > price.txt", "echo right > price.txt")
-    shop.run_until_idle(f"{script}; {FINISH}")
-    assert shop.list_outcomes(right) == ["conflict"] * merge_state.MAX_CONFLICTS
-    assert shop.reload(right).state == "failed"
-    assert list_branch_tasks(shop) == [left.id]
+    for script in shop.try_each(["true", "sed -i.log '/^[<>]/d' price.txt"]):
+        shop.run_until_idle(f"{script}; {FINISH}")
+        assert shop.list_outcomes(right) == ["conflict"] * merge_state.MAX_CONFLICTS
+        assert shop.reload(right).state == "failed"
+        assert list_branch_tasks(shop) == [left.id]
 
 
 def test_markers_that_a_task_writes_on_purpose_land(shop: RepositoryPeer) -> None:
@@ -150,21 +149,25 @@ def test_conflict_without_markers_is_named_in_the_prompt_and_the_result(
     assert shop.get_metadata(task)["unmarked_conflicts"] == ["test.sh"]
 
 
-@pytest.mark.parametrize("location", [".gitattributes", "docs/.gitattributes", "info", "task"])
 def test_only_the_users_attributes_select_a_merge_driver(
-    shop: RepositoryPeer, tmp_path: Path, location: str
+    shop: RepositoryPeer, tmp_path: Path
 ) -> None:
-    """MERGE-6: and only a built-in one."""
-    rule = "news merge=union\n"
-    shop.commit_files({"docs/news": "start\n"})
+    """MERGE-6: and only a built-in one. Each file gets its attribute from another place."""
+    names = "root.md docs/nested.md info.md by-task.md"
+    shop.commit_files(
+        dict.fromkeys(names.split(), "start\n")
+        | {
+            ".gitattributes": "root.md merge=union\n",
+            "docs/.gitattributes": "nested.md merge=union\n",
+        }
+    )
+    (shop.repo / ".git/info/attributes").write_text("info.md merge=union\n")
     run_git(shop.repo, "config", "merge.union.driver", f"touch {tmp_path}/sprung")
-    if location == "info":
-        (shop.repo / ".git/info/attributes").write_text(rule)
-    elif location != "task":
-        shop.commit_files({location: rule})
-    extra = f"; echo {rule.strip()} > .gitattributes" if location == "task" else ""
-    _, task = run_in_parallel(shop, f"echo a >> docs/news{extra}", f"echo b >> docs/news{extra}")
-    assert shop.list_outcomes(task) == ["conflict" if location == "task" else "landed"]
+    append = f"tee -a {names}; echo by-task.md merge=union >> .gitattributes"
+    _, task = run_in_parallel(shop, f"echo a | {append}", f"echo b | {append}")
+    assert shop.list_outcomes(task) == ["conflict"]
+    reason = shop.reload(task).reason
+    assert [name for name in names.split() if name in reason] == ["by-task.md"]
     assert not (tmp_path / "sprung").exists()
 
 
@@ -216,8 +219,7 @@ def test_red_result_does_not_reach_review(shop: RepositoryPeer) -> None:
     assert shop.get_queue(task).state.tip == shop.get_queue(task).state.root
 
 
-@pytest.mark.parametrize("remedy", ["rebase", "skip"])
-def test_red_baseline_pauses_tasks_before_any_agent_runs(shop: RepositoryPeer, remedy: str) -> None:
+def test_red_baseline_pauses_tasks_before_any_agent_runs(shop: RepositoryPeer) -> None:
     """MERGE-7."""
     commit_config(shop, check="echo too expensive; sh test.sh")
     first = shop.add_task("echo right > price.txt")
@@ -231,12 +233,13 @@ def test_red_baseline_pauses_tasks_before_any_agent_runs(shop: RepositoryPeer, r
     shop.run_until_idle(OBEY)
     assert shop.reload(first).state == "needs_input"
     assert not shop.prompts.exists()
-    if remedy == "rebase":
-        shop.advance_branch({"price.txt": "right\n"})
-    else:
-        shop.command(first, "retry", baseline=False)
-    shop.run_until_idle(OBEY)
-    assert list_states(shop, first, second, third) == ["done"] * 3
+    for remedy in shop.try_each(["rebase", "skip"]):
+        if remedy == "rebase":
+            shop.advance_branch({"price.txt": "right\n"})
+        else:
+            shop.command(first, "retry", baseline=False)
+        shop.run_until_idle(OBEY)
+        assert list_states(shop, first, second, third) == ["done"] * 3
 
 
 def test_baseline_runs_once_per_tree(shop: RepositoryPeer, tmp_path: Path) -> None:
@@ -306,18 +309,18 @@ def test_dependent_waits_while_its_predecessor_resolves_a_conflict_after_a_rebas
     assert list_branch_tasks(shop) == [other.id, first.id, second.id]
 
 
-@pytest.mark.parametrize("how", ["merge", "cherry-pick"])
-def test_rebase_recognises_commits_that_the_user_has_taken(shop: RepositoryPeer, how: str) -> None:
+def test_rebase_recognises_commits_that_the_user_has_taken(shop: RepositoryPeer) -> None:
     first = shop.add_task("echo 1 > a")
     second = shop.add_task("echo 2 > a", first)
     shop.run_until_idle(OBEY)
     shop.commit_files({"users": "1"})
-    run_git(shop.repo, how, *(["--no-edit", BRANCH] if how == "merge" else [f"main..{BRANCH}"]))
-    shop.advance_branch({"a": "3"})
-    shop.run_merge_queues()
-    assert list_states(shop, first, second) == ["done", "done"]
-    assert shop.reload(first).code.merged
-    assert run_git(shop.repo, "branch", "--format=%(refname:short)") == "main"
+    for how in shop.try_each(["merge", "cherry-pick"]):
+        run_git(shop.repo, how, *(["--no-edit", BRANCH] if how == "merge" else [f"main..{BRANCH}"]))
+        shop.advance_branch({"a": "3"})
+        shop.run_merge_queues()
+        assert list_states(shop, first, second) == ["done", "done"]
+        assert shop.reload(first).code.merged
+        assert run_git(shop.repo, "branch", "--format=%(refname:short)") == "main"
 
 
 def test_task_that_ran_again_after_a_restore_does_not_land_on_its_merged_version(
@@ -377,56 +380,53 @@ def test_rebuild_keeps_a_later_task_that_the_user_has_merged(shop: RepositoryPee
     assert shop.reload(merged).code.merged
 
 
-@pytest.mark.parametrize("moment", ["never", "before", "during", "after"])
-def test_returned_task_adds_a_follow_up_and_loses_nothing_in_a_rebase(
-    shop: RepositoryPeer, moment: str
-) -> None:
+def test_returned_task_adds_a_follow_up_and_loses_nothing_in_a_rebase(shop: RepositoryPeer) -> None:
     """MERGE-8."""
     task, _ = run_in_parallel(shop, "echo 1 > a; touch first", "touch other")
     shop.command(task, "reject", "add a line")
-    if moment == "before":
-        shop.advance_branch({"users": "1"})
-    shop.run_merge_queues()
-    shop.run_agents("ls other && echo 2 >> a")
-    if moment == "during":
-        shop.advance_branch({"users": "1"})
-    shop.run_merge_queues()
-    if moment == "after":
-        shop.advance_branch({"users": "1"})
-    shop.run_merge_queues()
-    assert shop.list_outcomes(task) == ["landed", "landed"]
-    assert list_branch_tasks(shop).count(task.id) == (2 if moment == "never" else 1)
-    assert shop.read_branch_file(task, "a") == "1\n2"
-    assert shop.get_metadata(task)["changed"] == ["a", "first"]
+    for moment in shop.try_each(["never", "before", "during", "after"]):
+        if moment == "before":
+            shop.advance_branch({"users": "1"})
+        shop.run_merge_queues()
+        shop.run_agents("ls other && echo 2 >> a")
+        if moment == "during":
+            shop.advance_branch({"users": "1"})
+        shop.run_merge_queues()
+        if moment == "after":
+            shop.advance_branch({"users": "1"})
+        shop.run_merge_queues()
+        assert shop.list_outcomes(task) == ["landed", "landed"]
+        assert list_branch_tasks(shop).count(task.id) == (2 if moment == "never" else 1)
+        assert shop.read_branch_file(task, "a") == "1\n2"
+        assert shop.get_metadata(task)["changed"] == ["a", "first"]
 
 
-@pytest.mark.parametrize("change", ["tip", "attempt", "term", "cancel"])
-def test_decision_on_a_stale_task_or_branch_changes_nothing(
-    shop: RepositoryPeer, change: str
-) -> None:
+def test_decision_on_a_stale_task_or_branch_changes_nothing(shop: RepositoryPeer) -> None:
     """MERGE-10."""
     shop.add_task("touch a")
-    task = shop.add_task("touch b")
+    submitted = shop.add_task("touch b")
     shop.run_agents(OBEY)
-    task = shop.reload(task)
-    queue = shop.get_queue(task)
-    if change == "tip":
-        shop.advance_branch({"users": "1"})
-    elif change == "cancel":
-        shop.command(task, "cancel")
-    else:
-        task = task._replace(**{change: getattr(task, change) - 1})
-    before = shop.reload(task), shop.get_queue(task)
-    with shop.peer.home.transaction():
-        assert not merge_state.record_landing(shop.peer, queue, task, task.code.saved, NO_METADATA)
-        assert not merge_state.record_conflict(shop.peer, queue, task, "b")
-        assert not merge_state.record_failed_check(shop.peer, queue, task, "red", NO_METADATA)
-    assert (shop.reload(task), shop.get_queue(task)) == before
+    for change in shop.try_each(["tip", "attempt", "term", "cancel"]):
+        task = shop.reload(submitted)
+        queue = shop.get_queue(task)
+        if change == "tip":
+            shop.advance_branch({"users": "1"})
+        elif change == "cancel":
+            shop.command(task, "cancel")
+        else:
+            task = task._replace(**{change: getattr(task, change) - 1})
+        before = shop.reload(task), shop.get_queue(task)
+        with shop.peer.home.transaction():
+            assert not merge_state.record_landing(
+                shop.peer, queue, task, task.code.saved, NO_METADATA
+            )
+            assert not merge_state.record_conflict(shop.peer, queue, task, "b")
+            assert not merge_state.record_failed_check(shop.peer, queue, task, "red", NO_METADATA)
+        assert (shop.reload(task), shop.get_queue(task)) == before
 
 
-@pytest.mark.parametrize("step", ["merge_state.record_landing", "update_user_branch"])
 def test_task_lands_once_if_the_worker_dies_before_or_after_recording_it(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, step: str
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """MERGE-10."""
 
@@ -435,13 +435,15 @@ def test_task_lands_once_if_the_worker_dies_before_or_after_recording_it(
 
     task = shop.add_task("echo 1 >> a")
     shop.run_agents(OBEY)
-    with monkeypatch.context() as patch:
-        patch.setattr(f"peer.worker.merge_queue.{step}", die)
-        with pytest.raises(KeyboardInterrupt):
-            shop.run_merge_queues()
-    shop.run_merge_queues()
-    assert list_branch_tasks(shop) == [task.id]
-    assert shop.read_branch_file(task, "a") == "1"
+    steps = ["merge_state.record_landing", "update_user_branch"]
+    for step in shop.try_each(steps):
+        with monkeypatch.context() as patch:
+            patch.setattr(f"peer.worker.merge_queue.{step}", die)
+            with pytest.raises(KeyboardInterrupt):
+                shop.run_merge_queues()
+        shop.run_merge_queues()
+        assert list_branch_tasks(shop) == [task.id]
+        assert shop.read_branch_file(task, "a") == "1"
 
 
 def test_shown_commit_and_branch_exist_before_the_worker_has_published_them(

@@ -203,21 +203,19 @@ def test_other_peers_continue_from_the_branch(
     assert squad.shop.reload(task).code.merged
 
 
-@pytest.mark.parametrize("is_returned", [False, True])
-def test_merge_on_the_forge_is_final(
-    shop: RepositoryPeer, remote: Remote, is_returned: bool
-) -> None:
+def test_merge_on_the_forge_is_final(shop: RepositoryPeer, remote: Remote) -> None:
     """FORGE-26, FORGE-29."""
     task = _finish_task(shop, pull_request=False)
     remote.publish(task)
-    if is_returned:
-        return_task(shop.peer, task, "once more")
-    record_merged(shop.peer, [task])
-    refresh_queues(shop.peer)
-    record_closed(shop.peer, [task], "closed")
-    assert (shop.reload(task).state, shop.reload(task).is_merged) == ("done", True)
-    shop.delete_finished_tasks()
-    assert not homes.list_tasks(shop.peer, "done")
+    for is_returned in shop.try_each([False, True]):
+        if is_returned:
+            return_task(shop.peer, task, "once more")
+        record_merged(shop.peer, [task])
+        refresh_queues(shop.peer)
+        record_closed(shop.peer, [task], "closed")
+        assert (shop.reload(task).state, shop.reload(task).is_merged) == ("done", True)
+        shop.delete_finished_tasks()
+        assert not homes.list_tasks(shop.peer, "done")
 
 
 def test_local_history_does_not_decide_about_an_open_pull_request(

@@ -191,17 +191,17 @@ def test_retention_keeps_a_task_whose_work_was_never_committed(shop: RepositoryP
     assert shop.list_mirrors() == []
 
 
-@pytest.mark.parametrize("deleted", ["repo", "."])
 def test_work_continues_from_the_mirror_after_its_directory_is_deleted(
-    shop: RepositoryPeer, deleted: str
+    shop: RepositoryPeer,
 ) -> None:
     task = shop.add_task(review=True)
-    shop.run_worker("echo >> lines; echo ok")
-    shutil.rmtree(shop.get_task_dir(task) / deleted)
-    shop.command(task, "reject", "once more")
-    shop.run_worker("echo >> lines; wc -l < lines")
-    assert shop.reload(task).result == "2"
-    assert shop.get_metadata(task)["changed"] == ["lines"]
+    shop.run_until_idle("echo >> lines; echo ok")
+    for deleted in shop.try_each(["repo", "."]):
+        shutil.rmtree(shop.get_task_dir(task) / deleted)
+        shop.command(task, "reject", "once more")
+        shop.run_until_idle("echo >> lines; wc -l < lines")
+        assert shop.reload(task).result == "2"
+        assert shop.get_metadata(task)["changed"] == ["lines"]
 
 
 def test_worker_started_by_a_git_hook_ignores_inherited_git_variables(

@@ -147,52 +147,53 @@ def test_plan_shares_one_snapshot_and_is_new_only_after_an_edit(shop: Repository
         assert len({task.code.queue for task in submitted.tasks}) == 1
 
 
-@pytest.mark.parametrize("script", ["true", "git add .; sed -i 1d draft.txt", "git switch -qc b"])
-def test_merge_changes_only_files_while_the_work_is_uncommitted(
-    shop: RepositoryPeer, script: str
-) -> None:
+def test_merge_changes_only_files_while_the_work_is_uncommitted(shop: RepositoryPeer) -> None:
     task = finish_draft(shop)
-    edit(shop, script)
-    draft = (shop.repo / "draft.txt").read_text()
-    before = read_files(shop.repo / ".git")
-    for diff in (read_task_diff(shop.peer, task), read_unmerged_diff(shop.peer, [task])):
-        assert {file.path: file.added for file in diff.files} == {"agent.txt": 1, "draft.txt": 1}
-    with pytest.raises(MergeError):
-        publish_tasks(shop.peer, [])
-    with pytest.raises(UsageError):
-        fetch_result(shop.peer, task.id, None, None)
-    outcome = merge_tasks(shop.peer, [])
-    assert (outcome.working_trees, outcome.commit) == ((str(shop.repo),), None)
-    assert (shop.repo / "draft.txt").read_text() == f"{draft}10\n"
-    assert read_files(shop.repo / ".git") == before
-    assert shop.reload(task).is_merged
+    scripts = ["true", "git add .; sed -i 1d draft.txt", "git switch -qc b"]
+    for script in shop.try_each(scripts):
+        edit(shop, script)
+        draft = (shop.repo / "draft.txt").read_text()
+        before = read_files(shop.repo / ".git")
+        for diff in (read_task_diff(shop.peer, task), read_unmerged_diff(shop.peer, [task])):
+            assert {file.path: file.added for file in diff.files} == {
+                "agent.txt": 1,
+                "draft.txt": 1,
+            }
+        with pytest.raises(MergeError):
+            publish_tasks(shop.peer, [])
+        with pytest.raises(UsageError):
+            fetch_result(shop.peer, task.id, None, None)
+        outcome = merge_tasks(shop.peer, [])
+        assert (outcome.working_trees, outcome.commit) == ((str(shop.repo),), None)
+        assert (shop.repo / "draft.txt").read_text() == f"{draft}10\n"
+        assert read_files(shop.repo / ".git") == before
+        assert shop.reload(task).is_merged
 
 
-@pytest.mark.parametrize("script", ["true", "sed -i 1d draft.txt", "git switch -qc b"])
-def test_merge_adds_one_commit_once_the_work_is_committed(
-    shop: RepositoryPeer, script: str
-) -> None:
+def test_merge_adds_one_commit_once_the_work_is_committed(shop: RepositoryPeer) -> None:
     finish_draft(shop)
-    edit(shop, f"{script}; git add .; git commit -qm mine")
-    merge_tasks(shop.peer, [])
-    assert run_git(shop.repo, "log", "--format=%s") == "fix the price\nmine\nstart"
-    assert not run_git(shop.repo, "status", "--porcelain")
-    assert b"Snapshot" not in read_objects(shop.repo)
-
-
-@pytest.mark.parametrize(
-    "script",
-    ["git stash -qu", "echo 11 >> draft.txt", "echo agent.txt >> .gitignore; touch agent.txt"],
-)
-def test_merge_changes_nothing_if_it_cannot_change_everything(
-    shop: RepositoryPeer, script: str
-) -> None:
-    finish_draft(shop)
-    edit(shop, script)
-    before = read_files(shop.repo)
-    with pytest.raises(MergeError):
+    scripts = ["true", "sed -i 1d draft.txt", "git switch -qc b"]
+    for script in shop.try_each(scripts):
+        edit(shop, f"{script}; git add .; git commit -qm mine")
         merge_tasks(shop.peer, [])
-    assert read_files(shop.repo) == before
+        assert run_git(shop.repo, "log", "--format=%s") == "fix the price\nmine\nstart"
+        assert not run_git(shop.repo, "status", "--porcelain")
+        assert b"Snapshot" not in read_objects(shop.repo)
+
+
+def test_merge_changes_nothing_if_it_cannot_change_everything(shop: RepositoryPeer) -> None:
+    finish_draft(shop)
+    scripts = [
+        "git stash -qu",
+        "echo 11 >> draft.txt",
+        "echo agent.txt >> .gitignore; touch agent.txt",
+    ]
+    for script in shop.try_each(scripts):
+        edit(shop, script)
+        before = read_files(shop.repo)
+        with pytest.raises(MergeError):
+            merge_tasks(shop.peer, [])
+        assert read_files(shop.repo) == before
 
 
 def test_merge_of_both_kinds_reports_a_check_that_later_edits_broke(shop: RepositoryPeer) -> None:

@@ -155,9 +155,12 @@ def test_a_call_after_finish_outdates_the_result_until_the_next_finish() -> None
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(
-    ("script", "shortfall"),
-    [
+def test_an_agent_that_stops_short_is_reminded_once_and_then_asks(shop: RepositoryPeer) -> None:
+    """TURN-1."""
+    submitted = shop.add_task()
+    dependant = shop.add_task("next", submitted)
+    shop.run_merge_queues()
+    cases = [
         ("echo Tax?", "no_change"),
         (
             f"{EDIT}; git checkout -q .; echo 1 | tee a.log .bashrc ../outside; echo Tax",
@@ -167,26 +170,20 @@ def test_a_call_after_finish_outdates_the_result_until_the_next_finish() -> None
         (script_turns("echo Tax?", "exit 1"), "cut_off"),
         (EDIT + """; echo '{"result": "Tax", "finish_reason": "length"}'""", "cut_off"),
         (script_turns(f"{SIDE_BRANCH}; touch other; echo Tax", FINISH), "stray_work"),
-    ],
-)
-def test_an_agent_that_stops_short_is_reminded_once_and_then_asks(
-    shop: RepositoryPeer, script: str, shortfall: str
-) -> None:
-    """TURN-1."""
-    task = shop.add_task()
-    dependant = shop.add_task("next", task)
-    shop.run_until_idle(script)
-    task = shop.reload(task)
-    assert (task.state, task.result_metadata.unfinished) == ("needs_input", shortfall)
-    assert "Tax" in (task.question or "")
-    assert len(shop.list_prompts()) == 2
-    assert shop.reload(dependant).state == "waiting"
-    (item,) = list_task_questions(shop.peer)
-    heading = (task.question or "").splitlines()[0]
-    assert "Tax" in item.text
-    assert (heading in item.text) == (shortfall in ("cut_off", "stray_work"))
-    with pytest.raises(UsageError, match=f"peer task answer {task.id[:8]}"):
-        shop.command(task, "reject", "add a test")
+    ]
+    for script, shortfall in shop.try_each(cases):
+        shop.run_until_idle(script)
+        task = shop.reload(submitted)
+        assert (task.state, task.result_metadata.unfinished) == ("needs_input", shortfall)
+        assert "Tax" in (task.question or "")
+        assert len(shop.list_prompts()) == 2
+        assert shop.reload(dependant).state == "waiting"
+        (item,) = list_task_questions(shop.peer)
+        heading = (task.question or "").splitlines()[0]
+        assert "Tax" in item.text
+        assert (heading in item.text) == (shortfall in ("cut_off", "stray_work"))
+        with pytest.raises(UsageError, match=f"peer task answer {task.id[:8]}"):
+            shop.command(task, "reject", "add a test")
 
 
 @pytest.mark.integration
@@ -291,9 +288,10 @@ DETACHED = f"git checkout -q --detach; {COMMIT}; git checkout -q peer"
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(
-    ("script", "place"),
-    [
+def test_work_is_stray_only_if_the_result_lacks_it(shop: RepositoryPeer) -> None:
+    """TURN-2."""
+    task = shop.add_task()
+    cases = [
         (f"{SIDE_BRANCH}; git gc -q; echo other >price.txt", "branch side"),
         (f"{COMMIT}; git checkout -q HEAD~", "branch peer"),
         (DETACHED, "detached commit"),
@@ -310,17 +308,12 @@ DETACHED = f"git checkout -q --detach; {COMMIT}; git checkout -q peer"
         (f"{DETACHED}; git reflog expire --expire=all HEAD", ""),
         (f"git worktree add -q tree.log; git clone -q . copy.log; {EDIT}", ""),
         ("git init -q dependency.log; touch dependency.log/file", ""),
-    ],
-)
-def test_work_is_stray_only_if_the_result_lacks_it(
-    shop: RepositoryPeer, script: str, place: str
-) -> None:
-    """TURN-2."""
-    task = shop.add_task()
-    run_attempt(shop, task, script)
-    state = load_state(str(shop.get_task_dir(task)))
-    assert state is not None
-    assert state.stray_work.startswith(place) if place else not state.stray_work
+    ]
+    for script, place in shop.try_each(cases):
+        run_attempt(shop, task, script)
+        state = load_state(str(shop.get_task_dir(task)))
+        assert state is not None
+        assert state.stray_work.startswith(place) if place else not state.stray_work
 
 
 @pytest.mark.integration

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any, NamedTuple
+from tempfile import TemporaryDirectory
+from typing import Any, NamedTuple, TypeVar
 
 import pytest
 
@@ -14,6 +17,7 @@ from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.task_paths import MIRRORS, get_task_dir
 from peer.git.snapshot import Confine, run_unconfined
+from peer.platform.deletion import delete_tree
 from peer.storage.paths import select_identity
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.options import TaskOptions, TaskOrigin
@@ -32,6 +36,8 @@ from soma_protocol import wire
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.peer_cli import make_network
+
+Case = TypeVar("Case")
 
 GIT_IDENTITY = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
 # Without this, a scripted agent that has changed nothing has only ended its turn.
@@ -79,9 +85,33 @@ class RepositoryPeer:
         # With a second slot, a worker would start another one that outlives it.
         settings: dict[str, str | int] = {"engines.hand": f"sh {self.script}", "work.slots": 1}
         update_settings(str(self.cli.get_peer_dir("core")), settings)
-        self.peer: LocalPeer = open_peer(
-            *select_identity(str(self.cli.home), "peers", "core", None)
-        )
+        self.peer = self._open_peer()
+
+    def _open_peer(self) -> LocalPeer:
+        return open_peer(*select_identity(str(self.cli.home), "peers", "core", None))
+
+    def try_each(self, cases: Iterable[Case]) -> Iterator[Case]:
+        """Yield each case with all of the test's files restored to their present state.
+
+        This lets cases share a costly beginning. `peer` is opened again for each of them. The test
+        must not start a worker, as commands do, because that would outlive its case.
+        """
+        base = self.cli.base
+        working_directory = os.getcwd()
+        with TemporaryDirectory() as backup:
+            for number, case in enumerate(cases):
+                self.peer.home.close()
+                if number == 0:
+                    shutil.copytree(base, backup, symlinks=True, dirs_exist_ok=True)
+                else:
+                    delete_tree(str(base))
+                    shutil.copytree(backup, base, symlinks=True)
+                    os.chdir(working_directory)
+                    # The index has the inodes and times of the deleted files.
+                    run_git(self.repo, "update-index", "-q", "--refresh")
+                self.peer = self._open_peer()
+                print("Case:", case)  # The report of a failure shows it.
+                yield case
 
     def add_task(
         self, text: str = "fix the price", *after: Task, by_agent: bool = False, **overrides: Any
