@@ -136,6 +136,7 @@ class GiteaServer:
         if os.geteuid() == 0:  # Gitea refuses to run as root.
             command = ["unshare", f"--map-user={_NOBODY}", f"--map-group={_NOBODY}", *command]
         environment = {"PATH": os.environ["PATH"], "HOME": directory, "USER": "git"}
+        environment["GOGC"] = "800"  # Each git hook starts the program, and collects garbage then.
         return subprocess.Popen(command, stdout=subprocess.DEVNULL, cwd=directory, env=environment)
 
 
