@@ -17,6 +17,7 @@ from peer.tasks.submission import commands, submit
 from soma_protocol.errors import UsageError
 from soma_protocol.task_messages import SharedOptions, TaskEvent, TaskState
 from tests.support import homes
+from tests.support.harness.templates import reuse_network
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
 from tests.support.tasks.git_repositories import global_config, run_git, shop
@@ -32,6 +33,7 @@ __all__ = ["global_config", "shop", "squad"]
 
 
 @pytest.fixture
+@reuse_network
 def network() -> Network:
     """Return a squad in which core and librarian are kay's machines."""
     network = make_squad_network("core", "scout", "librarian", work_worker="yes")

@@ -30,6 +30,7 @@ from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskState, TaskSubmission
 from soma_protocol.tasks import MAX_REVIEW_ROUNDS, SETTLED_STATES, parse_verdict
 from tests.support import homes
+from tests.support.harness.templates import reuse_network
 from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
@@ -59,6 +60,7 @@ esac
 
 
 @pytest.fixture
+@reuse_network
 def network() -> Network:
     """Return a squad in which core submits, scout coordinates and librarian usually reviews."""
     network = make_squad_network("core", "scout", "librarian")

@@ -1,4 +1,4 @@
-"""Build an in-memory network once, and give each unit test a copy of it."""
+"""Build an in-memory network once, and give each test a copy of it."""
 
 from __future__ import annotations
 
@@ -7,24 +7,21 @@ from collections.abc import Callable, Hashable
 from functools import wraps
 from typing import ParamSpec
 
-from tests.support.harness.tiers import is_unit_test_running
 from tests.support.network import Network
 
 P = ParamSpec("P")
 
 
 def reuse_network(build: Callable[P, Network]) -> Callable[P, Network]:
-    """Decorate a function so that unit tests get a copy of the network that it first returned.
+    """Decorate a function so that tests get a copy of the network that it first returned.
 
     The network must depend only on the hashable arguments and on `PATH`, not on a test's patches,
-    and its peers must have no directories. Other tiers always build their own network.
+    and its peers must have no directories.
     """
     templates: dict[Hashable, Network] = {}
 
     @wraps(build)
     def copy_template(*args: P.args, **kwargs: P.kwargs) -> Network:
-        if not is_unit_test_running():
-            return build(*args, **kwargs)
         # Heartbeats announce the agent programs on PATH.
         key = (args, tuple(kwargs.items()), os.environ["PATH"])
         if key not in templates:
