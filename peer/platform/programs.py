@@ -76,7 +76,7 @@ def find_program(name: str, search_path: str | None = None) -> str | None:
     for candidate in candidates:
         for suffix in suffixes:
             path = candidate + suffix
-            if os.path.isfile(path) and os.access(path, os.X_OK):
+            if os.access(path, os.X_OK) and os.path.isfile(path):
                 return path
     return None
 
