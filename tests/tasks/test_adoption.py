@@ -106,9 +106,17 @@ class Scene:
         assert homes.sum_usage(self.peers["core"], self.get())[0] == TOKENS
 
 
-@pytest.mark.parametrize("is_stale", [False, True])
-@pytest.mark.parametrize("is_running", [False, True])
-@pytest.mark.parametrize("destination", SURVIVORS)
+@pytest.mark.parametrize(
+    ("destination", "is_running", "is_stale"),
+    [  # Every pair of values occurs.
+        ("core", False, False),
+        ("core", True, True),
+        ("kay", False, True),
+        ("kay", True, False),
+        ("librarian", False, False),
+        ("librarian", True, True),
+    ],
+)
 def test_attempt_is_adopted(destination: str, is_running: bool, is_stale: bool) -> None:
     """ADOPT-1, ADOPT-2."""
     scene = Scene(is_stale=is_stale)

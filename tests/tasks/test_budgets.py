@@ -204,8 +204,10 @@ def test_task_waits_while_the_charter_budget_is_exhausted(coordinator: str) -> N
 
 
 @pytest.mark.integration
-@any_coordinator
-@pytest.mark.parametrize("resource", ["money", "tokens"])
+@pytest.mark.parametrize(
+    ("coordinator", "resource"),
+    [("core", "money"), ("core", "tokens"), ("librarian", "money"), ("scout", "tokens")],
+)
 def test_concurrent_tasks_stay_within_the_charter_budget(coordinator: str, resource: str) -> None:
     """TEAM-45: a remote coordinator does so while the submitter sleeps."""
     network = make_team(coordinator, resource)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock, patch
@@ -129,31 +130,35 @@ def test_result_waits_for_space_on_the_coordinator(squad: RemoteSquad) -> None:
     assert squad.shop.list_outcomes(task) == ["landed"]
 
 
+def fail_once(module: Any, name: str, errors: dict[str, int]) -> AbstractContextManager[object]:
+    """Make a function fail with its code in `errors`, which the failure removes."""
+    original = getattr(module, name)
+
+    def call(*arguments: Any) -> Any:
+        if code := errors.pop(name, 0):
+            raise HomeError("cannot write") from OSError(code, os.strerror(code))
+        return original(*arguments)
+
+    return patch.object(module, name, call)
+
+
 @pytest.mark.integration
-@pytest.mark.parametrize(
-    ("module", "name", "code"),
-    [
-        (worktree, "create_checkout", errno.EAGAIN),
-        (worktree, "take_snapshot", errno.EDQUOT),
-        (artifacts, "_pack_result", errno.EIO),
-        (artifacts, "import_result", errno.EROFS),
-        (artifacts, "store_attachments", errno.ENOSPC),
-    ],
-)
-def test_agent_runs_once_despite_a_failed_system_call(
-    squad: RemoteSquad, tmp_path: Path, module: Any, name: str, code: int
+def test_agent_runs_once_despite_a_failed_system_call_in_each_step(
+    squad: RemoteSquad, tmp_path: Path
 ) -> None:
     """FAULT-2."""
     task = squad.submit(f"echo run >>{tmp_path}/runs; {CHANGE}")
-    original = getattr(module, name)
-    errors = [OSError(code, os.strerror(code))]
-
-    def fail_once(*arguments: Any) -> Any:
-        if errors:
-            raise HomeError("cannot write") from errors.pop()
-        return original(*arguments)
-
-    with patch.object(module, name, fail_once), patch.object(fault_handling, "sleep_ms", Mock()):
+    errors = {
+        "create_checkout": errno.EAGAIN,
+        "take_snapshot": errno.EDQUOT,
+        "_pack_result": errno.EIO,
+        "import_result": errno.EROFS,
+        "store_attachments": errno.ENOSPC,
+    }
+    with ExitStack() as patches, patch.object(fault_handling, "sleep_ms", Mock()):
+        for name in errors:
+            module = worktree if name in ("create_checkout", "take_snapshot") else artifacts
+            patches.enter_context(fail_once(module, name, errors))
         squad.run_night(task)
     assert not errors
     assert (tmp_path / "runs").read_text() == "run\n"
