@@ -417,7 +417,7 @@ def is_binding_withheld_order(withheld: StoredDocument, address: str, trust: Tru
         return withheld.type == ORDER
     signers = get_head_signers(withheld.data)
     return any(
-        not grant.depth
+        not grant.is_delegated
         and grant.role == SIGNING_ROLES["halt"]
         and scope_contains(grant.scope, address)
         and signers & grant.keys

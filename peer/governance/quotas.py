@@ -39,7 +39,9 @@ class StewardQuota:
     """A count of the documents and bytes that each steward key has signed, to limit disk use."""
 
     def __init__(self, trust: Trust) -> None:
-        network_wide = (grant for grant in trust.grants if not grant.depth and grant.scope == "*")
+        network_wide = (
+            grant for grant in trust.grants if not grant.is_delegated and grant.scope == "*"
+        )
         self._exempt_keys = frozenset(key for grant in network_wide for key in grant.keys)
         self._documents = Counter[str]()
         self._bytes = Counter[str]()

@@ -72,6 +72,7 @@ if TYPE_CHECKING:
 
 ROOT_EXPIRY_WARNING_MS = 30 * DAY_MS
 MAX_REISSUE_CHECKS = 4
+_MAX_SCAN_ROUNDS = 8  # A document that changes trust can make rejected ones valid.
 
 
 def refresh_documents(peer: LocalPeer, *, fail_fast: bool = False) -> list[str]:
@@ -264,7 +265,7 @@ def read_shared_documents(peer: LocalPeer, heads: Iterable[DocumentHead] = ()) -
         document_scan.make_sort_key(known_paths),
     )
     problems: list[str] = []
-    for _ in range(limits.delegation_depth_max):
+    for _ in range(_MAX_SCAN_ROUNDS):
         round_problems = []
         trust = get_authorization(peer).trust
         made_progress = False

@@ -668,6 +668,6 @@ def _list_steward_names(catalog: DocumentCatalog, cluster: str) -> set[str]:
         for grant in catalog.trust.grants
         if scope_contains(grant.scope, cluster)
         for key in grant.keys
-        if not (grant.depth and catalog.trust.is_revoked(key, cluster))
+        if not (grant.is_delegated and catalog.trust.is_revoked(key, cluster))
     ]
     return {catalog.trust.get_steward_name(key) for key in keys}

@@ -138,7 +138,7 @@ def build_catalog(
             *_file_sort_key(file),
         ),
     )
-    while True:  # One round per root and per level of delegation.
+    while True:  # One round per root, then the delegations and revocations.
         effective = _compute_effective(documents, first_root.hash, now_ms)
         added = _add_next_trust_documents(documents, trust_files, effective.trust)
         if not added:
@@ -216,7 +216,7 @@ def _add_next_trust_documents(
     Documents signed by the root's stewards go before the others. Documents of one type are added
     together, so the result does not depend on the order of reading.
     """
-    root_keys = {key for grant in trust.grants if not grant.depth for key in grant.keys}
+    root_keys = {key for grant in trust.grants if not grant.is_delegated for key in grant.keys}
     valid: dict[bytes, CachedFile] = {}
     signed_by_root: set[bytes] = set()
     rank = None

@@ -45,7 +45,13 @@ from soma_protocol.governance.documents import (
     Steward,
     scope_contains,
 )
-from soma_protocol.governance.trust import ROLES, StewardBody, Trust, build_root_trust
+from soma_protocol.governance.trust import (
+    DELEGABLE_ROLES,
+    ROLES,
+    StewardBody,
+    Trust,
+    build_root_trust,
+)
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.names import describe_scope
 from soma_protocol.records import record
@@ -242,7 +248,7 @@ def delegate_roles(
         scope: The cluster or region that the roles cover.
         stewards: The key of each steward, by name. If empty, the current delegates are kept.
         roles: The roles to delegate. If empty, the delegation is withdrawn.
-        members_max: The most active members per cluster. Defaults to the signer's own limit.
+        members_max: The most active members per cluster. Defaults to the protocol's limit.
         until: The expiry in milliseconds since the Unix epoch, or None for never.
 
     Raises:
@@ -250,8 +256,8 @@ def delegate_roles(
         NotFoundError: There is no delegation to withdraw.
     """
     catalog = signing.load_catalog()
-    if invalid := sorted(set(roles) - set(ROLES) | {"root"} & set(roles)):
-        allowed = ", ".join(role for role in ROLES if role != "root")
+    if invalid := sorted(set(roles) - set(DELEGABLE_ROLES)):
+        allowed = ", ".join(DELEGABLE_ROLES)
         raise UsageError(f"the role {invalid[0]} cannot be delegated; choose from {allowed}")
     current = catalog.get_effective(DELEGATION, scope)
     current_body = current.body if current else None
@@ -266,9 +272,7 @@ def delegate_roles(
         stewards=tuple(Steward(name=name, key=key) for name, key in stewards.items())
         or (current_body.stewards if current_body else ()),
         roles=tuple(role for role in ROLES if role in roles),
-        members_max=_get_member_limit(catalog.trust, scope, signing.identity.key)
-        if members_max is None
-        else members_max,
+        members_max=limits.members_max if members_max is None else members_max,
         until=until,
     )
     if not roles and current_body is None:
@@ -285,12 +289,6 @@ def delegate_roles(
     document = signing.sign(body)
     update_cluster_keys(signing, scope)
     return document
-
-
-def _get_member_limit(trust: Trust, scope: str, key: str) -> int:
-    """Return the most members that a key may admit within a scope."""
-    grant = trust.find_grant("roster", scope, frozenset((key,)))
-    return limits.members_max if grant is None else grant.members_max
 
 
 def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> StewardDocument:
@@ -461,14 +459,10 @@ def resolve_keys(
 
 
 def _describe_ambiguous_name(trust: Trust, name: str, keys: list[str], cluster: str | None) -> str:
-    """List the revoke command for each holder of a name, those closest to the root first."""
-    grants = sorted(
-        (grant.depth, grant.scope, key) for grant in trust.grants for key in grant.keys & set(keys)
-    )
-    labels = {key: f"the steward of {describe_scope(scope)}" for _, scope, key in reversed(grants)}
-    listed_keys = list(dict.fromkeys([*(key for _, _, key in grants), *keys]))[
-        :_MAX_LISTED_STEWARDS
-    ]
+    """List the revoke command for each holder of a name."""
+    grants = sorted((grant.scope, key) for grant in trust.grants for key in grant.keys & set(keys))
+    labels = {key: f"the steward of {describe_scope(scope)}" for scope, key in reversed(grants)}
+    listed_keys = list(dict.fromkeys([*(key for _, key in grants), *keys]))[:_MAX_LISTED_STEWARDS]
     commands = [
         f"`peer member revoke -- {key}` for {labels.get(key, 'a steward without roles')}"
         for key in listed_keys

@@ -159,14 +159,14 @@ def _describe_network(
 def _grant_row(trust: Trust, grant: Grant) -> Row:
     """Describe a signing permission, omitting stewards whose keys are revoked in its scope."""
     valid_keys = [
-        key for key in grant.keys if not (grant.depth and trust.is_revoked(key, grant.scope))
+        key for key in grant.keys if not (grant.is_delegated and trust.is_revoked(key, grant.scope))
     ]
     return {
         "role": grant.role,
         "scope": grant.scope,
         "stewards": sorted(trust.get_steward_name(key) for key in valid_keys),
-        "delegated": grant.depth > 0,
-        "members_max": grant.members_max if grant.depth else None,
+        "delegated": grant.is_delegated,
+        "members_max": grant.members_max if grant.is_delegated else None,
         "until": format_timestamp(grant.until) if grant.until else None,
     }
 

@@ -86,7 +86,6 @@ lease_list_bytes_max = 576 * 1024
 stewards_max = 16
 key_boxes_max = 2_000  # Holders of a cluster key.
 former_keys_max = 4_096  # Former cluster keys in a roster.
-delegation_depth_max = 8  # Length of a delegation chain.
 goals_max = 100
 skills_max = 32  # Squads' skills in a charter.
 skill_chars_max = 20_000

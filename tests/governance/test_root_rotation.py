@@ -296,23 +296,6 @@ def test_quarantined_document_is_accepted_once_its_signer_is_authorized(stewards
     )
 
 
-@pytest.mark.integration
-def test_three_nested_delegations_are_verified_in_one_tick(stewards: Stewards) -> None:
-    """AUTH-20, AUTH-18."""
-    stewards.rotate(("kay",), "kay")
-    for scope, delegate, signers in (
-        ("eu", "lee", "kay"),
-        (CLUSTER, "max", "lee"),
-        (f"core@{CLUSTER}", "ned", "max"),
-    ):
-        stewards.sign(stewards.delegation(scope, delegate), signers)
-    digest = stewards.sign(stewards.order("halt", f"core@{CLUSTER}"), "ned")
-    states = stewards.tick()
-    assert states.pop("core") == "paused"
-    assert set(states.values()) == {"idle"}
-    assert all(digest in homes.get_documents(stewards.network.peers[name]) for name in FIVE_PEERS)
-
-
 @pytest.mark.parametrize("step", range(1, 12))
 def test_crash_while_storing_new_root_still_rechecks_quarantined_documents(step: int) -> None:
     """AUTH-20."""

@@ -7,7 +7,7 @@ literal tables.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from soma_protocol.governance.documents import Delegation, Revocation, Root, Roster
 from soma_protocol.governance.trust import (
@@ -44,14 +44,14 @@ DAY = 86_400_000
 
 @dataclass(frozen=True)
 class OracleGrant:
-    """A role granted to a set of keys. `depth` is 0 for a grant by the root."""
+    """A role granted to a set of keys."""
 
     role: str
     scope: str
     keys: frozenset[str]
     members: int = 1000
     until: float = float("inf")
-    depth: int = 0
+    is_delegated: bool = False
 
 
 @dataclass(frozen=True)
@@ -63,7 +63,7 @@ class OracleState:
     expired: bool = False
 
     def is_valid_key(self, grant: OracleGrant, key: str, scope: str) -> bool:
-        is_revoked = grant.depth and any(
+        is_revoked = grant.is_delegated and any(
             revoked_key == key and scope in COVERS[revoked_scope]
             for revoked_key, revoked_scope in self.revoked
         )
@@ -88,25 +88,13 @@ class OracleState:
         )
 
     def may_delegate(self, body: Delegation, keys: Iterable[str]) -> bool:
-        """AUTH-15: check that a delegation grants no more than its signers already hold."""
-        wider_grants = [
-            wider
-            for wider in self.grants
-            if not wider.depth or (wider.scope != body.scope and wider.depth < 8)
-        ]
-        wider_state = replace(self, grants=tuple(wider_grants))
-        keys = list(keys)
-        until = float("inf") if body.until is None else body.until
-        action_by_role = {"order": "resume", "approval": "approve"}
-        return bool(wider_state.satisfied_grants("delegation", body.scope, keys)) and all(
-            any(
-                body.members_max <= grant.members and until <= grant.until
-                for grant in wider_state.satisfied_grants(
-                    action_by_role.get(role, role), body.scope, keys
-                )
-            )
-            for role in body.roles
-            if role in AUTHORITY_TABLE.values()  # Unknown roles grant nothing.
+        """AUTH-15: check that a delegation grants only roles that the root gives its signer."""
+        actions = {role: action for action, role in AUTHORITY_TABLE.items()}
+        root = OracleState(tuple(grant for grant in self.grants if not grant.is_delegated))
+        return all(
+            root.satisfied_grants(actions[role], body.scope, keys)
+            for role in ("delegation", *body.roles)
+            if role in actions  # Unknown roles grant nothing.
         )
 
     def find_broken_rule(self, body: StewardBody, keys: Iterable[str]) -> str | None:
@@ -136,31 +124,22 @@ def build_oracle_state(
     revoked: Sequence[Revocation] = (),
     now: int = AT,
 ) -> OracleState:
-    """AUTH-18: apply the highest authorized delegation of each scope, widest scope first."""
+    """AUTH-18: apply the highest authorized delegation of each scope."""
     root_grants = tuple(
         OracleGrant(grant.role, grant.scope, frozenset(grant.keys)) for grant in root.roles
     )
     revoked_keys = frozenset((document.key, document.scope) for document in revoked)
     expired = root.until is not None and now - root.until > 2 * DAY
     delegated: dict[str, list[OracleGrant]] = {}
-    for scope in COVERS:  # Each scope comes after the scopes that cover it.
+    for scope in COVERS:
         for document in sorted(
             signed, key=lambda document: (-document.delegation.version, document.hash)
         ):
             body = document.delegation
             if body.scope != scope or scope in delegated:
                 continue
-            wider = [
-                grant
-                for granted_scope, grants in delegated.items()
-                if scope in COVERS[granted_scope]
-                for grant in grants
-            ]
-            for depth in range(8):
-                reachable = tuple(grant for grant in (*root_grants, *wider) if grant.depth <= depth)
-                if OracleState(reachable, revoked_keys).may_delegate(body, document.keys):
-                    delegated[scope] = list(_delegated_grants(body, depth + 1, now))
-                    break
+            if OracleState(root_grants).may_delegate(body, document.keys):
+                delegated[scope] = list(_delegated_grants(body, now))
     return OracleState(
         (*root_grants, *(grant for grants in delegated.values() for grant in grants)),
         revoked_keys,
@@ -168,13 +147,15 @@ def build_oracle_state(
     )
 
 
-def _delegated_grants(body: Delegation, depth: int, now: int) -> Iterator[OracleGrant]:
+def _delegated_grants(body: Delegation, now: int) -> Iterator[OracleGrant]:
     if body.until is None or now - body.until <= 2 * DAY:
         keys = frozenset(steward.key for steward in body.stewards)
         until = float("inf") if body.until is None else body.until
         for role in body.roles:
             if role in AUTHORITY_TABLE.values():
-                yield OracleGrant(role, body.scope, keys, body.members_max, until, depth)
+                yield OracleGrant(
+                    role, body.scope, keys, body.members_max, until, is_delegated=True
+                )
 
 
 def is_authorized(state: OracleState, body: StewardBody, keys: Iterable[str]) -> bool:

@@ -37,6 +37,7 @@ from soma_protocol.governance.documents import (
 )
 from soma_protocol.governance.effective import DocumentSummary, compute_effective_documents
 from soma_protocol.governance.trust import (
+    DELEGABLE_ROLES,
     ROLES,
     SIGNING_ROLES,
     SignedDelegation,
@@ -84,7 +85,11 @@ def make_bodies() -> list[StewardBody]:
         documents.append(Charter(**common, scope=scope, version=1))
         documents.append(Revocation(**common, scope=scope, key=P.key))
         eve = (Steward(name="eve", key=E.key),)
-        for variant in ({"roles": ("roster",)}, {"roles": ()}, {"roles": ROLES[1:], "until": AT}):
+        for variant in (
+            {"roles": ("roster",)},
+            {"roles": ()},
+            {"roles": DELEGABLE_ROLES, "until": AT},
+        ):
             fields: dict[str, Any] = {"stewards": eve, "members_max": 2, **variant}
             documents.append(Delegation(**common, scope=scope, version=1, **fields))
         for order in ("halt", "pause", "resume"):
@@ -188,7 +193,7 @@ def delegations(draw: st.DrawFn) -> SignedDelegation:
         version=(version := draw(st.integers(1, 3))),
         prev=None if version == 1 else HASH,
         stewards=tuple(steward for steward in STEWARDS if steward.key in keys),
-        roles=tuple(draw(st.lists(st.sampled_from((*ROLES[1:], "mayor")), unique=True))),
+        roles=tuple(draw(st.lists(st.sampled_from((*DELEGABLE_ROLES, "mayor")), unique=True))),
         members_max=draw(st.sampled_from((0, 1, 2, 1000))),
         until=draw(st.none() | st.sampled_from((0, NOW - 3 * DAY, NOW - DAY, NOW + DAY))),
     )
@@ -209,7 +214,7 @@ def revocations(draw: st.DrawFn) -> Revocation:
 
 @st.composite
 def rich_roots(draw: st.DrawFn) -> Root:
-    """Generate a root in which two keys each hold every delegable role."""
+    """Generate a root in which two keys each hold every role but `root`."""
     root = draw(roots((A, B, E)))
     scope = draw(st.sampled_from(("*", "*", "acme")))
     all_roles = tuple(Role(role=role, scope=scope, keys=(A.key, B.key)) for role in ROLES[1:])
@@ -291,7 +296,7 @@ def test_steward_rights_match_reference_implementation_in_any_document_order(
             grant.keys,
             grant.members_max,
             float("inf") if grant.until is None else grant.until,
-            grant.depth,
+            grant.is_delegated,
         )
         for grant in trust.grants
     } == set(oracle.grants)
@@ -355,7 +360,7 @@ def test_which_steward_documents_take_effect_does_not_depend_on_their_arrival_or
         for (type_, _), digest in effective.newest.items()
         if type_ == document_type_for_action("delegation")
     }
-    delegated_scopes = {grant.scope for grant in oracle.grants if grant.depth}
+    delegated_scopes = {grant.scope for grant in oracle.grants if grant.is_delegated}
     assert delegated_scopes <= {
         entry.scope for entry in stored if entry.hash in effective_delegations
     }

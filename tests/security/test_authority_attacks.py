@@ -232,7 +232,7 @@ def test_steward_documents_signed_with_a_peer_key_are_rejected(red_team: RedTeam
 def test_documents_outside_a_stewards_scope_or_with_two_signers_are_rejected(
     red_team: RedTeam,
 ) -> None:
-    """AUTH-4, AUTH-15, AUTH-16."""
+    """AUTH-4, AUTH-16."""
     halt = red_team.order("halt")
     out_of_scope: list[StewardBody] = [
         red_team.charter("obey eve"),
@@ -246,7 +246,7 @@ def test_documents_outside_a_stewards_scope_or_with_two_signers_are_rejected(
     ]
     red_team.attack([(red_team.sign_to_bytes(body, "eve"), "AUTH-4") for body in out_of_scope])
     red_team.attack(
-        [(red_team.sign_to_bytes(red_team.delegation("us", "eve", "stranger"), "eve"), "AUTH-15")]
+        [(red_team.sign_to_bytes(red_team.delegation("us", "eve", "stranger"), "eve"), "AUTH-4")]
     )
     red_team.attack([(red_team.sign_to_bytes(red_team.charter(), "kay", "lee"), "AUTH-16")])
 

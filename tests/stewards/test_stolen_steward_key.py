@@ -6,7 +6,6 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.core.encryption.keyring import get_writing_key
 from peer.governance.authorization import get_authorization
 from peer.stewards.catalog import build_catalog
 from peer.stewards.charters import build_next_charter, get_base_charter
@@ -17,7 +16,6 @@ from peer.stewards.delegation import (
     revoke_key,
     sign_next_root,
 )
-from peer.stewards.key_rotation import update_cluster_keys
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import (
@@ -35,7 +33,7 @@ Revoke = Callable[[], dict[str, str]]
 
 @pytest.fixture
 def stewards() -> Stewards:
-    """Return stewards among whom max may sign everything except roots."""
+    """Return stewards among whom max may sign everything except roots and delegations."""
     result = Stewards(make_network())
     result.sign(result.delegation("*", "max"), "kay")
     result.tick()
@@ -66,38 +64,12 @@ def may_resume(stewards: Stewards, name: str) -> bool:
     return trust.may_sign("resume", f"core@{CLUSTER}", stewards.keys[name].key)
 
 
-@pytest.mark.integration
-def test_stewards_appointed_by_thief_lose_authority_on_revocation(
+def test_halt_lifted_by_thief_applies_again_after_revocation(
     stewards: Stewards, revoked: Revoke
 ) -> None:
-    """AUTH-18, AUTH-24."""
-    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
-    stewards.sign(stewards.delegation(f"core@{CLUSTER}", "fay"), "eve")
-    stewards.tick()
-    assert may_resume(stewards, "fay")
-    revoked()
-    assert not may_resume(stewards, "eve")
-    assert not may_resume(stewards, "fay")
-
-
-def test_delegation_signed_by_thief_after_revocation_is_never_adopted(stewards: Stewards) -> None:
     """AUTH-19, AUTH-24."""
-    kay = stewards.signing("kay")
-    revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
-    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
-    delegate_roles(kay, "other.eu", {"lee": stewards.keys["lee"].key}, ["order"])
-    stewards.tick()
-    assert not may_resume(stewards, "eve")
-
-
-@pytest.mark.parametrize("signer", ["max", "eve"])
-def test_halt_lifted_by_thief_applies_again_after_revocation(
-    stewards: Stewards, revoked: Revoke, signer: str
-) -> None:
-    """AUTH-19, AUTH-24."""
-    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     halt = stewards.sign(stewards.order("halt", CLUSTER), "kay")
-    stewards.sign(stewards.order("resume", CLUSTER, lifts=(halt,)), signer)
+    stewards.sign(stewards.order("resume", CLUSTER, lifts=(halt,)), "max")
     assert set(stewards.tick().values()) == {"idle"}
     assert set(revoked().values()) == {"paused"}
 
@@ -145,10 +117,10 @@ def test_thief_revoking_the_stolen_key_first_does_not_weaken_stewards_revocation
 def test_revoking_by_name_is_refused_if_thief_made_the_name_ambiguous(
     stewards: Stewards, namesake: str
 ) -> None:
-    """The thief gives that name to a member's key, or admits a member with it."""
+    """Another steward has that name, or the thief admits a member with it."""
     if namesake == "steward":
         scout = Steward(name="max", key=stewards.network.peers["scout"].signer.key)
-        stewards.sign(stewards.delegation(CLUSTER, stewards=(scout,)), "max")
+        stewards.sign(stewards.delegation(CLUSTER, stewards=(scout,)), "kay")
     else:
         stewards.network.add_peer("max")
         stewards.sign(stewards.roster("max"), "max")
@@ -159,35 +131,13 @@ def test_revoking_by_name_is_refused_if_thief_made_the_name_ambiguous(
     assert resolve_keys(kay, kay.load_catalog(), key) == ([key], "*")
 
 
-def test_thief_cannot_trick_steward_into_signing_a_delegation_as_a_side_effect(
-    stewards: Stewards,
-) -> None:
-    """The thief withdraws eve's delegation so that kay would adopt the one that eve made.
-
-    See AUTH-24.
-    """
-    kay = stewards.signing("kay")
-    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
-    stewards.sign(stewards.delegation(f"core@{CLUSTER}", "fay"), "eve")
-    kay.archive_effective(kay.load_catalog())
-    stewards.sign(stewards.delegation(CLUSTER, "eve", roles=()), "max")
-    for key in (stewards.network.peers["scout"].signer.key, stewards.keys["max"].key):
-        revoke_key(kay, key, "*", "stolen")
-    stewards.tick()
-    assert not may_resume(stewards, "fay")
-
-
-@pytest.mark.parametrize("signer", ["max", "eve"])
-def test_thiefs_charter_is_not_adopted_when_honest_version_was_deleted(
-    stewards: Stewards, signer: str
-) -> None:
+def test_thiefs_charter_is_not_adopted_when_honest_version_was_deleted(stewards: Stewards) -> None:
     """AUTH-17, AUTH-24."""
     stewards.rotate(("kay", "lee"), "kay")
     honest = stewards.charter("honest", scope=CLUSTER)
     good = stewards.sign(honest, "lee")
-    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     stewards.tick()
-    stewards.sign(stewards.charter("by a thief", scope=CLUSTER), signer)
+    stewards.sign(stewards.charter("by a thief", scope=CLUSTER), "max")
     stewards.tick()
     stewards.network.memory.remove(get_path_and_digest(stewards.sign_to_bytes(honest, "lee"))[0])
     kay = stewards.signing("kay")
@@ -201,17 +151,13 @@ def test_version_numbers_exhausted_by_thief_restart_after_revocation(stewards: S
     """AUTH-17."""
     leap = {"version": limits.int_abs_max - 1, "prev": "0" * 64}
     stewards.sign(stewards.charter("by a thief", scope=CLUSTER, **leap), "max")
-    stewards.sign(stewards.delegation(CLUSTER, "eve", **leap), "max")
     stewards.tick()
     kay = stewards.signing("kay")
-    lee = {"lee": stewards.keys["lee"].key}
     with pytest.raises(UsageError, match="highest"):
-        delegate_roles(kay, CLUSTER, lee, ["order"])
+        build_next_charter(kay, CLUSTER, {}, get_base_charter(kay, CLUSTER))
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
-    delegate_roles(kay, CLUSTER, lee, ["order"])
     good = kay.sign(build_next_charter(kay, CLUSTER, {}, get_base_charter(kay, CLUSTER)))
     stewards.tick()
-    assert may_resume(stewards, "lee")
     assert stewards.is_effective_everywhere(CHARTER, CLUSTER, good.hash)
 
 
@@ -237,29 +183,6 @@ def test_halt_lifted_by_expired_delegate_is_lifted_again_when_the_delegation_is_
     assert halt not in get_newcomer_view(stewards).halts
 
 
-@pytest.mark.parametrize("signer", ["eve", "fay"])
-@pytest.mark.parametrize("is_reappointed", [False, True])
-def test_revocation_by_a_delegate_of_the_thief_is_void_unless_the_root_appointed_it_too(
-    stewards: Stewards, signer: str, is_reappointed: bool
-) -> None:
-    """AUTH-19."""
-    address = f"core@{CLUSTER}"
-    core, scout = (stewards.network.peers[name] for name in NAMES)
-    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
-    stewards.sign(stewards.delegation(address, "fay"), "eve")
-    stewards.sign(stewards.revocation(core.signer.key, address), signer)
-    if is_reappointed:
-        stewards.sign(stewards.delegation(CLUSTER, "eve"), "kay")
-    stewards.tick()
-    assert not get_authorization(scout).admits(address)
-    update_cluster_keys(stewards.signing("kay"))
-    revoke_key(stewards.signing("kay"), stewards.keys["max"].key, "*", "stolen")
-    stewards.tick()
-    assert get_authorization(scout).admits(address) != is_reappointed
-    if not is_reappointed:
-        assert get_writing_key(core) == get_writing_key(scout) is not None
-
-
 @pytest.mark.parametrize("signer", ["max", "kay"])
 def test_revocation_keeps_its_reason_if_it_restores_every_removed_holder(
     stewards: Stewards, signer: str
@@ -280,7 +203,6 @@ def test_revocation_by_a_former_delegate_survives_the_theft_of_an_unrelated_key(
     stewards.sign(stewards.revocation(core.signer.key, CLUSTER), "lee")
     stewards.tick()
     stewards.sign(stewards.delegation(CLUSTER, "fay"), "kay")
-    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     stewards.tick()
     revoke_key(stewards.signing("kay"), stewards.keys["max"].key, "*", "stolen")
     stewards.tick()

@@ -24,7 +24,7 @@ from soma_protocol.governance.documents import (
     Rule,
     Steward,
 )
-from soma_protocol.governance.trust import ROLES, StewardBody
+from soma_protocol.governance.trust import DELEGABLE_ROLES, ROLES, StewardBody
 from soma_protocol.messages import Body, Item, ItemHead, build_item
 from soma_protocol.page import PageHeader, build_page
 from soma_protocol.peer_documents import Card
@@ -312,7 +312,7 @@ def _make_delegation(
         version=1,
         at=_steward_time_ms(world),
         stewards=(Steward(name=IMPOSTOR, key=signer.key),),
-        roles=tuple(role for role in ROLES if role != "root"),
+        roles=DELEGABLE_ROLES,
     )
 
 

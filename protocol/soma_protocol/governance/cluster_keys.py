@@ -46,7 +46,6 @@ from soma_protocol.governance.trust import (
     SignedDelegation,
     Trust,
     build_historical_trust,
-    drop_revoked_delegations,
 )
 from soma_protocol.records import replace
 from soma_protocol.signing import convert_to_x25519, hkdf_sha256
@@ -177,7 +176,7 @@ def _list_steward_keys(trust: Trust, cluster: str) -> set[str]:
         for grant in trust.grants
         if scope_contains(grant.scope, cluster)
         for key in grant.keys
-        if not (grant.depth and trust.is_revoked(key, cluster))
+        if not (grant.is_delegated and trust.is_revoked(key, cluster))
     }
 
 
@@ -263,7 +262,6 @@ def list_expired_rosters(
         for entry in documents
         if entry.type == DELEGATION and isinstance(body := entry.load_body(), Delegation)
     ]
-    delegations = drop_revoked_delegations([trust], delegations, trust.revoked)
     temporary = [signed for signed in delegations if signed.delegation.until]
     if not temporary:
         return []

@@ -1,7 +1,7 @@
 """Wire types of the documents that stewards sign. All authority derives from the root.
 
     Root           the stewards and their roles
-    Delegation     stewards for a region or cluster, with at most their signers' rights
+    Delegation     stewards for a region or cluster, named by a steward of the root
     Revocation     invalidates a key, whatever a roster or delegation says
     Charter        the network's goals and the policy for agents
     Roster         the members of a cluster and their keys
@@ -144,7 +144,7 @@ class Delegation:
     """A steward document that grants roles to other stewards within a scope.
 
     A new version replaces the previous one, and a version without roles withdraws the delegation.
-    The grant also ends when its signers lose their own rights.
+    The grant also ends when its signer leaves the root.
 
     Attributes:
         stewards: The stewards that receive the roles.
@@ -174,11 +174,9 @@ class Delegation:
             return "the delegation lists a key twice"
         if self.roles and not keys:
             return "the delegation grants roles but lists no steward"
-        return (
-            "the root role cannot be delegated; only the root's own stewards may sign a new root"
-            if "root" in self.roles
-            else None
-        )
+        if "root" in self.roles or "delegation" in self.roles:
+            return "only the root's own stewards may sign a root or a delegation"
+        return None
 
 
 KeyId = Hash

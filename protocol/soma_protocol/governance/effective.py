@@ -46,7 +46,6 @@ from soma_protocol.governance.trust import (
     Trust,
     build_historical_trust,
     build_root_trust,
-    drop_revoked_delegations,
     extend_trust,
     intern_trust,
 )
@@ -178,8 +177,7 @@ def _classify_revocations(
     """Split the valid revocations into those by root stewards and those by delegates.
 
     A revocation stays valid if its signers later lose their role. A delegate's revocation is
-    dropped if a root steward revoked that delegate or a key on which its appointment depends,
-    regardless of arrival order.
+    dropped if a root steward revoked that delegate, regardless of arrival order.
     """
     by_root = [
         document
@@ -190,7 +188,6 @@ def _classify_revocations(
         (body.key, body.scope)
         for body in (_load_body_as(document, Revocation) for document in by_root)
     )
-    delegations = drop_revoked_delegations(root_trusts, delegations, revoked_by_root)
     historical_trusts = [
         replace(build_historical_trust(trust, delegations), revoked=revoked_by_root)
         for trust in root_trusts

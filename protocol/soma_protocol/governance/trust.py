@@ -1,9 +1,9 @@
 """Authorization of steward documents: which keys may sign what, in which scope.
 
 `SIGNING_ROLES` maps each action to the role that signs it, and any one key with that role suffices.
-A `Grant` gives a role to keys within a scope. The root issues grants, and a delegation passes on at
-most what its own signers hold. No grant contains a peer's key, so a peer can never sign as a
-steward.
+A `Grant` gives a role to keys within a scope. The root issues grants, and its stewards can delegate
+some of theirs. A delegate cannot delegate further. No grant contains a peer's key, so a peer can
+never sign as a steward.
 
 This module is pure and does not verify signatures (see `verify`), so evaluating documents that were
 already verified does not load the cryptography library.
@@ -50,6 +50,7 @@ SIGNING_ROLES: Final = {
 }
 STOP_ACTIONS: Final = ("halt", "pause")  # These are allowed even under an expired root.
 ROLES: Final = tuple(dict.fromkeys(SIGNING_ROLES.values()))
+DELEGABLE_ROLES: Final = tuple(role for role in ROLES if role not in ("root", "delegation"))
 EXPIRY_GRACE_MS: Final = 48 * HOUR_MS  # Tolerates wrong clocks.
 
 
@@ -60,7 +61,7 @@ class Grant:
     Attributes:
         members_max: The maximum number of active members in a roster signed under this grant.
         until: The expiry time in milliseconds since the Unix epoch, if any.
-        depth: The number of delegations between the root and this grant.
+        is_delegated: Whether a delegation gives it, rather than the root.
     """
 
     role: str
@@ -68,7 +69,7 @@ class Grant:
     keys: frozenset[str]
     members_max: int = limits.members_max
     until: int | None = None
-    depth: int = 0
+    is_delegated: bool = False
 
 
 @record
@@ -178,7 +179,7 @@ class Trust:
     def _valid_keys(self, grant: Grant, keys: frozenset[str], scope: str) -> frozenset[str]:
         """Return those of `keys` that are in the grant and not revoked for `scope`."""
         granted = grant.keys & keys
-        if not grant.depth or not self.revoked:
+        if not grant.is_delegated or not self.revoked:
             return granted
         return frozenset(key for key in granted if not self.is_revoked(key, scope))
 
@@ -208,7 +209,7 @@ def extend_trust(
 ) -> Trust:
     """Apply verified delegations and revocations to a root's signing authority.
 
-    A delegation counts while its signers hold the rights that it grants. In each scope, the highest
+    A delegation counts while the root lets its signer grant it. In each scope, the highest
     authorized version applies, and the lower digest breaks a tie. A delegation grants nothing from
     two days after its expiry.
 
@@ -244,23 +245,19 @@ def _apply_delegations(
     now_ms: int,
 ) -> Trust:
     expired = trust.root.until is not None and now_ms > trust.root.until + EXPIRY_GRACE_MS
-    extended = replace(trust, revoked=revoked, expired=expired)
-    by_scope: dict[str, list[SignedDelegation]] = {}
+    newest: dict[str, Delegation] = {}
     for signed in sorted(delegations, key=lambda signed: (-signed.delegation.version, signed.hash)):
-        by_scope.setdefault(signed.delegation.scope, []).append(signed)
-    # Apply broad scopes first, because a delegation depends only on broader ones.
-    for scope in sorted(by_scope, key=_scope_sort_key):
-        for signed in by_scope[scope]:
-            depth = _delegation_depth(extended, signed)
-            if depth is not None:
-                names = [(steward.key, steward.name) for steward in signed.delegation.stewards]
-                extended = replace(
-                    extended,
-                    grants=(*extended.grants, *_delegated_grants(signed, depth, now_ms)),
-                    delegate_names=(*extended.delegate_names, *names),
-                )
-                break
-    return extended
+        if _may_delegate(trust, signed.delegation, signed.keys):
+            newest.setdefault(signed.delegation.scope, signed.delegation)
+    extended = _add_delegates(trust, [newest[scope] for scope in sorted(newest)], now_ms)
+    return replace(extended, revoked=revoked, expired=expired)
+
+
+def _add_delegates(trust: Trust, delegations: Sequence[Delegation], now_ms: int) -> Trust:
+    """Add the stewards of some delegations, with the rights that have not expired."""
+    grants = [grant for body in delegations for grant in _delegated_grants(body, now_ms)]
+    names = [(steward.key, steward.name) for body in delegations for steward in body.stewards]
+    return replace(trust, grants=(*trust.grants, *grants), delegate_names=tuple(names))
 
 
 def build_historical_trust(trust: Trust, delegations: Iterable[SignedDelegation]) -> Trust:
@@ -268,111 +265,25 @@ def build_historical_trust(trust: Trust, delegations: Iterable[SignedDelegation]
 
     Expiry, withdrawal and revocation are ignored, but a reset is not.
     """
-    all_delegations = [signed for signed in delegations if not trust.is_void(signed.delegation)]
-    grants = [grant for signed in all_delegations for grant in _delegated_grants(signed, 1, 0)]
-    names = [
-        (steward.key, steward.name)
-        for signed in all_delegations
-        for steward in signed.delegation.stewards
-    ]
-    return replace(
-        trust,
-        grants=(*trust.grants, *grants),
-        revoked=frozenset(),
-        expired=False,
-        delegate_names=tuple(names),
-        revocation_trust=None,
-    )
+    bodies = [signed.delegation for signed in delegations if not trust.is_void(signed.delegation)]
+    extended = _add_delegates(trust, bodies, 0)
+    return replace(extended, revoked=frozenset(), expired=False, revocation_trust=None)
 
 
-def drop_revoked_delegations(
-    roots: Sequence[Trust],
-    delegations: Sequence[SignedDelegation],
-    revoked: frozenset[tuple[str, str]],
-) -> list[SignedDelegation]:
-    """Return the delegations whose authority does not depend on a revoked key (AUTH-19).
-
-    Expiry and replacement are ignored, as in `build_historical_trust`.
-
-    Args:
-        roots: The authority of each root alone, oldest first.
-        delegations: All verified delegations.
-        revoked: The (key, scope) pairs that stewards of a root have revoked.
-    """
-    suspects = {key for key, _ in revoked}
-    grants = [grant for root in roots for grant in root.grants]
-    remaining = []
-    for signed in sorted(delegations, key=lambda signed: _scope_sort_key(signed.delegation.scope)):
-        if signed.keys & suspects:
-            trust = replace(roots[-1], grants=tuple(grants), revoked=revoked)
-            if not may_delegate(trust, signed.delegation, signed.keys):
-                suspects.update(steward.key for steward in signed.delegation.stewards)
-                continue
-        remaining.append(signed)
-        grants += _delegated_grants(signed, 1, 0)
-    return remaining
+def _may_delegate(trust: Trust, delegation: Delegation, keys: frozenset[str]) -> bool:
+    """Return whether the root gives a delegation's signer that right, and each role in it."""
+    held = {
+        grant.role
+        for grant in trust.grants
+        if not grant.is_delegated
+        and grant.keys & keys
+        and scope_contains(grant.scope, delegation.scope)
+    }
+    # An unknown role grants nothing, so it needs no authority.
+    return held >= {"delegation", *(role for role in delegation.roles if role in ROLES)}
 
 
-def _scope_sort_key(scope: str) -> tuple[int, str]:
-    """Return a key that sorts each scope after the scopes that contain it."""
-    labels = 0 if scope == "*" else scope.count(".") + 1
-    return (limits.address_chars_max if "@" in scope else labels, scope)
-
-
-def _delegation_depth(trust: Trust, signed: SignedDelegation) -> int | None:
-    """Return a delegation's distance from the root, or None if its signers lack the rights."""
-    for depth in sorted({grant.depth for grant in trust.grants}):
-        shallow_trust = replace(
-            trust, grants=tuple(grant for grant in trust.grants if grant.depth <= depth)
-        )
-        if may_delegate(shallow_trust, signed.delegation, signed.keys):
-            return depth + 1
-    return None
-
-
-def may_delegate(trust: Trust, delegation: Delegation, keys: frozenset[str]) -> bool:
-    """Return whether the signers of a delegation hold every right that it grants.
-
-    Grants from a delegation of the same scope do not count. Delegates therefore cannot extend their
-    own rights, and a delegation never depends on the one that it replaces.
-
-    Args:
-        trust: The current signing authority.
-        delegation: The delegation to check.
-        keys: The keys that signed it.
-    """
-    scope = delegation.scope
-    parent_trust = replace(
-        trust,
-        grants=tuple(
-            grant
-            for grant in trust.grants
-            if not grant.depth
-            or (grant.scope != scope and grant.depth < limits.delegation_depth_max)
-        ),
-        revocation_trust=None,
-    )
-    return bool(parent_trust.list_grants("delegation", scope, keys)) and all(
-        _may_delegate_role(parent_trust, role, delegation, keys) for role in delegation.roles
-    )
-
-
-def _may_delegate_role(
-    trust: Trust, role: str, delegation: Delegation, keys: frozenset[str]
-) -> bool:
-    action = next((action for action, signer in SIGNING_ROLES.items() if signer == role), None)
-    if action is None:
-        return True  # An unknown role grants nothing, so it needs no authority.
-    until = limits.int_abs_max if delegation.until is None else delegation.until
-    return any(
-        delegation.members_max <= grant.members_max
-        and (grant.until is None or until <= grant.until)
-        for grant in trust.list_grants(action, delegation.scope, keys)
-    )
-
-
-def _delegated_grants(signed: SignedDelegation, depth: int, now_ms: int) -> list[Grant]:
-    delegation = signed.delegation
+def _delegated_grants(delegation: Delegation, now_ms: int) -> list[Grant]:
     if delegation.until is not None and now_ms > delegation.until + EXPIRY_GRACE_MS:
         return []
     keys = frozenset(steward.key for steward in delegation.stewards)
@@ -383,10 +294,10 @@ def _delegated_grants(signed: SignedDelegation, depth: int, now_ms: int) -> list
             keys,
             delegation.members_max,
             delegation.until,
-            depth,
+            is_delegated=True,
         )
         for role in delegation.roles
-        if role in ROLES and role != "root" and delegation.threshold == 1
+        if role in DELEGABLE_ROLES and delegation.threshold == 1
     ]
 
 
@@ -449,8 +360,8 @@ def find_authorization_error(
     grant = trust.find_grant(action, scope, keys)
     if grant is None:
         return RuleError("AUTH-4", f"its signer may not sign a {action} document for {scope}")
-    if isinstance(body, Delegation) and not may_delegate(trust, body, keys):
-        return RuleError("AUTH-15", "the delegation grants more rights than its signers have")
+    if isinstance(body, Delegation) and not _may_delegate(trust, body, keys):
+        return RuleError("AUTH-15", "the delegation grants more rights than its signer has")
     if isinstance(body, Roster) and grant.members_max < limits.members_max:
         active = sum(member.active for member in body.members) + len(body.tickets or ())
         active += sum(pool.size for pool in body.pools or ())

@@ -24,7 +24,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 @pytest.mark.integration
 def test_delegated_steward_cannot_exceed_scope_roles_or_member_limit(peer: PeerCli) -> None:
-    """AUTH-4, AUTH-14, AUTH-15."""
+    """AUTH-4, AUTH-14."""
     ann = create_steward(peer, ANN)
     peer("steward", "delegate", "lab", "--to", ann, "--members-max", "4")
     peer("join", str(peer.share), "--name", "dora")

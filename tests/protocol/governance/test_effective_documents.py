@@ -22,7 +22,13 @@ from soma_protocol.governance.effective import (
     EffectiveDocuments,
     compute_effective_documents,
 )
-from soma_protocol.governance.trust import EXPIRY_GRACE_MS, ROLES, StewardBody, get_document_scope
+from soma_protocol.governance.trust import (
+    DELEGABLE_ROLES,
+    EXPIRY_GRACE_MS,
+    ROLES,
+    StewardBody,
+    get_document_scope,
+)
 from soma_protocol.signing import Signer
 from tests.support.samples import AT, NETWORK, SALT
 
@@ -152,7 +158,7 @@ def test_newest_authorized_delegation_of_steward_rights_takes_effect() -> None:
             prev="0" * 64,
             at=AT,
             stewards=stewards,
-            roles=ROLES[1:],
+            roles=DELEGABLE_ROLES,
         )
         return make_stored(body, digest, by)
 
@@ -163,12 +169,9 @@ def test_newest_authorized_delegation_of_steward_rights_takes_effect() -> None:
     ]
     documents.append(make_delegation("lab.eu", 2, EVE, "d3", EVE))
     type_scope = ("soma/delegation/1", "lab.eu")
-    assert compute_effective(*documents).newest[type_scope] == "d3"
-    assert [g.keys for g in compute_effective(*documents).trust.grants if g.scope == "lab.eu"][
-        :1
-    ] == [{EVE.key}]
-    revoked = Revocation(network=NETWORK, scope="*", key=EVE.key, at=AT)
-    assert compute_effective(*documents, make_stored(revoked, "r1", KAY)).newest[type_scope] == "d2"
+    assert compute_effective(*documents).newest[type_scope] == "d2"
+    documents.append(make_delegation("lab.eu", 2, EVE, "d4", KAY))
+    assert compute_effective(*documents).newest[type_scope] == "d4"
 
 
 def test_halts_revocations_and_approvals_are_not_tracked_as_replaceable_versions() -> None:

@@ -52,7 +52,7 @@ real peers in `tests/governance/test_root_rotation.py`.
       root_expired, expired_metadata, {timestamp,snapshot,targets}_expired
         expired_root_document_blocks_charters_until_renewed *
     delegated_expiration (ours are in test_trust.py)
-        ending_a_delegation_ends_its_subdelegations, delegation_expires_after_48_hour_grace
+        delegation_expires_after_48_hour_grace
     quoting_issues
       unusual_role_name
         steward_document_with_malformed_scope_is_rejected

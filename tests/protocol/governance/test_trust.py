@@ -22,14 +22,13 @@ from soma_protocol.governance.documents import (
     Steward,
 )
 from soma_protocol.governance.trust import (
+    DELEGABLE_ROLES,
     EXPIRY_GRACE_MS,
     ROLES,
-    Grant,
     SignedDelegation,
     Trust,
     build_root_trust,
     extend_trust,
-    may_delegate,
 )
 from soma_protocol.governance.verify import (
     sign_document,
@@ -43,7 +42,6 @@ LEE = Signer(b"l" * 32)  # KAY and LEE are root stewards.
 EVE = Signer(b"e" * 32)
 FAY = Signer(b"f" * 32)
 GUS = Signer(b"g" * 32)
-ALL = tuple(role for role in ROLES if role != "root")
 ROOT = Root(
     version=1,
     at=AT,
@@ -58,7 +56,7 @@ def make_delegation(
 ) -> SignedDelegation:
     """Build a delegation signed by one steward. By default it grants every delegable role."""
     values = {
-        "roles": ALL,
+        "roles": DELEGABLE_ROLES,
         "stewards": tuple(Steward(name="s", key=delegate.key) for delegate in delegates),
     }
     body = Delegation(
@@ -106,51 +104,24 @@ def make_roster(cluster: str, count: int) -> Roster:
 # -------------------------------------------------------------------------------- attenuation
 
 
-LIMITED_DELEGATION = make_delegation(
-    "eu", EVE, roles=("delegation", "roster"), members_max=10, until=AT + 1000
-)
-
-
-@pytest.mark.parametrize(
-    ("overrides", "within_limits"),
-    [
-        ({"roles": ("roster",), "members_max": 10, "until": AT + 1000}, True),
-        ({"roles": ("roster",), "members_max": 3, "until": AT}, True),
-        ({"roles": ("roster",), "members_max": 0, "until": 0}, True),
-        # An unknown role grants nothing.
-        ({"roles": ("mayor",), "members_max": 10, "until": AT}, True),
-        ({"roles": ()}, True),  # No roles withdraws the delegation.
-        ({"roles": ("roster", "order"), "members_max": 10, "until": AT}, False),
-        ({"roles": ("roster",), "members_max": 11, "until": AT}, False),
-        ({"roles": ("roster",), "members_max": 10, "until": AT + 1001}, False),
-        ({"roles": ("roster",), "members_max": 10, "until": None}, False),
-    ],
-)
-@pytest.mark.parametrize("scope", ["lab.eu", "core@lab.eu", "eu", "us", "*"])
-def test_steward_cannot_delegate_more_rights_than_it_has(
-    scope: str, overrides: dict[str, Any], within_limits: bool
-) -> None:
-    """AUTH-15: roles, `members_max`, `until` and scope are each checked."""
-    values: dict[str, Any] = {
-        "roles": ("roster",),
-        "members_max": 10,
-        "until": AT + 1000,
-        **overrides,
-    }
-    delegation = make_delegation(scope, FAY, by=EVE, **values)
-    inside = scope in ("lab.eu", "core@lab.eu")
-    assert may_delegate(
-        build_trust(LIMITED_DELEGATION), delegation.delegation, delegation.keys
-    ) == (within_limits and inside)
-    expected = (
-        None if within_limits and inside else "AUTH-15" if inside or scope == "eu" else "AUTH-4"
-    )
-    assert get_broken_rule(build_trust(LIMITED_DELEGATION), delegation.delegation, EVE) == expected
-    if scope == "lab.eu" and "roster" in values["roles"] and values["until"] != 0:
+def test_steward_cannot_delegate_a_role_that_the_root_does_not_give_it() -> None:
+    """AUTH-15."""
+    roles = tuple(Role(role=role, keys=(KAY.key,)) for role in ("root", "delegation", "roster"))
+    trust = build_root_trust(NETWORK, replace(ROOT, roles=roles), HASH)
+    for role, rule in (("roster", None), ("mayor", None), ("charter", "AUTH-15")):
         assert (
-            is_allowed(build_trust(LIMITED_DELEGATION, delegation), FAY, scope, "roster")
-            == within_limits
+            get_broken_rule(trust, make_delegation("eu", EVE, roles=(role,)).delegation, KAY)
+            == rule
         )
+
+
+def test_delegate_cannot_delegate_even_under_a_stored_delegation_of_that_role() -> None:
+    """AUTH-4, AUTH-12, AUTH-18."""
+    region = make_delegation("eu", EVE, roles=("delegation", "charter"))
+    cluster = make_delegation("lab.eu", FAY, by=EVE, roles=("charter",))
+    assert get_broken_rule(BASE, region.delegation, KAY) == "AUTH-12"
+    assert get_broken_rule(build_trust(region), cluster.delegation, EVE) == "AUTH-4"
+    assert not is_allowed(build_trust(region, cluster), FAY, "lab.eu")
 
 
 def test_delegation_with_a_threshold_is_refused_and_grants_nothing_if_already_stored() -> None:
@@ -158,48 +129,6 @@ def test_delegation_with_a_threshold_is_refused_and_grants_nothing_if_already_st
     two_of_two = make_delegation("eu", EVE, FAY, threshold=2)
     assert get_broken_rule(BASE, two_of_two.delegation, KAY) == "AUTH-16"
     assert get_broken_rule(build_trust(two_of_two), make_roster("lab.eu", 1), EVE) == "AUTH-4"
-
-
-def test_steward_cannot_combine_limits_of_two_separate_grants_when_delegating() -> None:
-    """AUTH-15: one grant allows many members briefly, and the other a few members forever."""
-    both = replace(
-        BASE,
-        grants=(
-            *BASE.grants,
-            *(Grant(role, "eu", frozenset((EVE.key,)), 10, None, 1) for role in ALL),
-            *(Grant(role, "eu", frozenset((EVE.key,)), 99, AT + 5, 1) for role in ALL),
-        ),
-    )
-    for members_max, until, allowed in ((10, None, True), (99, AT + 5, True), (11, None, False)):
-        delegation = make_delegation("lab.eu", FAY, by=EVE, members_max=members_max, until=until)
-        assert may_delegate(both, delegation.delegation, delegation.keys) == allowed
-
-
-def test_delegate_cannot_extend_own_delegation() -> None:
-    """AUTH-15."""
-    given = make_delegation("eu", EVE, roles=("delegation", "roster"))
-    assert (
-        get_broken_rule(
-            build_trust(given), make_delegation("eu", EVE, FAY, by=EVE, version=2).delegation, EVE
-        )
-        == "AUTH-15"
-    )
-    wide = make_delegation("*", EVE, roles=("delegation",))
-    lent = make_delegation("eu", EVE, roles=("roster",))
-    again = make_delegation("eu", EVE, FAY, by=EVE, version=2, roles=("roster",))
-    assert get_broken_rule(build_trust(wide, lent), again.delegation, EVE) == "AUTH-15"
-    trust = build_trust(wide, lent, again)
-    assert not is_allowed(trust, FAY, "eu", "roster")
-    assert is_allowed(trust, EVE, "eu", "roster")
-
-
-def test_steward_of_both_region_and_cluster_can_replace_the_clusters_delegation() -> None:
-    """AUTH-15."""
-    few = make_delegation("eu", EVE, members_max=10)
-    many = make_delegation("lab.eu", EVE, members_max=100)
-    next_ = make_delegation("lab.eu", FAY, by=EVE, version=2, members_max=10)
-    assert get_broken_rule(build_trust(few, many), next_.delegation, EVE) is None
-    assert is_allowed(build_trust(few, many, next_), FAY, "lab.eu")
 
 
 def test_roster_with_more_active_members_than_its_signer_may_admit_is_rejected() -> None:
@@ -219,58 +148,7 @@ def test_roster_with_more_active_members_than_its_signer_may_admit_is_rejected()
     assert get_broken_rule(trust, with_retired, EVE) is None
 
 
-# Depth and expiry
-
-
-def make_chain(length: int) -> list[SignedDelegation]:
-    """Build delegations in which each steward passes a narrower scope to the next."""
-    delegations = []
-    delegator = KAY
-    scope = "x"
-    for n in range(length):
-        delegate = Signer(bytes((200 + n,)) * 32)
-        delegations.append(make_delegation(scope, delegate, by=delegator))
-        delegator = delegate
-        scope = f"x.{scope}"
-    return delegations
-
-
-def test_steward_rights_can_be_delegated_at_most_eight_levels_deep() -> None:
-    """AUTH-18."""
-    signed = make_chain(10)
-    trust = build_trust(*signed)
-    allowed_by_depth = [
-        is_allowed(trust, Signer(bytes((200 + n,)) * 32), delegation.delegation.scope)
-        for n, delegation in enumerate(signed)
-    ]
-    assert allowed_by_depth == [True] * limits.delegation_depth_max + [False] * 2
-    signers = [KAY, *(Signer(bytes((200 + n,)) * 32) for n in range(9))]
-    assert get_broken_rule(build_trust(*signed[:7]), signed[7].delegation, signers[7]) is None
-    assert get_broken_rule(build_trust(*signed[:8]), signed[8].delegation, signers[8]) == "AUTH-15"
-
-
-@pytest.mark.parametrize("cut", range(5))
-def test_ending_a_delegation_ends_its_subdelegations(cut: int) -> None:
-    """AUTH-18, AUTH-19: it may be withdrawn or expire, or its steward may be revoked."""
-    signed = make_chain(5)
-    holders = [Signer(bytes((200 + n,)) * 32) for n in range(5)]
-    delegation = signed[cut].delegation
-    withdrawal = make_delegation(delegation.scope, holders[cut], version=2, roles=())
-    ended = replace(signed[cut], delegation=replace(delegation, until=AT))
-    cuts = {
-        "withdrawn": build_trust(*signed, withdrawal),
-        "ended": build_trust(
-            *signed[:cut], ended, *signed[cut + 1 :], now=AT + EXPIRY_GRACE_MS + 1
-        ),
-        "revoked": build_trust(*signed, revoked=(make_revocation(holders[cut], "*"),)),
-    }
-    for how, trust in cuts.items():
-        allowed = [
-            is_allowed(trust, holder, s.delegation.scope)
-            for holder, s in zip(holders, signed, strict=True)
-        ]
-        assert allowed == [n < cut for n in range(5)], how
-        assert is_allowed(trust, KAY, "*"), how
+# Expiry
 
 
 def test_delegated_steward_rights_end_48_hours_after_their_expiry_time() -> None:
@@ -289,18 +167,6 @@ def test_expired_delegation_does_not_restore_previous_version() -> None:
     )
     assert not is_allowed(trust, EVE, "eu")
     assert not is_allowed(trust, FAY, "eu")
-
-
-def test_regional_steward_can_withdraw_or_replace_a_clusters_delegation() -> None:
-    """AUTH-17, AUTH-18."""
-    region = make_delegation("eu", EVE)
-    first = make_delegation("lab.eu", FAY)
-    withdrawal = make_delegation("lab.eu", FAY, by=EVE, version=2, roles=())
-    assert not is_allowed(build_trust(region, first, withdrawal), FAY, "lab.eu")
-    other = make_delegation("lab.eu", GUS, by=EVE, version=2)
-    trust = build_trust(region, first, other)
-    assert not is_allowed(trust, FAY, "lab.eu")
-    assert is_allowed(trust, GUS, "lab.eu")
 
 
 def test_later_delegation_version_signed_by_unauthorized_key_is_ignored() -> None:
@@ -344,9 +210,9 @@ def test_revoking_a_key_removes_delegated_rights_but_not_those_from_the_root_doc
     """AUTH-19: only a new root can remove a root steward."""
     trust = build_trust(make_delegation("eu", KAY), revoked=(make_revocation(KAY, "*"),))
     assert is_allowed(trust, KAY, "eu")
-    assert [grant.depth for grant in trust.list_grants("charter", "eu", frozenset((KAY.key,)))] == [
-        0
-    ]
+    assert [
+        grant.is_delegated for grant in trust.list_grants("charter", "eu", frozenset((KAY.key,)))
+    ] == [False]
 
 
 @pytest.mark.parametrize(

@@ -49,8 +49,7 @@ class Team:
     def delegate_to_ann(self) -> None:
         """Give ann every role that can be delegated."""
         roles = [
-            f"--role={role}"
-            for role in ("roster", "charter", "delegation", "revocation", "order", "approval")
+            f"--role={role}" for role in ("roster", "charter", "revocation", "order", "approval")
         ]
         self.run("kay", "steward delegate lab --to", self.create_steward("ann"), *roles)
 

@@ -31,7 +31,7 @@ from soma_protocol.governance.documents import (
     Roster,
     Steward,
 )
-from soma_protocol.governance.trust import ROLES, StewardBody, get_document_scope
+from soma_protocol.governance.trust import DELEGABLE_ROLES, ROLES, StewardBody, get_document_scope
 from soma_protocol.signing import Signer
 from soma_registry import layout
 from tests.support.network import CLUSTER, DocumentList, Network, SeededEntropy
@@ -170,10 +170,10 @@ class Stewards:
         return Order(salt=salt, **values)
 
     def delegation(self, scope: str, *delegates: str, **overrides: Any) -> Delegation:
-        """Build the next delegation of a scope, by default with every role except `root`."""
+        """Build the next delegation of a scope, by default with every delegable role."""
         stewards = tuple(Steward(name=name, key=self.keys[name].key) for name in delegates)
         values = {
-            "roles": ROLES[1:],
+            "roles": DELEGABLE_ROLES,
             **self.common_fields(),
             **self.next_version_fields("soma/delegation/1", scope),
         }

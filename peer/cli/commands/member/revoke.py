@@ -60,7 +60,7 @@ def command(
     become invalid, and the repositories and copied files that it had received are listed. The
     agents that it hosts are revoked with it.
 
-    The documents of a steward and of its delegates become invalid too, except halts, denials, and a
+    The documents of a steward become invalid too, except halts, denials, and a
     charter or roster without an earlier version by another steward. Changes also survive in
     versions that other stewards signed later, so use `peer steward reset` if the key was stolen.
 

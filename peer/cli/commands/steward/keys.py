@@ -334,7 +334,7 @@ def delegate_scope(
 ) -> None:
     """Let other stewards sign for SCOPE, which is a region or a cluster.
 
-    Write a region as '*.eu' and a cluster as lab.eu. Delegates never get more rights than you have.
+    Write a region as '*.eu' and a cluster as lab.eu. Delegates cannot delegate further.
     A new delegation for SCOPE replaces the previous one. You sign the former delegates' documents
     again, except their approvals.
     """
