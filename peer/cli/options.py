@@ -32,7 +32,7 @@ _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 _AGENT_COMMANDS = {
     "": "demo do doctor help hook inbox mcp send simulate tick work",
     "agent": "briefing engines list sessions skills",
-    "charter": "diff goal pending show value vote",
+    "charter": "diff goal show value vote",
     "charter goal": "list",
     "charter value": "list",
     "charter vote": "cast list propose",

@@ -476,7 +476,7 @@ def move_root_key_offline(
             )
         raise UsageError(
             f"the key of {identity.name} in this home is not a root key",
-            "list the root keys with `peer steward root`",
+            "list the root keys with `peer network show`",
         )
     if any(is_inside(destination, online) for online in (signing.home, *signing.list_locations())):
         raise UsageError(

@@ -7,7 +7,6 @@ import click
 from peer.cli.arguments import parse_directory, parse_name, parse_path, parse_shared_folder
 from peer.cli.commands.steward import group
 from peer.cli.invocation import Invocation
-from peer.cli.networks import load_network_summary
 from peer.cli.signing import (
     ask_new_passphrase,
     hold_signing_lock,
@@ -28,7 +27,6 @@ from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.validation import parse_duration_ms
 from peer.formatting import output
-from peer.formatting.stewards import format_stewards
 from peer.platform.shell import quote_argument
 from peer.stewards import delegation
 from peer.stewards.delegation import RootChange
@@ -90,7 +88,7 @@ def create_steward_key(
     if not steward.pinned:
         output.print_note(
             "the network was trusted on first use, unverified; compare the root fingerprint in "
-            "`peer steward root` with a steward's"
+            "`peer network show` with a steward's"
         )
     output.print_committed(invocation, value, lambda: lines)
 
@@ -203,16 +201,6 @@ def restore_key(invocation: Invocation, dir: str) -> None:
         )
     value = {"steward": identity.name, "share": identity.share}
     output.print_committed(invocation, value, lambda: lines)
-
-
-@group.command("root", examples=["peer steward root", "peer steward root --json"])
-def show_root(invocation: Invocation) -> None:
-    """Show the stewards and the delegations."""
-    summary = load_network_summary(invocation)
-    names = ("network", "root", "root_version", "root_until", "stewards", "grants")
-    output.print_result(
-        invocation, {name: summary[name] for name in names}, lambda: format_stewards(summary)
-    )
 
 
 @group.command(
