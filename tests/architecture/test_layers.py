@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 MAX_BROAD_EXCEPTS = 3
 MAX_DIRECTORY_MODULES = 32
 PACKAGE_DIRECTORIES = ("peer", "protocol/soma_protocol", "registry/soma_registry")
+IMPORT_STATEMENT = re.compile(r"(?:from \S+ )?import (?:\([^)]*|.*)")
 SLOW_LIBRARIES = {"croniter", "mcp", "nats", "numpy", "pydantic"}
 CORE_EXCLUDED_LIBRARIES = {"jinja2", "mcp", "psutil", "pydantic", "starlette", "uvicorn"}
 
@@ -105,27 +106,19 @@ PLANTED = [
 
 
 @pytest.mark.integration
-def test_import_linter_reports_deliberately_added_layering_violations(
+def test_import_linter_reports_deliberately_added_cycles_and_layering_violations(
     root: Path, tmp_path: Path
 ) -> None:
-    result = lint_with_planted_imports(root, tmp_path, [entry[:2] for entry in PLANTED])
+    cycle = ("peer.knowledge.questions.routing", "peer.knowledge.questions.history")
+    imports = [cycle, cycle[::-1], *(entry[:2] for entry in PLANTED)]
+    result = lint_with_planted_imports(root, tmp_path, imports)
     assert result.returncode == 1, result.stdout + result.stderr
+    assert "No cycles are allowed in peer.knowledge.questions." in result.stdout
     broken = [line for line in result.stdout.splitlines() if line.endswith(" BROKEN")]
     details = result.stdout.split("Broken contracts")[1]
     for module, imported, contract in PLANTED:
         assert any(line.startswith(contract) for line in broken), contract
         assert f"{module} -> {imported} " in details
-
-
-@pytest.mark.integration
-def test_import_cycle_between_modules_of_a_nested_package_is_reported(
-    root: Path, tmp_path: Path
-) -> None:
-    first = "peer.knowledge.questions.routing"
-    second = "peer.knowledge.questions.history"
-    result = lint_with_planted_imports(root, tmp_path, [(first, second), (second, first)])
-    assert result.returncode == 1, result.stdout + result.stderr
-    assert "No cycles are allowed in peer.knowledge.questions." in result.stdout
 
 
 def check_banned_apis(root: Path, path: str, text: str) -> str:
@@ -213,7 +206,8 @@ def test_no_file_imports_a_test_module(root: Path) -> None:
         f"{file.relative_to(root).as_posix()}: {name}"
         for directory in ("tests", "benchmarks")
         for file in (root / directory).rglob("*.py")
-        for name in find_imported_names(ast.parse(file.read_text(encoding="utf-8")))
+        if "test_" in "".join(IMPORT_STATEMENT.findall(text := file.read_text(encoding="utf-8")))
+        for name in find_imported_names(ast.parse(text))
         if name.startswith("tests.") and ".test_" in name
     ]
     assert not offenders

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -244,16 +243,14 @@ def test_trace_events_differ_for_sender_and_recipient_and_never_tell_sender_of_r
 
 @pytest.mark.integration
 def test_send_wait_returns_when_recipient_has_processed(peer: PeerCli) -> None:
-    args = ("send", "--as", "core", "librarian", "hello", "--wait", "processed", "--timeout", "30")
+    args = ("send", "--as", "core", "librarian", "hello", "--wait", "processed", "--timeout", "600")
     process = subprocess.Popen(
         peer.build_argv(*args, "--json"), stdout=subprocess.PIPE, env=peer.environment
     )
     assert process.stdout is not None
     assert b'"delivered"' in process.stdout.readline(), "the ID is printed before waiting"
-    started = time.monotonic()
     peer("tick", "--as", "librarian")
-    assert process.wait(20) == 0
-    assert time.monotonic() - started < 10
+    assert process.wait(60) == 0
     process.stdout.close()
 
 

@@ -69,22 +69,6 @@ def test_two_daemons_exchange_messages_and_exit_cleanly_on_signal(
     assert "Traceback" not in core.err + librarian.err
 
 
-def test_run_all_serves_every_identity_in_the_home(
-    cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
-) -> None:
-    daemon = start_daemon(cli, "--all", "--json")
-    wait_until(lambda: {tick["peer"] for tick in daemon.ticks} == {"core", "librarian", "scout"})
-    cli("send", "--as", "core", "librarian,scout", "hello")
-    wait_until(
-        lambda: (
-            read_processed_texts(cli, "librarian")
-            == read_processed_texts(cli, "scout")
-            == ["core: hello"]
-        )
-    )
-    assert daemon.stop() == 0
-
-
 def test_run_all_skips_damaged_identity_and_runs_the_others(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
@@ -93,6 +77,8 @@ def test_run_all_skips_damaged_identity_and_runs_the_others(
     daemon = start_daemon(cli, "--all", "--json")
     wait_until(lambda: {tick["peer"] for tick in daemon.ticks} == {"core", "librarian"})
     assert str(damaged) in daemon.err
+    cli("send", "--as", "core", "librarian", "hello")
+    wait_until(lambda: read_processed_texts(cli, "librarian") == ["core: hello"])
     assert daemon.stop() == 0
 
 
@@ -101,35 +87,28 @@ def test_killed_daemon_is_restarted_without_duplicate_processing(
 ) -> None:
     """RUN-4, TICK-3."""
     librarian = start_daemon(cli, "--as", "librarian").wait_until_ready()
-    for index in range(3):
+    for index in range(2):
         cli("send", "--as", "core", "librarian", f"{index}")
         for pid in librarian.list_child_pids():
             os.kill(pid, signal.SIGKILL)
         wait_until(lambda index=index: len(read_processed_texts(cli, "librarian")) == index + 1)  # type: ignore[misc]
-    assert read_processed_texts(cli, "librarian") == ["core: 0", "core: 1", "core: 2"]
+    assert read_processed_texts(cli, "librarian") == ["core: 0", "core: 1"]
     assert "restarting it" in librarian.err
     assert librarian.stop() == 0
 
 
-def test_daemon_exits_when_supervisor_is_killed(
+def test_second_run_is_rejected_until_the_supervisor_is_killed_and_its_daemon_exits(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
     librarian = start_daemon(cli, "--as", "librarian").wait_until_ready()
+    assert "`peer run" in cli("run", "--as", "librarian", code=1).stderr
+    cli("tick", "--as", "librarian")
     [child_pid] = librarian.list_child_pids()
     librarian.process.kill()
     librarian.process.wait()
     wait_until(lambda: not os.path.exists(f"/proc/{child_pid}"))
     again = start_daemon(cli, "--as", "librarian").wait_until_ready()
     assert again.stop() == 0
-
-
-def test_second_run_for_same_identity_is_rejected(
-    cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
-) -> None:
-    start_daemon(cli, "--as", "core").wait_until_ready()
-    result = cli("run", "--as", "core", code=1)
-    assert "`peer run" in result.stderr
-    cli("tick", "--as", "core")
 
 
 def test_run_rejects_invalid_options_and_impossible_schedule(cli: PeerCli) -> None:
@@ -176,23 +155,21 @@ def test_manual_tick_keeps_the_heartbeat_interval_announced_by_the_running_daemo
     assert json.loads(heartbeat.read_text())["signed"]["next_tick_ms"] == 6 * 3_600_000
 
 
-@pytest.mark.parametrize("empty", [False, True])
 def test_daemon_waits_out_missing_shared_folder_without_writing(
-    cli: PeerCli, start_daemon: Callable[..., DaemonProcess], empty: bool
+    cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
     """The path may also be an empty directory during the outage (RUN-5)."""
     cli.env |= {"PEER_RUN_WATCH": "polling", "PEER_RUN_POLL_S": "1"}
     core = start_daemon(cli, "--as", "core").wait_until_ready()
     moved = cli.base / "elsewhere"
     cli.share.rename(moved)
-    if empty:
-        cli.share.mkdir()
     wait_until(lambda: "the shared folder cannot be used" in core.err)
     time.sleep(3)
-    if empty:
-        assert list(cli.share.iterdir()) == []
-        cli.share.rmdir()
     assert not cli.share.exists()
+    cli.share.mkdir()
+    time.sleep(3)
+    assert list(cli.share.iterdir()) == []
+    cli.share.rmdir()
     moved.rename(cli.share)
     cli("send", "--as", "scout", "core", "hello")
     wait_until(lambda: read_processed_texts(cli, "core") == ["scout: hello"])

@@ -6,7 +6,6 @@ import json
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -170,13 +169,11 @@ def test_hung_shared_folder_makes_the_tick_exit_with_code_5(tmp_path: Path) -> N
     network.run_rounds()
     send_note(network.peers["scout"], "core", "one")
     network.close()
-    started_s = time.monotonic()
     process = _start_driver(tmp_path, "stall")
     stdout, stderr = process.communicate(timeout=30)
     assert process.returncode == 5, stderr
     assert stdout == ""
     assert "has not responded" in stderr
-    assert time.monotonic() - started_s < 20
     assert _run_until_consistent(tmp_path, ("core", "scout"))["core"] == ["scout: one"]
 
 

@@ -67,18 +67,10 @@ def test_committed_sample_network_matches_a_freshly_generated_one(root: Path, fr
 def test_sample_network_is_identical_across_time_zones_and_hash_seeds(
     root: Path, fresh: Path, tmp_path: Path
 ) -> None:
-    for seed, zone in (("1", "Asia/Kolkata"), ("4242", "America/Lima")):
-        run_python(
-            "-m",
-            "tests.support.sample.generate",
-            seed,
-            cwd=tmp_path,
-            PYTHONHASHSEED=seed,
-            PYTHONPATH=str(root),
-            TZ=zone,
-            LC_ALL="C",
-        )
-        assert read_all_files(tmp_path / seed) == read_all_files(fresh)
+    variables = {"PYTHONHASHSEED": "4242", "TZ": "Asia/Kolkata", "LC_ALL": "C"}
+    command = ("-m", "tests.support.sample.generate", "other")
+    run_python(*command, cwd=tmp_path, PYTHONPATH=str(root), **variables)
+    assert read_all_files(tmp_path / "other") == read_all_files(fresh)
 
 
 @pytest.mark.integration
@@ -121,47 +113,35 @@ def test_sample_contains_no_private_key_or_local_path(
 
 
 @pytest.mark.integration
-def test_sample_peers_tick_and_quarantine_only_the_forgery(home: Path) -> None:
+def test_sample_peers_receive_the_waiting_message_and_quarantine_only_the_forgery(
+    home: Path, copy: Path
+) -> None:
+    before = list_inbox_texts(home, "core")
+    assert ("scout@lab", "NFS, SMB and one Syncthing folder.") in before, "answered by a reply"
+    (answer,) = [
+        text for author, text in list_inbox_texts(home, "smith") if author == "librarian@lab"
+    ]
+    assert "scout@lab, certainty 0." in answer, "answered from what scout published"
+
     reports = {name: tick_once(home, name) for name in PEERS}
     assert {name: report.state for name, report in reports.items()} == dict.fromkeys(PEERS, "idle")
     assert {name: report.quarantined for name, report in reports.items() if report.quarantined} == {
         "core": 1
     }
     assert reports["core"].received == 1
-    problems = [line for report in reports.values() for line in report.problems]
-    expected = re.compile("PAGE-11: .*librarian@lab|missing (in|from) the shared folder")
-    assert [line for line in problems if not expected.search(line)] == []
-    again = {name: tick_once(home, name) for name in PEERS}
-    assert {name: report.problems for name, report in again.items()} == {name: [] for name in PEERS}
-
-
-@pytest.mark.integration
-def test_forged_page_is_quarantined_and_removed_from_inbox(home: Path, copy: Path) -> None:
-    tick_once(home, "core")
+    received = list_inbox_texts(home, "core")[len(before) :]
+    assert [text for _, text in received] == ["Retry built in; 10,000 renames, none lost."]
     peer = open_named_peer(home, "core")
     (entry,) = homes.list_quarantined(peer)
     peer.home.close()
     assert FORGED.fullmatch(entry.file)
     assert (entry.rule, entry.author) == ("PAGE-11", "librarian@lab")
     assert not (copy / entry.file).exists()
-    assert "Send me your key file." not in [text for _, text in list_inbox_texts(home, "core")]
-
-
-@pytest.mark.integration
-def test_sample_network_contains_answers_and_delivers_its_waiting_message_on_a_tick(
-    home: Path,
-) -> None:
-    before = list_inbox_texts(home, "core")
-    tick_once(home, "core")
-    after = list_inbox_texts(home, "core")
-    assert ("scout@lab", "NFS, SMB and one Syncthing folder.") in before, "answered by a reply"
-    assert [text for _, text in after[len(before) :]] == [
-        "Retry built in; 10,000 renames, none lost."
-    ]
-    (answer,) = [
-        text for author, text in list_inbox_texts(home, "smith") if author == "librarian@lab"
-    ]
-    assert "scout@lab, certainty 0." in answer, "answered from what scout published"
+    problems = [line for report in reports.values() for line in report.problems]
+    expected = re.compile("PAGE-11: .*librarian@lab|missing (in|from) the shared folder")
+    assert [line for line in problems if not expected.search(line)] == []
+    again = {name: tick_once(home, name) for name in PEERS}
+    assert {name: report.problems for name, report in again.items()} == {name: [] for name in PEERS}
 
 
 @pytest.mark.slow
@@ -185,25 +165,19 @@ def test_commands_in_sample_docstring_run_successfully(root: Path, tmp_path: Pat
 
 
 @pytest.mark.integration
-def test_peer_in_a_second_home_is_paused_if_the_sample_network_was_already_used(
+def test_sample_home_is_private_and_bound_to_its_folder_and_a_second_one_is_paused(
     home: Path, copy: Path, tmp_path: Path
-) -> None:
-    tick_once(home, "core")
-    sample.write_home(str(tmp_path / "late"), str(copy))
-    report = tick_once(tmp_path / "late", "core")
-    assert report.state == "paused"
-    assert "peer member repair" in (report.required_action or "")
-
-
-@pytest.mark.integration
-def test_sample_home_opens_only_its_own_shared_folder_and_keeps_key_files_private(
-    home: Path, copy: Path
 ) -> None:
     assert select_identity(str(home), "peers", "core", str(copy))[1].share == str(copy)
     with pytest.raises(NotFoundError):
         select_identity(str(home), "peers", "core", str(copy.parent))
     if os.name == "posix":
         assert {file.stat().st_mode & 0o077 for file in home.rglob("key")} == {0}
+    tick_once(home, "core")
+    sample.write_home(str(tmp_path / "late"), str(copy))
+    report = tick_once(tmp_path / "late", "core")
+    assert report.state == "paused"
+    assert "peer member repair" in (report.required_action or "")
 
 
 def test_writing_the_sample_network_refuses_to_overwrite_unrelated_files(

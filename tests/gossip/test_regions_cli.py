@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -26,31 +26,32 @@ class Hierarchy:
     cluster holds its bridge `core`, and the home `ada` holds a second member of `lab.eu`.
     """
 
-    def __init__(self, base: Path) -> None:
+    def __init__(self, base: Path, parents: Mapping[str, str] = PARENTS) -> None:
         self.base = base
+        self.parents = parents
         self.homes = {
             name: PeerCli(base, {"PEER_HOME": str(base / "homes" / name), "COLUMNS": "80"})
-            for name in ("ada", *PARENTS, "world")
+            for name in ("ada", *parents, "world")
         }
         self.steward = self.homes["world"]
 
     def set_up(self) -> None:
         create = ("network", "create")
         self.steward(*create, "world", "--cluster", "world", "--steward", "kay", "--no-passphrase")
-        for cluster in PARENTS:
+        for cluster in self.parents:
             self.steward(*create, cluster, "--cluster", cluster, "--parent", "world")
-        members = [(cluster, "core", cluster) for cluster in CLUSTERS]
+        members = [(cluster, "core", cluster) for cluster in (*self.parents, "world")]
         for home, name, cluster in (*members, ("ada", "ada", "lab.eu")):
             key = self.homes[home]("join", cluster, "--name", name, "--json").json["fingerprint"]
             self.steward("member", "admit", name, "--network", cluster, "--fingerprint", key)
-        for cluster, parent in PARENTS.items():
+        for cluster, parent in self.parents.items():
             for end in self.homes[cluster]("network", "link", "add", parent, "--json").json:
                 self.steward(*end["admit_command"].split()[1:], "--network", end["cluster"])
         self.sync()
 
     def sync(self, offline: Collection[str] = ()) -> None:
         """Tick the homes until news has had time to cross the hierarchy."""
-        for _ in range(5):
+        for _ in range(len(self.parents)):
             for name, cli in self.homes.items():
                 home = cli.env["PEER_HOME"]
                 if name not in offline:
@@ -117,8 +118,10 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
         assert [cluster.health for cluster in peer.clusters().clusters] == ["ok"] * 6
 
 
-def test_regional_halt_and_resume_report_which_clusters_have_confirmed(world: Hierarchy) -> None:
+def test_regional_halt_and_resume_report_which_clusters_have_confirmed(tmp_path: Path) -> None:
     """REGION-6."""
+    world = Hierarchy(tmp_path, {"lab.eu": "eu", "plant.eu": "eu", "eu": "world"})
+    world.set_up()
     world.steward("halt", "eu", code=2)  # Its bridge has the same name.
     world.steward("halt", "*.eu", "--reason", "recall")
     assert set(world.read_confirmations("halt").values()) == {"unconfirmed"}
@@ -128,7 +131,7 @@ def test_regional_halt_and_resume_report_which_clusters_have_confirmed(world: Hi
     world.sync()
     assert world.read_confirmations("halt") == dict.fromkeys(expected, "confirmed")
     assert world.homes["ada"]("tick", "--json").json["state"] == "paused"
-    assert world.run("dock.us", "tick")["state"] == "idle"
+    assert world.run("world", "tick")["state"] == "idle"
 
     world.steward("resume")
     world.sync(offline=("plant.eu",))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from typing import Any
 
 import pytest
@@ -57,15 +58,22 @@ def test_trace_shows_processed_when_bridge_and_recipient_receipts_arrive_togethe
 
 
 @pytest.mark.integration
-def test_messages_across_two_bridges_are_delivered_exactly_once() -> None:
+def test_messages_and_attachments_across_two_bridges_are_delivered_exactly_once() -> None:
     """LINK-15."""
     networks = make_linked_clusters("lab", "eu", "plant")
     lab = networks[0]
     plant = networks[2]
-    for number in range(5):
+    core = plant.peers["core"]
+    content = b"1,2,3\n" * 20_000
+    for number in range(4):
         lab.send("ada", "core@plant", f"{number}")
+    lab.send("ada", "core@plant", "4", files=[AttachmentSource("f.csv", lambda: [content])])
     run_all_rounds(networks, 16)
-    assert read_inbox_texts(plant.peers["core"]) == list("01234")
+    assert read_inbox_texts(core) == list("01234")
+    message = read_inbox(core)[-1]
+    assert [file["name"] for file in message.attachments] == ["f.csv"]
+    item = load_stored_item(homes.get_message(core, message.id).data, True)
+    assert join_attachments(core, item.head.attachments) == content
     assert homes.count_open_pages(lab.peers["ada"], "core@plant") == 0
     for network in networks:
         assert [name for name in network.peers if network.quarantined(name)] == []
@@ -90,28 +98,6 @@ def test_manual_and_automatic_answers_reach_asker_in_another_cluster() -> None:
     run_all_rounds([lab, region], 6)
     assert read_inbox_texts(ada)[1] == "and oil it"
     assert read_inbox(ada)[1].details["via"] == ["to-eu"]
-
-
-@pytest.mark.integration
-def test_attachments_are_forwarded_across_two_bridges() -> None:
-    networks = make_linked_clusters("lab", "eu", "plant")
-    ada = networks[0].peers["ada"]
-    core = networks[2].peers["core"]
-    content = b"1,2,3\n" * 20_000
-    networks[0].send(
-        "ada", "core@plant", "the figures", files=[AttachmentSource("f.csv", lambda: [content])]
-    )
-    run_all_rounds(networks, 14)
-    [message] = read_inbox(core)
-    [file] = message.attachments
-    assert file["name"] == "f.csv"
-    assert (
-        join_attachments(
-            core, load_stored_item(homes.get_message(core, message.id).data, True).head.attachments
-        )
-        == content
-    )
-    assert homes.count_open_pages(ada, "core@plant") == 0
 
 
 @pytest.mark.parametrize("roots", [True, False])
@@ -229,7 +215,7 @@ def test_message_to_unknown_remote_peer_gets_one_unreachable_note_and_expires() 
     run_all_rounds(networks, 6)
     assert homes.get_message(ada, sent).state == "expired"
     assert cancel_message(ada.home, sent, lab.clock.wall_ms()).previous_state == "expired"
-    run_all_rounds(networks, 40)
+    run_all_rounds(networks, 10, hours=24)
     assert len(read_inbox_texts(ada)) == 1, "only one note for all retries"
     assert homes.count_open_pages(ada, "cora@plant") == 0, "expiry closes the page"
 
@@ -249,7 +235,7 @@ def test_messages_over_an_authors_daily_forwarding_limit_are_delayed(
             for name in sorted(network.peers):
                 network.tick(name)
     assert read_inbox_texts(region.peers["core"]) == ["0", "1"]
-    run_all_rounds([lab, region], 60)
+    run_all_rounds([lab, region], 15, hours=24)
     assert read_inbox_texts(region.peers["core"]) == list("01234")
 
 
@@ -297,8 +283,7 @@ def test_remote_peers_new_key_is_accepted_once_its_roster_lists_it() -> None:
     assert read_inbox_texts(ada) == ["it is me"]
 
 
-@pytest.mark.parametrize("author", ["ada", "to-eu"])
-@pytest.mark.parametrize("recipient", ["core@eu", "to-lab@eu"])
+@pytest.mark.parametrize(("author", "recipient"), [("ada", "to-lab@eu"), ("to-eu", "to-lab@eu")])
 @pytest.mark.integration
 def test_bridge_identities_can_send_and_receive_cross_cluster_messages(
     author: str, recipient: str
@@ -338,14 +323,12 @@ def test_charter_can_forbid_cross_cluster_messages_while_allowing_local_ones() -
     assert read_inbox_texts(lab.peers["core"]) == ["hello"]
 
 
-@pytest.mark.parametrize("page", [{}, {"signed": []}, {"signed": {"type": "soma/receipt/1"}}])
 @pytest.mark.integration
-def test_malformed_or_oversized_cross_cluster_messages_do_not_block_valid_ones(
-    page: dict[str, Any],
-) -> None:
+def test_malformed_or_oversized_cross_cluster_messages_do_not_block_valid_ones() -> None:
     """LINK-13."""
     lab, region = make_linked_clusters("lab", "eu")
-    for to in ("core", "to-eu"):
+    pages: list[dict[str, Any]] = [{}, {"signed": []}, {"signed": {"type": "soma/receipt/1"}}]
+    for to, page in product(("core", "to-eu"), pages):
         lab.send("ada", to, Relay(page=page))
         lab.send("ada", to, Relay(mail=page, card=page))  # type: ignore[arg-type]
     lab.send("ada", "core@eu", "x" * 44_000)

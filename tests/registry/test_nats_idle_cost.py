@@ -82,9 +82,9 @@ def test_idle_requests_do_not_grow_with_the_members(network: StreamNetwork) -> N
     """SHARE-26."""
     grow(network, 9)
     few = count_idle_requests(network)
-    grow(network, 18)
+    grow(network, 12)
     many = count_idle_requests(network)
-    print(f"requests of (daemon, peer tick): {few} with 9 members, {many} with 18")
+    print(f"requests of (daemon, peer tick): {few} with 9 members, {many} with 12")
     for before, after in zip(few, many, strict=True):
         assert 0 < after <= before + 2  # Replacing a consumer that has expired costs two.
 

@@ -67,10 +67,10 @@ def add_bridge(first: Network, second: Network, prefix: str = "to-", *, roots: b
         peer.clock = first.clock
 
 
-def run_all_rounds(networks: list[Network], times: int) -> None:
-    """Advance the clock by six hours and tick every peer of every network, `times` times."""
+def run_all_rounds(networks: list[Network], times: int, *, hours: int = 6) -> None:
+    """Advance the clock by `hours` and tick every peer of every network, `times` times."""
     for _ in range(times):
-        networks[0].clock.advance(6 * 3_600_000)
+        networks[0].clock.advance(hours * 3_600_000)
         for network in networks:
             for name in sorted(network.peers):
                 network.tick(name)

@@ -45,7 +45,15 @@ def is_unit_test_running() -> bool:
 
 def pytest_configure() -> None:
     import_module("croniter")  # Importing it runs the program `file`.
-    sys.addaudithook(_refuse_process)
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    if not all(map(_may_start_processes, session.items)):  # The hook slows down every test.
+        sys.addaudithook(_refuse_process)
+
+
+def _may_start_processes(item: pytest.Item) -> bool:
+    return any(map(item.get_closest_marker, PROCESS_MARKERS))
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -71,7 +79,7 @@ def _refuse_process(event: str, arguments: tuple[Any, ...]) -> None:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     global _violations  # noqa: PLW0603 - an audit hook cannot be removed, so it needs a switch
-    if any(map(item.get_closest_marker, PROCESS_MARKERS)):
+    if _may_start_processes(item):
         return (yield)
     violations: list[str] = []
     _violations = violations
