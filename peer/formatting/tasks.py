@@ -29,6 +29,7 @@ from soma_protocol.tasks import PLAN, SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.core.text import Row
+    from peer.storage.tasks.rows import Task
     from peer.tasks.merging.merge import MergeOutcome, Publication
     from peer.views.models import TaskSummary
 
@@ -524,7 +525,7 @@ def _describe_delivery(task: TaskSummary) -> str:
     return f"your user merges it: `{task.merge_command}`{alternative}"
 
 
-def format_merge(outcome: MergeOutcome, tasks: Sequence[TaskSummary]) -> Iterator[str]:
+def format_merge(outcome: MergeOutcome, tasks: Sequence[Task]) -> Iterator[str]:
     """Yield the merged tasks, the place to which they went, and the tasks that were left out."""
     for task in tasks:
         yield truncate_line(

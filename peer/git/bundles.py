@@ -198,7 +198,7 @@ def store_pack(staging: StagingRepository, pack: bytes, *, strict: bool) -> None
     Raises:
         SomaError: The pack is damaged or too large.
     """
-    pack_size.check_size(pack, 20 if staging.git.read_object_format() == "sha1" else 32)
+    pack_size.check_size(pack, staging.hash_bytes)
     options = ["--strict"] if strict else []
     staging.git.run("index-pack", "--stdin", "--fix-thin", *options, stdin=pack)
 

@@ -19,11 +19,12 @@ import re
 import subprocess
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
-from typing import IO
+from functools import cache, cached_property
+from typing import IO, NamedTuple
 
 from peer.core.subprocesses import run_bounded
 from peer.core.text import one_line
+from peer.git.facts import ObjectFacts
 from peer.platform.encoding import decode_losslessly, encode_losslessly
 from peer.platform.process_trees import (
     NO_WINDOW,
@@ -59,6 +60,10 @@ _ENVIRONMENT = {
     "GIT_TERMINAL_PROMPT": "0",
     "LC_ALL": "C",
 }
+# These commands read no working file and write no ref or index, so they start no filter or hook.
+_INERT_COMMANDS = frozenset(
+    ("check-attr", "config", "for-each-ref", "ls-tree", "rev-list", "rev-parse", "show-ref", "var")
+)
 _PROGRAM_SETTING = re.compile(r"(filter|lfs\.extension)\.")
 _HOOK_SETTING = re.compile(r"(hook\..*)\.")  # Since git 2.54, settings can define hooks.
 # Git's own exit statuses for a failure. On Windows, the sign of a status does not reveal a kill.
@@ -89,13 +94,28 @@ class BoundedOutput:
     error: str
 
 
-class Git:
-    """A working directory and an environment in which git commands run."""
+class Setting(NamedTuple):
+    """A value in git's configuration, with its scope, such as `global` or `local`."""
 
-    def __init__(self, directory: str, environment: Mapping[str, str]) -> None:
+    scope: str
+    name: str
+    value: str
+
+
+class Git:
+    """A working directory and an environment in which git commands run.
+
+    Attributes:
+        facts: The answers that git has given about the repository's objects.
+    """
+
+    def __init__(
+        self, directory: str, environment: Mapping[str, str], *, needs_overrides: bool = False
+    ) -> None:
         self._directory = directory
         self._environment = dict(environment)
-        self._config_listing: str | None = None
+        self._needs_overrides = needs_overrides
+        self.facts = ObjectFacts()
 
     @classmethod
     def isolated(cls, directory: str, **variables: str) -> Git:
@@ -119,27 +139,39 @@ class Git:
 
         Nor does it run other programs that a repository configures.
         """
-        probe = cls(directory, _build_environment(os.environ, _SETTINGS) | variables)
-        listing = probe.run("config", "--list", "--show-scope", "-z")
-        settings = _SETTINGS | _override_programs(listing)
-        git = cls(directory, _build_environment(os.environ, settings) | variables)
-        git._config_listing = listing.lower()
-        return git
+        environment = _build_environment(os.environ, _SETTINGS) | variables
+        return cls(directory, environment, needs_overrides=True)
+
+    @classmethod
+    def in_own_repository(cls, git_directory: str) -> Git:
+        """Return a runner with the user's configuration for a repository of this program."""
+        environment = _build_environment(os.environ, _SETTINGS)
+        return cls(git_directory, environment | {"GIT_DIR": git_directory})
 
     def with_environment(self, extend: Callable[[Mapping[str, str]], Mapping[str, str]]) -> Git:
         """Return a runner whose environment `extend` has derived from this one's."""
-        return Git(self._directory, extend(self._environment))
+        return Git(self._directory, extend(self._build_safe_environment()))
 
-    def may_have_setting(self, name_part: str) -> bool:
-        """Return False if no setting had this text in its name when the runner was created.
+    @cached_property
+    def settings(self) -> list[Setting]:
+        """All settings in git's order, as they were when this runner first needed them."""
+        fields = split_paths(self.run("config", "--list", "--show-scope", "-z"))
+        pairs = zip(fields[::2], fields[1::2], strict=True)
+        return [Setting(scope, *setting.partition("\n")[::2]) for scope, setting in pairs]
 
-        Most settings are absent, and this saves starting git to find that out.
-        """
-        return self._config_listing is None or name_part.lower() in self._config_listing
+    def has_setting(self, name_end: str) -> bool:
+        """Return whether the name of any setting ends with this text, in any case."""
+        return any(setting.name.lower().endswith(name_end.lower()) for setting in self.settings)
+
+    def _build_safe_environment(self, command: str = "") -> dict[str, str]:
+        """Return the environment in which a command starts no program that the repository names."""
+        if not self._needs_overrides or command in _INERT_COMMANDS:
+            return self._environment
+        return self._environment | _encode_settings(_SETTINGS | _override_programs(self.settings))
 
     def read_setting(self, name: str, value_type: str) -> str:
         """Return a setting as one of git's types, such as `bool` or `path`, or "" if unset."""
-        if not self.may_have_setting(name):
+        if not self.has_setting(name):
             return ""
         return self.query("config", f"--type={value_type}", name)
 
@@ -184,7 +216,7 @@ class Git:
             process = subprocess.run(
                 [find_git(), *arguments],
                 cwd=self._directory,
-                env=self._environment | variables,
+                env=self._build_safe_environment(arguments[0]) | variables,
                 input=stdin if isinstance(stdin, bytes) else encode_losslessly(stdin),
                 stdout=stdout,
                 stderr=subprocess.PIPE,
@@ -219,7 +251,7 @@ class Git:
             process = start_process_tree(
                 [find_git(), *arguments],
                 cwd=self._directory,
-                env=self._environment,
+                env=self._build_safe_environment(arguments[0]),
                 stdin=subprocess.DEVNULL,
                 stdout=messages,
                 stderr=messages,
@@ -259,7 +291,7 @@ class Git:
         process = start_process_tree(
             [*prefix, find_git(), *arguments],
             cwd=self._directory,
-            env=self._environment,
+            env=self._build_safe_environment(arguments[0]),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -280,7 +312,21 @@ class Git:
 
     def resolve_tree(self, commit: str) -> str:
         """Return the hash of a commit's tree."""
-        return self.run("rev-parse", "--verify", f"{commit}^{{tree}}")
+        return self.resolve_trees(commit)[0]
+
+    def resolve_trees(self, *names: str) -> list[str]:
+        """Return the hashes of the trees of some commits or trees."""
+        trees = {name: self.facts.get("tree", name) or b"" for name in names}
+        if unknown := [name for name, tree in trees.items() if not tree]:
+            output = self.run_binary("rev-parse", *(f"{name}^{{tree}}" for name in unknown), "--")
+            for name, tree in zip(unknown, output.split(), strict=False):
+                trees[name] = tree
+                self.facts.add("tree", name, output=tree)
+        return [trees[name].decode() for name in names]
+
+    def recall_tree(self, name: str) -> str:
+        """Return the hash of a commit's tree if git has told it already, or else `name`."""
+        return (self.facts.get("tree", name) or b"").decode() or name
 
     def read_object_format(self) -> str:
         """Return the repository's hash function: `sha1` or `sha256`."""
@@ -301,7 +347,12 @@ class Git:
             for field in ("NAME", "EMAIL")
         }
         options = [argument for parent in parents for argument in ("-p", parent)]
-        return self.run("commit-tree", tree, *options, "-m", message, max_status=0, **identity)
+        commit = self.run("commit-tree", tree, *options, "-m", message, max_status=0, **identity)
+        if len(parents) == 1 and parents[0].isalnum() and len(parents[0]) == len(commit):
+            self.facts.add("parent", commit, output=parents[0].encode())
+        if tree.isalnum():
+            self.facts.add("tree", commit, output=tree.encode())
+        return commit
 
     def fetch(self, source: str, refspecs: str | Sequence[str], *options: str) -> None:
         """Fetch the given commits or refs, and nothing else, from a repository on this machine."""
@@ -378,20 +429,22 @@ def _build_environment(inherited: Mapping[str, str], settings: Mapping[str, str]
     environment = {name: value for name, value in inherited.items() if not name.startswith("GIT_")}
     environment |= _ENVIRONMENT
     environment["PATH"] = os.pathsep.join(absolute_path_entries())
-    environment["GIT_CONFIG_COUNT"] = str(len(settings))
+    return environment | _encode_settings(settings)
+
+
+def _encode_settings(settings: Mapping[str, str]) -> dict[str, str]:
+    environment = {"GIT_CONFIG_COUNT": str(len(settings))}
     for number, (name, value) in enumerate(settings.items()):
         environment[f"GIT_CONFIG_KEY_{number}"] = name
         environment[f"GIT_CONFIG_VALUE_{number}"] = value
     return environment
 
 
-def _override_programs(config_listing: str) -> dict[str, str]:
+def _override_programs(settings: Sequence[Setting]) -> dict[str, str]:
     """Replace each program that a repository configures with the user's global one, or none."""
-    fields = config_listing.split("\0")
     global_settings: dict[str, str] = {}
     overrides: dict[str, str] = {}
-    for scope, setting in zip(fields[::2], fields[1::2], strict=False):
-        name, _, value = setting.partition("\n")
+    for scope, name, value in settings:
         if scope not in ("local", "worktree"):
             global_settings[name] = value
         elif _PROGRAM_SETTING.match(name):

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from peer.git.command import SUBMODULE_MODE, Git, GitError, split_paths
+from peer.git.objects import list_tree
 from peer.git.read_only import REGULAR_FILE_MODES, read_filters
 from soma_protocol.records import record, replace
 
@@ -95,23 +96,20 @@ def list_external_content(git: Git, commit: str) -> ExternalContent:
     """
     submodules = []
     candidates = []
-    for line in split_paths(git.run("ls-tree", "-r", "-z", "-l", "--full-tree", commit)):
-        summary, _, path = line.partition("\t")
-        mode, _, object_hash, size = summary.split()
+    for path, (mode, object_hash, size_bytes) in list_tree(git, commit).items():
         if mode == SUBMODULE_MODE:
             submodules.append(TreeEntry(path, mode, object_hash))
-        elif not size.isdigit():
-            raise GitError(f"the repository lacks the object {object_hash}")
-        elif mode in REGULAR_FILE_MODES and int(size) in _POINTER_SIZES:
+        elif mode in REGULAR_FILE_MODES and size_bytes in _POINTER_SIZES:
             candidates.append(TreeEntry(path, mode, object_hash))
     return ExternalContent(tuple(submodules), tuple(_read_pointers(git, commit, candidates)))
 
 
-def locate_content(git: Git, commit: str, working_tree: str) -> LocalContent:
+def locate_content(git: Git, git_directory: str, commit: str, working_tree: str) -> LocalContent:
     """Find the content of a commit's submodules and LFS files in a repository of the user.
 
     Args:
         git: A runner at the top of the repository, which can read the commit.
+        git_directory: The git directory that all of its worktrees share.
         commit: The commit.
         working_tree: The directory in which the repository's submodules may be checked out.
 
@@ -119,7 +117,6 @@ def locate_content(git: Git, commit: str, working_tree: str) -> LocalContent:
         GitError: The repository lacks the commit or some of its files.
     """
     content = list_external_content(git, commit)
-    git_directory = git.run("rev-parse", "--path-format=absolute", "--git-common-dir")
     lfs_files = list(_locate_lfs_files(git, git_directory, content.lfs_files))
     names = read_submodule_names(git, commit) if content.submodules else {}
     submodules = []
@@ -240,5 +237,6 @@ def _locate_submodule(
             path = parent.run("rev-parse", "--resolve-git-dir", candidate)
             # Git would fail to enter the configured working tree of a submodule that was removed.
             git = Git.with_user_config(path, GIT_DIR=path, GIT_WORK_TREE=path)
-            return locate_content(git, commit, working_tree)
+            shared = git.run("rev-parse", "--path-format=absolute", "--git-common-dir")
+            return locate_content(git, shared, commit, working_tree)
     return None

@@ -11,15 +11,16 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from peer.git.command import SUBMODULE_MODE, Git, GitError, split_paths
+from peer.git.command import SUBMODULE_MODE, Git
+from peer.git.objects import ListedFile, list_tree
 from peer.git.patches import LINK_MODE
 from peer.platform.encoding import decode_losslessly
 
 LFS_POINTER = b"version https://git-lfs."
+_ABSENT = ListedFile("", "", 0)
 _MAX_LINK_DEPTH = 8
 _MAX_LINK_BYTES = 4096
 _MAX_LINKS = 1_000
-_MAX_LISTING_BYTES = 128 << 20
 
 
 class SourceFile(NamedTuple):
@@ -54,17 +55,12 @@ class CommitSource(Source):
     """The files of a commit, which may come from another peer.
 
     Attributes:
-        entries: The mode, type, object ID and size of each path, as git prints them.
+        entries: The files, links and submodules, by path.
     """
 
     def __init__(self, git: Git, commit: str) -> None:
         self._git = git
-        arguments = ("ls-tree", "-r", "-z", "--long", "--full-tree", commit)
-        listing = git.run_bounded(*arguments, max_bytes=_MAX_LISTING_BYTES)
-        if listing.error:
-            raise GitError(f"cannot list the files of commit {commit[:12]}: {listing.error}")
-        lines = (line.partition("\t") for line in split_paths(decode_losslessly(listing.stdout)))
-        self.entries = {path: fields.split() for fields, _, path in lines}
+        self.entries = list_tree(git, commit)
         self._directories = index_directories(self.entries)
         self._links: dict[str, str] = {}
 
@@ -76,14 +72,14 @@ class CommitSource(Source):
     def find_file(self, path: str) -> SourceFile | None:
         """Return a file under its path without links."""
         path = self._resolve(path)
-        mode, _, _, size = self.entries.get(path, [""] * 4)
-        if not mode.startswith("100") or not size.isdigit():
+        mode, _, size_bytes = self.entries.get(path, _ABSENT)
+        if not mode.startswith("100"):
             return None
-        return SourceFile(path, int(size), mode == "100755")
+        return SourceFile(path, size_bytes, mode == "100755")
 
     def read_files(self, files: Sequence[SourceFile]) -> list[bytes]:
         """Return the contents of files, with one run of git."""
-        request = "".join(f"{self.entries[file.path][2]}\n" for file in files)
+        request = "".join(f"{self.entries[file.path].object_id}\n" for file in files)
         output = self._git.run_binary("cat-file", "--batch", stdin=request) if files else b""
         contents = []
         end = -1
@@ -106,21 +102,21 @@ class CommitSource(Source):
             return ""
         for count in range(1, len(parts) + 1):
             prefix = "/".join(parts[:count])
-            mode, _, _, size = self.entries.get(prefix, [""] * 4)
+            mode, _, size_bytes = self.entries.get(prefix, _ABSENT)
             if mode == SUBMODULE_MODE:
                 return ""
             if mode == LINK_MODE:
-                target = self._read_link(prefix, size)
+                target = self._read_link(prefix, size_bytes)
                 joined = posixpath.join(posixpath.dirname(prefix), target, *parts[count:])
                 return self._resolve(joined, depth + 1) if target else ""
             if prefix not in self._directories:
                 break
         return "/".join(parts)
 
-    def _read_link(self, path: str, size: str) -> str:
-        is_small = size.isdigit() and int(size) <= _MAX_LINK_BYTES
+    def _read_link(self, path: str, size_bytes: int) -> str:
+        is_small = size_bytes <= _MAX_LINK_BYTES
         if is_small and path not in self._links and len(self._links) < _MAX_LINKS:
-            [target] = self.read_files([SourceFile(path, int(size))])
+            [target] = self.read_files([SourceFile(path, size_bytes)])
             self._links[path] = decode_losslessly(target)
         return self._links.get(path, "")
 

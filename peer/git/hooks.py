@@ -35,12 +35,13 @@ class MessageHook:
         self._repository = repository
         self._commit = commit
         self._git_directory = Path(repository.git_directory).resolve()
-        self._top = Path(repository.find_working_tree() or self._git_directory).resolve()
-        listing = repository.open_as_user().run(
-            "config", "-z", "--type=path", "--get-all", "core.hooksPath"
-        )
+        self._top = Path(repository.working_tree or self._git_directory).resolve()
+        paths = [str(self._git_directory / "hooks")]
+        git = repository.user_git
         # The last value is the one with which this program disables hooks.
-        paths = [str(self._git_directory / "hooks"), *split_paths(listing)[:-1]]
+        if sum(setting.name == "core.hookspath" for setting in git.settings) > 1:
+            listing = git.run("config", "-z", "--type=path", "--get-all", "core.hooksPath")
+            paths += split_paths(listing)[:-1]
         self._directory = Path(os.path.realpath(self._top / paths[-1]))
         # Husky has a shim for every hook, which runs the file of that name one level higher.
         self._is_husky = self._directory.name == "_" and (self._directory / "h").exists()

@@ -14,6 +14,7 @@ from contextlib import ExitStack, contextmanager
 
 from peer.git.command import Git, GitError, join_paths, split_paths
 from peer.git.mirror import TaskMirror
+from peer.git.objects import list_changes, list_tree
 from peer.platform.encoding import encode_losslessly
 from soma_protocol.records import record
 
@@ -60,8 +61,7 @@ def merge_trees(
     Raises:
         GitError: An object is missing.
     """
-    names = [f"{name}^{{tree}}" for name in (base, ours, theirs)]
-    base_tree, our_tree, their_tree = mirror.git.run("rev-parse", *names).split()
+    base_tree, our_tree, their_tree = mirror.git.resolve_trees(base, ours, theirs)
     if our_tree in (base_tree, their_tree):
         return MergeResult(their_tree)
     if their_tree == base_tree:
@@ -99,7 +99,7 @@ def list_leftover_markers(
             count, because tests and documents can contain markers on purpose.
     """
     command = ("diff-tree", "-r", "-z", "--name-only", "--no-renames", "--diff-filter=d")
-    changed = split_paths(mirror.git.run(*command, old, new))
+    changed = [change.path for change in list_changes(mirror.git, old, new) if int(change.new_mode)]
     marked = split_paths(mirror.git.run(*command, "--text", f"-G{_MARKER}", old, new))
     leftovers = [path for path in changed if _MOVED_ASIDE.search(path)]
     candidates = [path for path in changed if path in conflicted_paths or path in marked]
@@ -127,7 +127,7 @@ def _open_attributes(mirror: TaskMirror, commit: str) -> Iterator[Git]:
     are in the file `../global`.
     """
     rules = mirror.read_rules()
-    names = split_paths(mirror.git.run("ls-tree", "-r", "-z", "--name-only", commit))
+    names = list_tree(mirror.git, commit)
     paths = [name for name in names if name.rpartition("/")[2] == ".gitattributes"]
     with tempfile.TemporaryDirectory(prefix="merge-", dir=mirror.path) as temporary:
         directory = os.path.join(temporary, "tree")

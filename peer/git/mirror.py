@@ -20,10 +20,13 @@ import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 from peer.core import lock
 from peer.core.task_paths import MIRRORS
-from peer.git.command import Git, GitError, split_paths
+from peer.git.command import Git, GitError
+from peer.git.facts import get_shared_facts
+from peer.git.objects import list_changes
 from peer.git.rules import GitRules, install_rules
 from peer.git.user_repository import UserRepository, is_partial_clone
 from peer.platform.deletion import delete_tree
@@ -48,6 +51,7 @@ class TaskMirror:
         self.path = os.path.join(self._parent, name)
         self.objects = os.path.join(self.path, "objects")
         self.git = Git.isolated(self._parent, GIT_DIR=self.path)
+        self.git.facts = get_shared_facts(self.path)
         self._lock_name = f"{name}.lock"
 
     @property
@@ -64,6 +68,7 @@ class TaskMirror:
             if not self.exists:
                 _create_bare_repository(f"{self.path}.tmp", object_format)
                 os.rename(f"{self.path}.tmp", self.path)
+        self.git.facts = get_shared_facts(self.path)
 
     def copy_from(self, other: TaskMirror) -> None:
         """Create the repository as a copy of another, if only that one exists."""
@@ -120,7 +125,7 @@ class TaskMirror:
 
     def fetch_from_user(self, repository: UserRepository, commit: str) -> None:
         """Copy a commit of the user's repository, with as much history as is available there."""
-        git = Git.with_user_config(self.path, GIT_DIR=self.path)
+        git = Git.in_own_repository(self.path)
         with self._lock():
             if is_partial_clone(repository.git):
                 options = ["--depth=1"]
@@ -130,10 +135,16 @@ class TaskMirror:
                 options = ["--update-shallow"]
             git.fetch(repository.git_directory, commit, *options)
 
-    def fetch_from_staging(self, staging: StagingRepository, *commits: str) -> None:
-        """Copy checked commits from a temporary repository, without any unrelated objects."""
+    def fetch_from_staging(
+        self, staging: StagingRepository, *commits: str, owner_id: str = ""
+    ) -> None:
+        """Copy checked commits from a temporary repository, without any unrelated objects.
+
+        With an `owner_id`, they are also protected as by `keep_commits`.
+        """
+        refspecs = [f"{commit}:{_KEPT_REFS}{owner_id}/{commit}" for commit in commits]
         with self._lock():
-            self.git.fetch(staging.path, commits)
+            self.git.fetch(staging.path, refspecs if owner_id else commits)
 
     def fetch_from_mirror(self, other: TaskMirror, commit: str) -> None:
         """Copy a commit of a local attempt from the mirror for its former coordinator."""
@@ -147,8 +158,7 @@ class TaskMirror:
 
     def list_changed_files(self, old_commit: str, new_commit: str) -> list[str]:
         """Return the paths that differ between two commits."""
-        options = ("-r", "-z", "--name-only", "--no-renames")
-        return split_paths(self.git.run("diff-tree", *options, old_commit, new_commit))
+        return [change.path for change in list_changes(self.git, old_commit, new_commit)]
 
     def delete(self) -> None:
         """Delete the repository, unless another process is writing to it."""
@@ -171,32 +181,48 @@ class TaskMirror:
 
 @record
 class StagingRepository:
-    """A temporary bare repository for objects that have not been checked yet."""
+    """A temporary bare repository for objects that have not been checked yet.
+
+    Attributes:
+        hash_bytes: The size of an object's hash.
+        rules: The excludes and attributes that apply there.
+    """
 
     path: str
     git: Git
+    hash_bytes: int
+    rules: GitRules
 
 
 @contextmanager
 def open_staging_repository(
-    task_folder: str, object_format: str, rules: GitRules, mirror: TaskMirror
+    task_folder: str, rules: GitRules, mirror: TaskMirror
 ) -> Iterator[StagingRepository]:
     """Create a temporary git repository for checking untrusted commits; delete it afterwards.
 
     Args:
         task_folder: The folder of the task, whose lock the caller holds.
-        object_format: The hash function of the objects.
         rules: The excludes and attributes that apply in the staging repository.
         mirror: The mirror whose objects the new ones may refer to.
     """
     path = os.path.join(task_folder, _STAGING_REPOSITORY)
     try:
-        _create_bare_repository(path, object_format)
+        delete_tree(path)
+        os.makedirs(os.path.join(path, "refs"))
+        os.makedirs(os.path.join(path, "objects", "pack"))
+        try:
+            for name in ("HEAD", "config"):  # `git init` would write the same files again.
+                shutil.copy(os.path.join(mirror.path, name), path)
+        except FileNotFoundError as error:
+            raise GitError(f"{mirror.path} is missing or damaged; submit the task again") from error
+        hash_bytes = 32 if b"sha256" in Path(path, "config").read_bytes() else 20
         install_rules(rules, path)
         borrow_objects(os.path.join(path, "objects"), mirror)
         with suppress(FileNotFoundError):
             shutil.copy(os.path.join(mirror.path, "shallow"), path)
-        yield StagingRepository(path, Git.isolated(path, GIT_DIR=path))
+        git = Git.isolated(path, GIT_DIR=path)
+        git.facts = mirror.git.facts.copy()
+        yield StagingRepository(path, git, hash_bytes, rules)
     finally:
         delete_tree(path)
 

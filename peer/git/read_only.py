@@ -19,12 +19,12 @@ from collections.abc import Collection, Sequence
 
 from peer.git.command import NO_FILTER, SUBMODULE_MODE, Git, join_paths, split_paths
 from peer.git.mirror import StagingRepository
+from peer.git.objects import Change, list_changes, list_tree
 from peer.git.path_text import format_paths
 from peer.git.user_repository import UserRepository
 from peer.platform.encoding import encode_losslessly
 from peer.platform.temporary import open_temporary_directory
 from soma_protocol.errors import SomaError
-from soma_protocol.records import record
 
 REGULAR_FILE_MODES = ("100644", "100755")
 
@@ -34,32 +34,6 @@ _BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_BE, codecs.BOM_UTF16_LE)
 
 class ChangeRefusedError(SomaError):
     """A result cannot be committed. The message tells the agent what to correct."""
-
-
-@record
-class Change:
-    """A path that differs between two git trees. Modes and hash are zeros where it is absent."""
-
-    path: str
-    old_mode: str
-    new_mode: str
-    new_hash: str
-
-    @property
-    def is_added(self) -> bool:
-        """Whether the change creates the path, which the old git tree lacks."""
-        return int(self.old_mode) == 0
-
-
-def list_changes(git: Git, old_tree: str, new_tree: str) -> list[Change]:
-    """Return the files, links and submodules that differ between two trees or commits."""
-    options = ("-r", "-z", "--raw", "--no-renames", "--ignore-submodules=none")
-    fields = split_paths(git.run("diff-tree", *options, old_tree, new_tree))
-    changes = []
-    for summary, path in zip(fields[::2], fields[1::2], strict=True):
-        old_mode, new_mode, _, new_hash, _ = summary.removeprefix(":").split()
-        changes.append(Change(path, old_mode, new_mode, new_hash))
-    return changes
 
 
 def check_read_only_paths(
@@ -96,9 +70,12 @@ def check_read_only_paths(
     for change in changes:
         _check_attributes_file(staging.git, change)
     paths = [change.path for change in changes]
+    changes_attributes = any(map(_is_attributes_file, paths))
     filtered: set[str] = set()
-    for source in {parent, tree, *references}:
-        filtered.update(read_filters(staging.git, source, paths))
+    sources = {parent, *references, *([tree] if changes_attributes else [])}
+    for source in set(map(staging.git.recall_tree, sources)):
+        if _has_attributes(staging, source):
+            filtered.update(read_filters(staging.git, source, paths))
     if repository is not None:
         filtered.update(repository.list_filtered_paths(paths))
     if filtered:
@@ -107,7 +84,7 @@ def check_read_only_paths(
             f" changes to {format_paths(filtered)} (`git checkout --ignore-skip-worktree-bits HEAD"
             " PATH` restores a file)"
         )
-    if any(path.lower().endswith(_ATTRIBUTES_FILE) for path in paths):
+    if changes_attributes:
         _check_filters_unchanged(staging, parent, tree)
     if repository is not None:
         added = [change.path for change in changes if change.is_added]
@@ -143,6 +120,16 @@ def read_filters(git: Git, source: str, paths: Sequence[str]) -> dict[str, str]:
     return {path: name for path, name in filters if name not in NO_FILTER}
 
 
+def _is_attributes_file(path: str) -> bool:
+    return path.lower().endswith(_ATTRIBUTES_FILE)
+
+
+def _has_attributes(staging: StagingRepository, source: str) -> bool:
+    """Return whether any attributes can apply in a tree or a commit."""
+    has_rules = staging.rules.global_attributes or staging.rules.info_attributes
+    return bool(has_rules) or any(map(_is_attributes_file, list_tree(staging.git, source)))
+
+
 def _check_attributes_file(git: Git, change: Change) -> None:
     """Refuse a `.gitattributes` that git could read differently from an index and from a disk."""
     if int(change.new_mode) == 0 or _ATTRIBUTES_FILE not in change.path.lower().split("/"):
@@ -159,7 +146,7 @@ def _check_attributes_file(git: Git, change: Change) -> None:
 
 def _check_filters_unchanged(staging: StagingRepository, parent: str, tree: str) -> None:
     """Refuse new attributes that would make the user's git store an existing file differently."""
-    paths = split_paths(staging.git.run("ls-tree", "-r", "-z", "--name-only", parent))
+    paths = list(list_tree(staging.git, parent))
     before = read_filters(staging.git, parent, paths)
     after = read_filters(staging.git, tree, paths)
     affected = [path for path in paths if before.get(path) != after.get(path)]

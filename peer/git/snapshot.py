@@ -37,13 +37,14 @@ from peer.git.command import (
 )
 from peer.git.external_content import LfsFile, TreeEntry, format_lfs_pointer, list_external_content
 from peer.git.mirror import StagingRepository, TaskMirror, borrow_objects
+from peer.git.objects import list_changes
 from peer.git.path_text import format_paths, mask_syntax
 from peer.git.read_only import (
     REGULAR_FILE_MODES,
     ChangeRefusedError,
-    list_changes,
     refuse_submodule_changes,
 )
+from peer.git.rules import append_settings
 from peer.platform.deletion import delete_tree, is_real_directory
 from peer.platform.encoding import decode_losslessly, encode_losslessly
 from peer.platform.files import HAS_PERMISSION_BITS
@@ -180,8 +181,6 @@ class ConfinedReader:
             ChangeRefusedError: The script failed or could not read everything.
             SomaError: The sandbox did not start.
         """
-        # A variable arrives unchanged, whereas shells on Windows differ in parsing an argument.
-        self.staging.git.run("config", "alias.snapshot", '!eval "$SNAPSHOT_SCRIPT"')
         # The sandbox's own programs run unconfined, so they must not start in `working_tree`.
         git = Git.isolated(
             self.staging.path,
@@ -276,7 +275,8 @@ def take_snapshot(
     snapshot = Snapshot(
         header["tree"].decode(), tuple(split_paths(decode_losslessly(header["ignored"])))
     )
-    snapshot = _remove_placeholders(staging.git, parent, snapshot)
+    if any(path.partition("/")[0] in PLACEHOLDERS for path in new_paths):
+        snapshot = _remove_placeholders(staging.git, parent, snapshot)
     ignored_directories = tuple(path for path in snapshot.ignored_paths if path.endswith("/"))
     unignored = [
         path
@@ -338,6 +338,8 @@ def open_reader(
     scratch = os.path.join(os.path.dirname(staging.path), _SCRATCH)
     delete_tree(scratch)
     try:
+        # A variable arrives unchanged, whereas shells on Windows differ in parsing an argument.
+        append_settings({"alias.snapshot": '!eval "$SNAPSHOT_SCRIPT"'}, staging.path)
         borrow_objects(os.path.join(scratch, "objects"), mirror)
         readable = [directory, staging.path, mirror.objects, find_git()]
         yield ConfinedReader(staging, scratch, confine(readable, [scratch]))

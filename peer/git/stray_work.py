@@ -134,6 +134,7 @@ find "$PWD" ${STRAY_HOME:+"$STRAY_HOME"} -maxdepth 5 -type d -name .git -prune 2
 
 def find_stray_work(
     directory: str,
+    base: str,
     result: str,
     mirror: TaskMirror,
     staging: StagingRepository,
@@ -148,7 +149,8 @@ def find_stray_work(
 
     Args:
         directory: The agent's working directory.
-        result: The snapshot's commit, whose parent is the commit on which the agent worked.
+        base: The commit on which the agent worked.
+        result: The snapshot's commit, which is a child of `base`.
         mirror: The peer's private repository, which has both.
         staging: A repository with the user's rules for line endings and ignored files.
         confine: Provides the sandbox for the search.
@@ -173,7 +175,7 @@ def find_stray_work(
                 directory,
                 "index",
                 MAX_DIFF_BYTES,
-                STRAY_BASE=mirror.git.resolve_commit(f"{result}^"),
+                STRAY_BASE=base,
                 STRAY_RESULT=result,
                 STRAY_GIT_DIRECTORY=f"{directory}/.git".replace(os.sep, "/"),
                 STRAY_HOME=home,

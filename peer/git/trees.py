@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from peer.git.command import Git, split_paths
+from peer.git.objects import list_tree
 from peer.platform.encoding import decode_losslessly
 from peer.platform.temporary import open_temporary_directory
 
@@ -32,12 +33,8 @@ class Tree:
     def __init__(self, git: Git, name: str) -> None:
         self.git = git
         self.name = name
-        self.entries: dict[str, TreeEntry] = {}
+        self.entries = {path: TreeEntry(*file[:2]) for path, file in list_tree(git, name).items()}
         self._texts: dict[str, str | None] = {}
-        for line in split_paths(git.run("ls-tree", "-r", "-z", "--full-tree", name)):
-            fields, _, path = line.partition("\t")
-            mode, _, object_id = fields.split()
-            self.entries[path] = TreeEntry(mode, object_id)
 
     def read_text(self, path: str) -> str | None:
         """Return a file's text: "" if it is absent, None if it is too large or not regular."""

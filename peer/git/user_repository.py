@@ -9,18 +9,29 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Sequence
-from contextlib import suppress
-from pathlib import Path, PurePosixPath
+from functools import cached_property
+from pathlib import PurePosixPath
 
 from peer.git.command import NO_FILTER, Git, GitError, join_paths, split_paths
+from peer.git.facts import get_shared_facts
 from peer.platform.deletion import is_real_directory
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import UsageError
 
 _BRANCH_PREFIX = "peer/"
 # The user's own variables that select an identity, a configuration or a way to reach a remote.
-_USER_VARIABLES = (
-    *("GIT_AUTHOR_", "GIT_COMMITTER_", "GIT_CONFIG_GLOBAL", "GIT_CONFIG_SYSTEM"),
-    *("GIT_CONFIG_NOSYSTEM", "GIT_SSH", "GIT_SSL_", "GIT_ASKPASS"),
+_COMMIT_VARIABLES = (
+    *("GIT_AUTHOR_", "GIT_COMMITTER_"),
+    *("GIT_CONFIG_GLOBAL", "GIT_CONFIG_SYSTEM", "GIT_CONFIG_NOSYSTEM"),
+)
+_USER_VARIABLES = (*_COMMIT_VARIABLES, "GIT_SSH", "GIT_SSL_", "GIT_ASKPASS")
+
+_LAYOUT_QUERY = ("--path-format=absolute", "--git-common-dir", "--is-inside-work-tree")
+# Git prints nothing for a missing HEAD. The pattern matches only the branch `peer`.
+_HEAD_QUERY = ("--revs-only", "HEAD^{commit}", "--symbolic", "--glob=refs/heads/pee[r]")
+_LAYOUT = re.compile(
+    r"(?P<git>.+?)\n(?P<is_inside>true|false)(?:\n(?P<top>.+?))??"
+    r"(?:\n(?P<head>[0-9a-f]{40,64}))?(?P<peer>\nrefs/heads/peer)?",
+    re.DOTALL,
 )
 
 
@@ -41,6 +52,7 @@ class UserRepository:
         path: The directory that the user named.
         git_directory: The git directory, which all worktrees of the repository share.
         head: The commit that is checked out in `path`.
+        working_tree: The top directory of the working tree that contains `path`, or None.
         git: A runner for the repository.
     """
 
@@ -53,24 +65,33 @@ class UserRepository:
         if not os.path.isdir(path):
             raise UsageError(f"{path} is not a directory")
         self.path = path
-        try:
-            self.git = Git.with_user_config(path)
-            is_inside, self.git_directory = self.git.run(
-                "rev-parse", "--is-inside-work-tree", "--path-format=absolute", "--git-common-dir"
-            ).split("\n", 1)
-        except GitError as error:
-            if "not a git repository (or any" in str(error):
-                raise UsageError(f"{path} is not a git repository") from error
-            raise UsageError(f"{path} is not a usable git repository ({error})") from error
-        self._has_working_tree = is_inside == "true"
-        self.head = self.git.resolve_commit("HEAD")
+        self.git = Git.with_user_config(path)
+        layout = self._read_layout()
+        self.git_directory = layout["git"]
+        self.git.facts = get_shared_facts(self.git_directory)
+        self.working_tree = layout["top"] if layout["is_inside"] == "true" else None
+        self.head = layout["head"]
         if not self.head:
             raise UsageError(f"{path} has no commit yet; make the first one")
-        if self.resolve_branch("peer"):
+        if layout["peer"]:
             raise UsageError(
                 f"{path} has a branch `peer`, which prevents task branches named peer/…; rename "
                 "that branch"
             )
+
+    def _read_layout(self) -> re.Match[str]:
+        """Return a match of `_LAYOUT` for the repository, or raise UsageError."""
+        try:
+            # The first query fails outside a working tree.
+            output = self.git.query("rev-parse", *_LAYOUT_QUERY, "--show-toplevel", *_HEAD_QUERY)
+            output = output or self.git.run("rev-parse", *_LAYOUT_QUERY, *_HEAD_QUERY)
+        except GitError as error:
+            if "not a git repository (or any" in str(error):
+                raise UsageError(f"{self.path} is not a git repository") from error
+            raise UsageError(f"{self.path} is not a usable git repository ({error})") from error
+        layout = _LAYOUT.fullmatch(output)
+        assert layout is not None
+        return layout
 
     def resolve_branch(self, branch: str) -> str:
         """Return the commit of a branch, or an empty string if the branch does not exist."""
@@ -93,19 +114,31 @@ class UserRepository:
         match = re.fullmatch(r"(?:refs/heads/)?(.+)@\{(\d+)\}", entry)
         return match[1] if match and int(match[2]) >= since_s else ""
 
-    def find_working_tree(self) -> str | None:
-        """Return the top directory of the working tree that contains `path`, if there is one."""
-        if not self._has_working_tree:
-            return None
-        return self.git.run("rev-parse", "--show-toplevel")
-
-    def find_checkout(self, branch: str) -> str | None:
-        """Return the top directory of the worktree in which a branch is checked out, if any."""
-        listing = self.git.run("for-each-ref", "--format=%(refname) %(worktreepath)", "refs/heads")
-        paths = dict(line.split(" ", 1) for line in listing.split("\n") if " " in line)
-        path = paths.get(f"refs/heads/{branch}")
+    def read_branch(self, branch: str) -> tuple[str, str | None]:
+        """Return a branch's commit or "", and the top of the worktree that has it checked out."""
+        layout = "--format=%(refname)%00%(objectname)%00%(worktreepath)%00"
+        ref = f"refs/heads/{branch}"
+        listing = self.git.run("for-each-ref", layout, ref)
+        name, commit, path, *_ = listing.split("\0") if listing else ("", "", "")
+        if name != ref:  # The name is also a pattern for the branches below it.
+            return "", None
         # Git reports the HEAD of a bare repository as checked out too.
-        return path if path and os.path.lexists(os.path.join(path, ".git")) else None
+        return commit, path if path and os.path.lexists(os.path.join(path, ".git")) else None
+
+    def open_top(self) -> Git:
+        """Return a runner at the top of the working tree, or at `path` if there is none."""
+        top = self.working_tree
+        return (
+            Git.with_user_config(top) if top and not os.path.samefile(top, self.path) else self.git
+        )
+
+    @cached_property
+    def status(self) -> dict[str, str]:
+        """For warnings, the two-letter status of the changed, untracked and ignored paths.
+
+        It is read once. An ignored directory and a nested repository end with a slash.
+        """
+        return read_status(self.git, include_ignored=True) if self.working_tree else {}
 
     def open_as_user(self, **variables: str) -> Git:
         """Return a runner that also has the user's variables for identity and transport."""
@@ -114,9 +147,18 @@ class UserRepository:
         }
         return Git.with_user_config(self.path, **inherited | variables)
 
+    @cached_property
+    def user_git(self) -> Git:
+        """A runner with the user's identity and settings, for creating commits."""
+        is_affected = any(name.startswith(_COMMIT_VARIABLES) for name in os.environ)
+        return self.open_as_user() if is_affected else self.git
+
     def require_identity(self) -> None:
         """Raise UsageError if git has no name and email address for the user's commits."""
-        git = self.open_as_user()
+        git = self.user_git
+        values = {setting.name: setting.value for setting in git.settings}
+        if values.get("user.name") and values.get("user.email"):
+            return
         if not all(git.query("var", name) for name in ("GIT_AUTHOR_IDENT", "GIT_COMMITTER_IDENT")):
             raise UsageError(
                 "merged tasks are committed in your name, which git does not know",
@@ -126,7 +168,7 @@ class UserRepository:
 
     def read_identity(self, role: str = "COMMITTER") -> tuple[str, str]:
         """Return the user's name and email address as `COMMITTER` or as `AUTHOR`."""
-        name, _, rest = self.open_as_user().run("var", f"GIT_{role}_IDENT").partition(" <")
+        name, _, rest = self.user_git.run("var", f"GIT_{role}_IDENT").partition(" <")
         return name, rest.partition(">")[0]
 
     def create_user_commits(
@@ -139,7 +181,7 @@ class UserRepository:
             changes: The tree and the message of each commit.
             merged: The second parent of the first commit, or "".
         """
-        git = self.open_as_user()
+        git = self.user_git
         options = ["-S"] if git.read_setting("commit.gpgSign", "bool") == "true" else []
         for index, (tree, message) in enumerate(changes):
             second = ["-p", merged] if merged and index == 0 else []
@@ -150,6 +192,7 @@ class UserRepository:
         """Advance the checked-out branch and its files, unless that would overwrite any file."""
         # The options that restate git's defaults override the user's configuration.
         options = ("--no-autostash", "--no-squash", "--commit", "--no-verify-signatures")
+        # The checks may have taken minutes, so a new runner reads the configuration again.
         self.open_as_user().run(
             "merge", "--quiet", "--ff-only", "--no-overwrite-ignore", *options, commit
         )
@@ -173,11 +216,11 @@ class UserRepository:
         Args:
             paths: Paths relative to the top of the repository. They need not exist.
         """
-        prefix = self.git.run("rev-parse", "--show-cdup")
-        stdin = join_paths([prefix + path for path in paths])
+        git = self.open_top()
+        stdin = join_paths(paths)
         filtered: set[str] = set()
         for options in ((), ("--cached",)):
-            output = self.git.run("check-attr", *options, "-z", "--stdin", "filter", stdin=stdin)
+            output = git.run("check-attr", *options, "-z", "--stdin", "filter", stdin=stdin)
             filters = zip(paths, split_paths(output)[2::3], strict=True)
             filtered.update(path for path, name in filters if name not in NO_FILTER)
         return filtered
@@ -188,13 +231,13 @@ class UserRepository:
         Args:
             paths: The paths of new files, relative to the top of the repository.
         """
-        top = self.find_working_tree()
+        top = self.working_tree
         if top is None:
             return []
         obstacles = {path: obstacle for path in paths if (obstacle := _find_obstacle(top, path))}
         if not obstacles:
             return []
-        git = Git.with_user_config(top)
+        git = self.open_top()
         command = ("ls-files", "-z", "--others", "--exclude-standard")
         listing = split_paths(git.run(*command, "--ignored"))
         # Git also overwrites the files that an untracked repository ignores, but never lists them.
@@ -212,34 +255,25 @@ class UserRepository:
         """Return whether this is a shallow git clone, which lacks older commits."""
         return self.git.run("rev-parse", "--is-shallow-repository") == "true"
 
-    def require_not_checked_out(self, branch: str) -> None:
-        """Raise SomaError if a branch is checked out in any worktree."""
-        if worktree := self.find_checkout(branch):
-            raise SomaError(
-                f"{branch} is checked out in {worktree}; switch to another branch there"
-            )
-
     def move_branch(self, branch: str, source: str, commit: str, expected: str) -> None:
         """Fetch a commit from another repository and point a branch at it.
 
         Args:
-            branch: The branch to create or move.
+            branch: The branch to create or move. It must not be checked out.
             source: The git directory that has the commit.
             commit: The new commit of the branch.
             expected: The current commit of the branch, or an empty string if it does not exist.
 
         Raises:
-            SomaError: The branch is checked out or is not at the expected commit.
+            SomaError: The branch is not at the expected commit.
         """
-        self.require_not_checked_out(branch)
         self.git.fetch(source, commit)
         self.git.run(
             "update-ref", "--no-deref", "-m", "peer", f"refs/heads/{branch}", commit, expected
         )
 
     def delete_branch(self, branch: str, expected: str) -> None:
-        """Delete a branch, or raise SomaError if it is checked out or not at a given commit."""
-        self.require_not_checked_out(branch)
+        """Delete a branch that is not checked out, or raise SomaError if it has moved."""
         self.git.run("update-ref", "--no-deref", "-d", f"refs/heads/{branch}", expected)
 
     def create_branch(self, source: str, commit: str, branch: str, *, may_advance: bool) -> None:
@@ -269,29 +303,19 @@ class UserRepository:
 
 def is_partial_clone(git: Git) -> bool:
     """Return whether a repository may lack the files of older commits."""
-    if not any(map(git.may_have_setting, (".partialclone", ".promisor"))):
+    if not any(map(git.has_setting, (".partialclone", ".promisor"))):
         return False
     pattern = r"^(extensions\.partialclone|remote\..*\.promisor)$"
     return bool(git.query("config", "--get-regexp", pattern))
 
 
-def read_status(git: Git, *pathspecs: str) -> dict[str, str]:
+def read_status(git: Git, *pathspecs: str, include_ignored: bool = False) -> dict[str, str]:
     """Return git's two-letter status of each path that is untracked or differs from HEAD."""
-    options = ("-z", "--porcelain", "--no-renames", "--untracked-files=all")
+    options = ["-z", "--porcelain", "--no-renames", "--untracked-files=all"]
+    options += ["--ignored=matching"] if include_ignored else []
+    # Looking inside a submodule would run the filters that it configures.
     status = git.run("status", *options, "--ignore-submodules=dirty", "--", *pathspecs)
     return {entry[3:]: entry[:2] for entry in split_paths(status)}
-
-
-def count_uncommitted_files(path: str, *, excluded_file: str = "") -> int:
-    """Count the untracked and modified files, other than `excluded_file`."""
-    git = Git.with_user_config(path)
-    # Looking inside a submodule would run the filters that it configures.
-    arguments = ["status", "--porcelain", "--no-renames", "--ignore-submodules=dirty"]
-    if excluded_file and (top := git.query("rev-parse", "--show-toplevel")):
-        with suppress(ValueError):  # The file is outside the repository.
-            name = Path(excluded_file).resolve().relative_to(Path(top).resolve()).as_posix()
-            arguments += ["--", ":/", f":(top,literal,exclude){name}"]
-    return len(git.query(*arguments).splitlines())
 
 
 def _find_obstacle(top: str, path: str) -> PurePosixPath | None:

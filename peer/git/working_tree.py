@@ -17,8 +17,9 @@ from pathlib import Path
 
 from peer.git.command import SUBMODULE_MODE, Git, join_paths, quote_path, split_paths
 from peer.git.mirror import TaskMirror
+from peer.git.objects import Change, list_changes
 from peer.git.path_text import format_paths
-from peer.git.read_only import Change, list_changes, read_filters
+from peer.git.read_only import read_filters
 from peer.git.user_repository import UserRepository, read_status
 from peer.platform.temporary import open_temporary_directory
 from soma_protocol.errors import SomaError, UsageError
@@ -78,7 +79,7 @@ def open_working_tree(path: str) -> UserRepository:
         UsageError: There is none, or the setting `core.worktree` points elsewhere. An agent could
             use that setting to obtain files that it may not read.
     """
-    top = UserRepository(path).find_working_tree()
+    top = UserRepository(path).working_tree
     directory = Path(path).resolve()
     roots = (parent for parent in (directory, *directory.parents) if (parent / ".git").exists())
     if top is None or Path(top).resolve() != next(roots, None):

@@ -222,6 +222,8 @@ class BatchCheck:
             if other.id != self._stack[0].task.id
             for commit in other.code.landed
         }
+        if not owners:
+            return []
         history = self._mirror.git.run("rev-list", "--reverse", f"{state.root}..{state.tip}")
         return [Landing(owners[commit], commit) for commit in history.split() if commit in owners]
 

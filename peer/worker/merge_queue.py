@@ -22,7 +22,6 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import name_merge_lock
 from peer.core.task_paths import RESULT_DIR, get_task_dir
 from peer.git import saved_work
-from peer.git.command import infer_object_format
 from peer.git.merge_trees import list_leftover_markers
 from peer.git.mirror import TaskMirror, open_staging_repository
 from peer.git.path_text import format_paths
@@ -452,7 +451,7 @@ class _Step:
         """Check a merged tree again, because a newer commit can have added a git filter."""
         folder = get_task_dir(self._peer, self.task.id)
         rules = mirror.read_rules()
-        with open_staging_repository(folder, infer_object_format(tree), rules, mirror) as staging:
+        with open_staging_repository(folder, rules, mirror) as staging:
             repository = find_user_repository(queue)
             check_read_only_paths(staging, tip, tree, [queue.state.root], repository)
 

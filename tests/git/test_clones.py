@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from peer.git.read_only import ChangeRefusedError
-from peer.git.user_repository import count_uncommitted_files
+from peer.git.user_repository import UserRepository, read_status
 from peer.platform.deletion import delete_tree
 from peer.storage.tasks.rows import Task
 from peer.tasks.workspace.repositories import open_mirror, prepare_submission
@@ -282,7 +282,7 @@ def test_counting_uncommitted_files_leaves_the_users_index_alone(shop: Repositor
     """TEAM-60."""
     os.utime(shop.repo / "price.txt", (1, 1))
     index = (shop.repo / ".git" / "index").read_bytes()
-    assert count_uncommitted_files(str(shop.repo)) == 0
+    assert not read_status(UserRepository(str(shop.repo)).git)
     assert (shop.repo / ".git" / "index").read_bytes() == index
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.git.user_repository import UserRepository
 from peer.tasks.submission.checkout_warnings import list_checkout_warnings, list_local_only_paths
 from peer.tasks.submission.commands import submit_command
 from tests.support.tasks.external_content import add_external_content, needs_lfs
@@ -35,7 +36,7 @@ def _commit_all(path: Path) -> None:
 
 
 def _list_warnings(path: Path, check: str = "", *, is_remote: bool = False) -> list[str]:
-    return list_checkout_warnings(str(path), check, is_remote=is_remote)
+    return list_checkout_warnings(UserRepository(str(path)), check, is_remote=is_remote)
 
 
 def _commit_config(repository: Path, text: str) -> None:
@@ -44,12 +45,11 @@ def _commit_config(repository: Path, text: str) -> None:
     run_git(repository, "commit", "-qm", "configure")
 
 
-def test_ordinary_or_missing_repository_has_no_warnings(repository: Path) -> None:
+def test_ordinary_repository_has_no_warnings(repository: Path) -> None:
     (repository / ".gitattributes").write_text("*.py text -filter\n")
     (repository / "drafts").mkdir()
     (repository / "drafts/note").touch()
     assert _list_warnings(repository, "make test") == []
-    assert _list_warnings(repository / "missing", "make test") == []
 
 
 def test_nested_repository_is_named_until_it_becomes_a_submodule(repository: Path) -> None:

@@ -394,7 +394,7 @@ def test_refresh_only_lists_the_refs_while_none_has_moved(
 
     monkeypatch.setattr(Git, "run_binary", record_command)
     refresh_queues(shop.peer)
-    assert commands == ["config", "show-ref"]
+    assert commands == ["show-ref"]
 
 
 @pytest.mark.parametrize("option", ["--depth=1", "--filter=blob:none"])

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.git.command import Git
+from peer.git.user_repository import UserRepository
 from peer.storage.tasks.options import TaskOptions
 from peer.tasks.submission.checkout_warnings import list_config_warnings
 from peer.tasks.workspace.copies import list_copied_files
@@ -31,16 +32,20 @@ def read_config(repository: Path) -> RepositoryConfig:
     return read_repository_config(Git.with_user_config(str(repository)), "HEAD")
 
 
+def list_warnings(options: TaskOptions) -> list[str]:
+    return list_config_warnings(UserRepository(options.repo), options)
+
+
 def test_committed_values_count_and_uncommitted_ones_give_a_warning(repo: Path) -> None:
     """SETUP-1."""
     options = TaskOptions(repo=str(repo))
     (repo / ".peer.toml").write_text('check = "draft"\n')
     assert read_config(repo) == RepositoryConfig()
-    assert len(list_config_warnings(options)) == 1
+    assert len(list_warnings(options)) == 1
     commit_config(repo, '\ufeffcheck = "make"\r\nports = [5432]\r\nhosts = ["*.example.org"]\r\n')
-    assert list_config_warnings(options) == []
+    assert list_warnings(options) == []
     (repo / ".peer.toml").write_text("invalid")
-    assert len(list_config_warnings(options)) == 1
+    assert len(list_warnings(options)) == 1
     assert read_config(repo) == RepositoryConfig(
         check="make", ports=(5432,), hosts=("*.example.org",)
     )
@@ -92,8 +97,8 @@ def test_copy_lists_ignored_files_and_skips_tracked_ones(repo: Path) -> None:
         (repo / name).touch()
     write_config(repo, copy=["config/", "missing.env"])
     assert list_copied_files(str(repo / "config"), read_config(repo)) == ["config/local.env"]
-    assert len(list_config_warnings(TaskOptions(repo=str(repo)))) == 1
-    assert len(list_config_warnings(TaskOptions(repo=str(repo), on="scout"))) == 2
+    assert len(list_warnings(TaskOptions(repo=str(repo)))) == 1
+    assert len(list_warnings(TaskOptions(repo=str(repo), on="scout"))) == 2
 
 
 @pytest.mark.parametrize("entry", ["file.env", "directory.env/key", "directory.env", "unignored"])

@@ -11,7 +11,7 @@ import pytest
 
 from peer.cli.commands.task.actions import fetch_task_result as fetch_command
 from peer.cli.errors import run_cli
-from peer.git.user_repository import UserRepository, count_uncommitted_files
+from peer.git.user_repository import UserRepository, read_status
 from peer.storage.tasks.rows import ResultMetadata
 from peer.tasks.merging.results import fetch_result
 from soma_protocol.errors import SomaError, UsageError
@@ -360,7 +360,7 @@ def test_programs_configured_in_a_repository_never_run(
     assert (shop.reload(task).state, len(shop.list_prompts())) == ("done", 2)
     subprocess.run(["git", "clone", "-q", shop.repo, tmp_path / "clone"], check=True)
     fetch_result(shop.peer, task.id, str(tmp_path / "clone"), None)
-    count_uncommitted_files(str(shop.repo))
+    read_status(UserRepository(str(shop.repo)).git)
     assert shop.read_branch_file(task, "test.sh") == "true"
     # The follow-up moves the clone past another task's commit.
     shop.add_task()

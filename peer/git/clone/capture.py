@@ -53,10 +53,10 @@ def capture_clone(
         UsageError: Git LFS content is damaged.
         SomaError: Git failed.
     """
-    top = repository.find_working_tree() or repository.path
-    git = repository.git if top == repository.path else Git.with_user_config(top)
+    top = repository.working_tree or repository.path
+    git = repository.open_top()
     repositories = {}
-    local = locate_content(git, commit, top)
+    local = locate_content(git, repository.git_directory, commit, top)
     for path, content in (select_sent_content(local) if is_remote else local).walk():
         earlier = previous.repositories.get(path, RepositoryManifest())
         entry = RepositoryManifest(
@@ -66,9 +66,10 @@ def capture_clone(
             is_partial=is_partial_clone(content.git),
             lfs=_store_lfs_files(mirror, content, earlier),
         )
-        entry = _add_tags(mirror, content.git, entry, earlier)
-        if not path:
-            entry = _add_branches(git, entry, branch)
+        refs = [] if path else _list_refs(git)
+        if path or any(name.startswith("refs/tags/") for name, _, _ in refs):
+            entry = _add_tags(mirror, content.git, entry, earlier)
+        entry = _add_branches(git, entry, branch, refs)
         if path or entry.is_partial:
             entry = entry._replace(packs=_store_history(mirror, content.git, entry, earlier))
         repositories[path] = entry
@@ -86,10 +87,17 @@ def remove_credentials(url: str) -> str:
     return url if is_known and re.fullmatch(URL_PATTERN, url) else ""
 
 
-def _add_branches(git: Git, entry: RepositoryManifest, branch: str) -> RepositoryManifest:
+def _list_refs(git: Git) -> list[list[str]]:
+    """Return the name, the hash and the target or upstream of each branch and tag."""
     layout = "--format=%(refname) %(objectname) %(symref)%(upstream)"
-    listing = git.run("for-each-ref", layout, "refs/heads", "refs/remotes")
-    rows = [line.split(" ") for line in listing.split("\n") if line and line.isprintable()]
+    listing = git.run("for-each-ref", layout, "refs/heads", "refs/remotes", "refs/tags")
+    return [line.split(" ") for line in listing.split("\n") if line]
+
+
+def _add_branches(
+    git: Git, entry: RepositoryManifest, branch: str, listed: Sequence[Sequence[str]]
+) -> RepositoryManifest:
+    rows = [row for row in listed if "".join(row).isprintable()]
     commits = {name: commit for name, commit, _ in rows}
     targets = {name: target for name, _, target in rows}
     default = targets.get(f"{_ORIGIN}HEAD", "")

@@ -20,8 +20,9 @@ from collections.abc import Iterator, Mapping
 from itertools import groupby
 from typing import Any, NamedTuple
 
-from peer.git.command import Git
+from peer.git.command import Git, GitError
 from peer.git.mirror import TaskMirror
+from peer.git.objects import read_blob
 from soma_protocol.errors import SomaError
 
 MAX_LIST_BYTES = 32 << 20  # For a manifest, and for the tags of one repository.
@@ -139,13 +140,13 @@ def format_refs(mirror: TaskMirror, repository: RepositoryManifest) -> bytes:
 
 
 def _read_list(git: Git, name: str) -> bytes:
-    output = git.run_bounded("cat-file", "blob", name, max_bytes=MAX_LIST_BYTES)
-    if output.error:
+    try:
+        return read_blob(git, name, MAX_LIST_BYTES)
+    except GitError as error:
         raise SomaError(
-            f"cannot read the repository's tags and submodules ({output.error}); send them again"
+            f"cannot read the repository's tags and submodules ({error}); send them again"
             " with `peer task rebase`"
-        )
-    return output.stdout
+        ) from error
 
 
 def _parse_repository(fields: Any) -> RepositoryManifest:

@@ -59,7 +59,7 @@ class CloneBuilder:
         objects.install_history(self._mirror, entry.commit or commit, commit, git_directory)
         boundary = {*entry.shallow, *read_shallow_commits(self._mirror.path)}
         self._install_refs(git, git_directory, entry, boundary)
-        git.run("update-ref", "HEAD", commit)
+        Path(git_directory, "refs", "heads", "peer").write_bytes(f"{commit}\n".encode())
         self._register_submodules(git, directory, commit, "")
         return git
 

@@ -68,7 +68,7 @@ def connect_repository(peer: LocalPeer, source: str) -> PollContext:
     stored = find_stored(peer, location.url)
     url = stored.url if stored else location.url
     if parse_remote(source) is None:
-        path = UserRepository(source).find_working_tree() or os.path.abspath(source)
+        path = UserRepository(source).working_tree or os.path.abspath(source)
     elif stored and os.path.isdir(stored.path):
         path = stored.path
     else:

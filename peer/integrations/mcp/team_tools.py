@@ -221,7 +221,9 @@ class TaskController:
         options = next(iter(prepared.tasks.values())).options
         if options.repo:
             texts = "\n".join(task.text for task in requests.values())
-            notes += [*list_missing_file_warnings(options, texts), *list_config_warnings(options)]
+            repository = prepared.open_repository(options.repo)
+            notes += list_missing_file_warnings(repository, options, texts)
+            notes += list_config_warnings(repository, options)
         tasks, is_new = peer.submit_prepared(prepared, notes.append)
         yield from map(_format_state, tasks)
         if not is_new:

@@ -155,7 +155,7 @@ def complete_messages(
     repository = branch.repository
     signoff = options.signoff
     if signoff is None:
-        signoff = repository.open_as_user().read_setting("format.signOff", "bool") == "true"
+        signoff = repository.user_git.read_setting("format.signOff", "bool") == "true"
     trailers = ["Signed-off-by: {} <{}>".format(*repository.read_identity())] if signoff else []
     texts = []
     for task, _, commit in commits:

@@ -28,6 +28,7 @@ from peer.core.text import format_count
 from peer.git.patches import FilePatch, escape_bytes, read_patches
 from peer.git.path_text import format_paths
 from peer.git.saved_work import find_message_secret
+from peer.git.user_repository import UserRepository
 from peer.storage.tasks.rows import Task
 from peer.tasks.dispatch.assign import sync_tasks
 from peer.tasks.lifecycle.evidence import derive_evidence, describe_evidence
@@ -35,7 +36,7 @@ from peer.tasks.lifecycle.merge_records import recall_landing
 from peer.tasks.merging.hidden_content import classify_content, list_colliding_paths
 from peer.tasks.merging.ranges import Range, list_ranges
 from peer.tasks.merging.self_running import Triggers, classify_attachment
-from peer.tasks.merging.unmerged import TaskCommit, read_commit
+from peer.tasks.merging.unmerged import TaskCommit, recall_commit
 from peer.tasks.policy import acceptance
 from peer.tasks.policy.acceptance import FileReason, Finding, compute_digest
 from peer.tasks.policy.user_review import list_shown_commits
@@ -94,6 +95,7 @@ def require_acceptance(
     derived: Sequence[TaskCommit] = (),
     *,
     is_side_branch: bool = False,
+    repository: UserRepository | None = None,
 ) -> None:
     """Return only if the code of some tasks may leave.
 
@@ -103,12 +105,13 @@ def require_acceptance(
         derived: Any commits that leave in place of those, such as their replays.
         is_side_branch: Whether the code only becomes a branch for the user to examine, which weak
             evidence does not prevent.
+        repository: The user's repository of all these tasks, if the caller has it open.
 
     Raises:
         AcceptanceNeededError: The user has not accepted a finding.
         HumanNeededError: A derived commit has a finding that its task does not have.
     """
-    findings = list_findings(peer, tasks)
+    findings = list_findings(peer, tasks, repository)
     if unaccepted := [
         finding
         for finding in findings
@@ -117,7 +120,7 @@ def require_acceptance(
     ]:
         raise AcceptanceNeededError(unaccepted)
     # A replay follows the user's renames, and meets files that the task has never seen.
-    inspector = _Inspector(peer, derived[0].task) if derived else None
+    inspector = _Inspector(peer, derived[0].task, repository) if derived else None
     for task, parent, commit in derived:
         assert inspector is not None
         accepted = {finding.path for finding in findings if finding.task == task.id}
@@ -129,7 +132,9 @@ def require_acceptance(
             )
 
 
-def list_findings(peer: LocalPeer, tasks: Sequence[Task]) -> list[Finding]:
+def list_findings(
+    peer: LocalPeer, tasks: Sequence[Task], repository: UserRepository | None = None
+) -> list[Finding]:
     """Inspect the commits that some rows name, and return all findings, accepted or not.
 
     Raises:
@@ -142,7 +147,7 @@ def list_findings(peer: LocalPeer, tasks: Sequence[Task]) -> list[Finding]:
         if list_shown_commits(task) or task.result_metadata.files:
             unpack_received(peer, task)
         if list_shown_commits(task):
-            files, content = _Inspector(peer, task).inspect_task()
+            files, content = _Inspector(peer, task, repository).inspect_task()
         current = [*_inspect_evidence(task, content), *files, *_inspect_result_files(peer, task)]
         findings += acceptance.record_findings(peer, task, current)
     return findings
@@ -252,7 +257,9 @@ def _inspect_result_files(peer: LocalPeer, task: Task) -> Iterator[Finding]:
 class _Inspector:
     """Finds the files that need acceptance in commits of one task's repository."""
 
-    def __init__(self, peer: LocalPeer, task: Task) -> None:
+    def __init__(
+        self, peer: LocalPeer, task: Task, repository: UserRepository | None = None
+    ) -> None:
         queue = peer.home.merge_queues.get(task.code.queue)
         self._peer = peer
         self._task = task
@@ -266,7 +273,7 @@ class _Inspector:
         )
         self._triggers = Triggers()
         try:
-            repository = locate_repository(peer, queue)
+            repository = repository or locate_repository(peer, queue)
         except UsageError:  # Without the repository, no hook of the user can be affected.
             return
         self._triggers.add_checkout(repository)
@@ -274,7 +281,7 @@ class _Inspector:
     def inspect_task(self) -> tuple[list[Finding], str]:
         """Return the findings in the task's files, and a digest of its whole change."""
         task = self._task
-        commits = [read_commit(self._mirror, task, name) for name in list_shown_commits(task)]
+        commits = [recall_commit(self._mirror, task, name) for name in list_shown_commits(task)]
         steps = [(step.parent, step.commit) for step in commits]
         combined = list_ranges(self._peer, self._mirror, commits)
         changes = [_digest_change(file) for span in combined for file in self._read_patches(span)]

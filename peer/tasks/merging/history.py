@@ -128,6 +128,8 @@ class _History:
         return removal is not None and not removal.task_ids
 
     def _search_arrival(self, change: Change) -> str:
+        if self._head == change.old:
+            return ""
         task = self._owners[change.new]
         revisions = [self._head, f"^{change.old}"]
         previous = load_merge_record(self._peer, task)

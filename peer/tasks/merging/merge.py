@@ -506,7 +506,9 @@ def replay_tasks(
     originals, commits = _prepare_commits(peer, group, reviewed)
     if not commits:
         return Replay(branch, commits)
-    require_acceptance(peer, list(dict.fromkeys(step.task for step in commits)), commits)
+    tasks = list(dict.fromkeys(step.task for step in commits))
+    is_derived = len(tasks) > 1 or commits != originals
+    require_acceptance(peer, tasks, commits if is_derived else (), repository=branch.repository)
     replay = check_replay(peer, branch, commits, originals, log, recheck=recheck)
     require_acceptance(peer, replay.downgraded)
     return replay
@@ -627,7 +629,7 @@ def check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskCommi
     """Raise MergeError if the commits would overwrite the user's files or bypass a git filter."""
     if not branch.is_remote:
         _check_overwrites(branch, commits[-1].commit)
-    with open_staging(peer, branch) as staging:
+    with open_staging(branch.repository, branch.mirror) as staging:
         for task, parent, commit in commits:
             try:
                 check_read_only_paths(staging, parent, commit, [branch.head], branch.repository)
@@ -640,11 +642,7 @@ def check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskCommi
 
 
 def _require_unmoved(branch: UserBranch) -> None:
-    repository = branch.repository
-    is_elsewhere = (
-        branch.name != "HEAD" and repository.find_checkout(branch.name) != branch.worktree
-    )
-    if is_elsewhere or branch.read_head() != branch.head:
+    if branch.read_position() != (branch.head, branch.worktree):
         raise MergeError(f"{branch.name} changed during the merge; run `peer task merge` again")
 
 

@@ -7,14 +7,15 @@ from itertools import takewhile
 
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
+from peer.git.mirror import TaskMirror
 from peer.git.read_only import check_read_only_paths
 from peer.git.saved_work import is_clean_message
-from peer.git.user_repository import name_integration_branch
+from peer.git.user_repository import UserRepository, name_integration_branch
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.tasks.lifecycle.merge_records import list_user_queues
 from peer.tasks.merging.gate import AcceptanceNeededError, require_acceptance
 from peer.tasks.merging.history import parse_trailers
-from peer.tasks.merging.unmerged import UserBranch, list_unmerged_tasks, open_staging
+from peer.tasks.merging.unmerged import list_unmerged_tasks, open_staging
 from peer.tasks.policy.acceptance import list_unaccepted_paths
 from peer.tasks.transfer.artifacts import unpack_queue
 from peer.tasks.workspace.locations import locate_repository
@@ -24,57 +25,71 @@ from soma_protocol.errors import SomaError
 _BRANCH_LOCK = "user-branch.lock"
 
 
-def update_user_branch(peer: LocalPeer, queue: MergeQueue) -> bool:
+def update_user_branch(
+    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None = None
+) -> bool:
     """Point `peer/COORDINATOR/TARGET` at a queue's tip, or delete it if nothing is unmerged.
 
     The branch is only a convenience. It is left alone if it is checked out, if the user has
-    committed on it, or if the repository is unusable at the moment.
+    committed on it, or if the repository is unusable at the moment. The `repository` is located
+    unless the caller has it open.
 
     Returns:
         Whether another call would change nothing.
     """
     if not queue.submitter:
         with suppress(SomaError):
-            # The target may be gone, and only the repository matters here.
-            path = locate_repository(peer, queue).path
-            _publish_branch(peer, UserBranch(peer, queue._replace(path=path), "HEAD"))
+            _publish_branch(
+                peer, unpack_queue(peer, queue), repository or locate_repository(peer, queue)
+            )
             return True
     return False
 
 
-def _publish_branch(peer: LocalPeer, branch: UserBranch) -> None:
-    if branch.queue.state.partition:  # It does not start at a commit of the user's branch.
-        _find_offered_commit(peer, branch.queue)  # The views still need the findings.
+def _publish_branch(peer: LocalPeer, queue: MergeQueue, repository: UserRepository) -> None:
+    if queue.state.partition:  # It does not start at a commit of the user's branch.
+        _find_offered_commit(peer, queue, repository)  # The views still need the findings.
         return
     assert peer.folder is not None
     with lock.wait_for_lock(peer.folder, _BRANCH_LOCK, lambda: None):
-        queue = unpack_queue(peer, peer.home.merge_queues.get(branch.queue.id))
-        tasks = list_unmerged_tasks(peer, queue)
-        tip = _find_offered_commit(peer, queue) if any(task.code.landed for task in tasks) else ""
+        queue = unpack_queue(peer, peer.home.merge_queues.get(queue.id))
+        mirror = open_mirror(peer, queue)
+        members = peer.home.tasks.list_by_queue(queue.id)
+        has_commits = any(task.code.landed and not task.is_merged for task in members)
+        tip = _find_offered_commit(peer, queue, repository) if has_commits else ""
         coordinator = peer.short_name(queue.coordinator or peer.address)
         name = name_integration_branch(coordinator, queue.state.target)
-        current = branch.repository.resolve_branch(name)
-        if current == tip or (current and not _is_integration_commit(branch, current)):
+        current, worktree = repository.read_branch(name)
+        is_known = current in ("", *(commit for task in members for commit in task.code.landed))
+        if current == tip or not (is_known or _is_integration_commit(mirror, current)):
             return
         if not tip:
-            branch.repository.delete_branch(name, current)
+            _require_not_checked_out(name, worktree)
+            repository.delete_branch(name, current)
             return
-        _check_trailers(peer, branch, queue)
-        with open_staging(peer, branch) as staging:
+        _check_trailers(peer, queue, repository)
+        with open_staging(repository, mirror) as staging:
             # A plain `git merge` would overwrite ignored files without asking.
-            check_read_only_paths(staging, queue.state.root, tip, [], branch.repository)
-        branch.repository.move_branch(name, branch.mirror.path, tip, current)
+            check_read_only_paths(staging, queue.state.root, tip, [], repository)
+        if current:  # The user may have switched to it meanwhile.
+            _require_not_checked_out(name, repository.read_branch(name)[1])
+        repository.move_branch(name, mirror.path, tip, current)
 
 
-def _is_integration_commit(branch: UserBranch, commit: str) -> bool:
+def _require_not_checked_out(branch: str, worktree: str | None) -> None:
+    if worktree:
+        raise SomaError(f"{branch} is checked out in {worktree}; switch to another branch there")
+
+
+def _is_integration_commit(mirror: TaskMirror, commit: str) -> bool:
     """Return whether a commit came from a merge queue, and therefore not from the user."""
-    message = branch.mirror.git.query("rev-list", "--no-walk", "--format=%B", commit, "--")
+    message = mirror.git.query("rev-list", "--no-walk", "--format=%B", commit, "--")
     return bool(parse_trailers(message))
 
 
-def _check_trailers(peer: LocalPeer, branch: UserBranch, queue: MergeQueue) -> None:
+def _check_trailers(peer: LocalPeer, queue: MergeQueue, repository: UserRepository) -> None:
     """Raise SomaError if merging a queue's tip by hand would not merge exactly its tasks."""
-    if not branch.repository.git.resolve_commit(queue.state.root):
+    if queue.state.root != repository.head and not repository.git.resolve_commit(queue.state.root):
         raise SomaError("the integration branch does not start at a commit of the user")
     tasks = list_unmerged_tasks(peer, queue)
     unmerged_ids = {
@@ -84,7 +99,7 @@ def _check_trailers(peer: LocalPeer, branch: UserBranch, queue: MergeQueue) -> N
     members = peer.home.tasks.list_by_queue(queue.id)
     landed = {commit: task for task in members for commit in task.code.landed}
     revisions = f"{queue.state.root}..{queue.state.tip}"
-    listing = branch.mirror.git.run("log", "-z", "--format=%H%n%B", revisions, "--")
+    listing = open_mirror(peer, queue).git.run("log", "-z", "--format=%H%n%B", revisions, "--")
     for entry in filter(None, listing.split("\0")):
         commit, _, message = entry.partition("\n")
         claimed = [task_id for task_id in parse_trailers(message) if task_id in unmerged_ids]
@@ -94,7 +109,7 @@ def _check_trailers(peer: LocalPeer, branch: UserBranch, queue: MergeQueue) -> N
             raise SomaError(f"the message of commit {commit[:12]} has a secret or a forged line")
 
 
-def _find_offered_commit(peer: LocalPeer, queue: MergeQueue) -> str:
+def _find_offered_commit(peer: LocalPeer, queue: MergeQueue, repository: UserRepository) -> str:
     """Return a queue's last commit before any task with an unaccepted file, or "" if none is.
 
     Each version of a result is inspected once, which also tells the views about its findings.
@@ -107,7 +122,7 @@ def _find_offered_commit(peer: LocalPeer, queue: MergeQueue) -> str:
         if any(commit in history for commit in task.code.landed):
             with suppress(AcceptanceNeededError):
                 if list_unaccepted_paths(peer, task) is None:
-                    require_acceptance(peer, [task], is_side_branch=True)
+                    require_acceptance(peer, [task], is_side_branch=True, repository=repository)
             if list_unaccepted_paths(peer, task) == []:
                 passed.update(task.code.landed)
     return ["", *takewhile(passed.__contains__, history)][-1]

@@ -15,6 +15,7 @@ from functools import cache
 from peer.core import lock
 from peer.core.local_peer import LocalPeer
 from peer.core.text import format_count
+from peer.git.user_repository import UserRepository
 from peer.storage import state_keys
 from peer.storage.tasks.merge_queues import MergeQueue
 from peer.storage.tasks.rows import Task
@@ -76,10 +77,10 @@ def refresh_queues(peer: LocalPeer, *, may_move: bool = True) -> None:
             with suppress(OSError, SomaError):  # The next refresh tries again.
                 with peer.home.transaction(durable=False):
                     peer.home.state.put(key, None)  # Retention must notice a failure.
-                located = _follow_repository(peer, queue, worktree)
-                is_complete = _compare_queue(peer, located)
-                changed += _report_changes(peer, located)
-                is_complete &= update_user_branch(peer, located)
+                located, repository = _follow_repository(peer, queue, worktree)
+                is_complete = _compare_queue(peer, located, repository)
+                changed += _report_changes(peer, located, repository)
+                is_complete &= update_user_branch(peer, located, repository)
                 with peer.home.transaction(durable=False):
                     peer.home.state.put(key, stamp if is_complete else None)
     if changed:
@@ -109,17 +110,23 @@ def record_merge(peer: LocalPeer, branch: UserBranch, tasks: Sequence[Task], hea
                     branch.name, head, arrivals, [] if was_reverted else known.reverted
                 )
             store_merge_record(peer, task, record)
-        stage_merged(peer, branch.queue, tasks)
+        is_same_worktree = branch.repository.path == branch.queue.path  # Each has its own HEAD.
+        stage_merged(peer, branch.queue, tasks, branch.repository if is_same_worktree else None)
     sync_tasks(peer, tasks)
 
 
 def stage_merged(
-    peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task], *, is_merged: bool = True
+    peer: LocalPeer,
+    queue: MergeQueue,
+    tasks: Sequence[Task],
+    repository: UserRepository | None = None,
+    *,
+    is_merged: bool = True,
 ) -> None:
     """Queue the commands that tell a coordinator whether the user's branch has some tasks."""
     if not tasks:
         return
-    data = {"queue": wire.dump(_describe_head(peer, queue, tasks)), "merged": is_merged}
+    data = {"queue": wire.dump(_describe_head(peer, queue, tasks, repository)), "merged": is_merged}
     with peer.home.transaction():
         for task in tasks:
             current = recall_landing(peer.home.tasks.get_by_row_id(task.row_id))
@@ -137,8 +144,11 @@ def _lock_records(peer: LocalPeer) -> AbstractContextManager[object]:
     return lock.wait_for_lock(peer.folder, _REFRESH_LOCK, lambda: None)
 
 
-def _follow_repository(peer: LocalPeer, queue: MergeQueue, worktree: str) -> MergeQueue:
-    """Store the current place of a queue's repository, if it can be found."""
+def _follow_repository(
+    peer: LocalPeer, queue: MergeQueue, worktree: str
+) -> tuple[MergeQueue, UserRepository | None]:
+    """Open a queue's repository and store its current place, if it can be found."""
+    repository = None
     with suppress(UsageError):
         repository = locate_repository(peer, queue, worktree)
         record_location(peer, queue.state.repository, repository)
@@ -147,7 +157,7 @@ def _follow_repository(peer: LocalPeer, queue: MergeQueue, worktree: str) -> Mer
             with peer.home.transaction():
                 queue = peer.home.merge_queues.get(queue.id)._replace(path=repository.path)
                 peer.home.merge_queues.put(queue)
-    return queue
+    return queue, repository
 
 
 def _list_done_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
@@ -164,13 +174,15 @@ def _is_decided_by_forge(peer: LocalPeer, task: Task) -> bool:
     return row is not None and row.state in ("open", "merged")
 
 
-def _compare_queue(peer: LocalPeer, queue: MergeQueue) -> bool:
+def _compare_queue(peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None) -> bool:
     """Store the records of a queue's done tasks, and return whether all could be compared."""
     is_complete = True
     for tasks in split_by_target(peer, _list_done_tasks(peer, queue)):
         records = {}
         with suppress(SomaError):
-            records = _compare_with_branches(peer, queue, tasks)
+            records = _compare_with_branches(
+                peer, tasks, repository or locate_repository(peer, queue)
+            )
         is_complete &= len(records) == len(tasks)
         for task in tasks:
             known = load_merge_record(peer, task)
@@ -185,13 +197,12 @@ def _compare_queue(peer: LocalPeer, queue: MergeQueue) -> bool:
 
 
 def _compare_with_branches(
-    peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task]
+    peer: LocalPeer, tasks: Sequence[Task], repository: UserRepository
 ) -> dict[str, MergeRecord]:
     """Compare tasks with their branch, or with the user's other branches if they have none."""
     try:
-        branch = open_task_branch(peer, tasks[0])
+        branch = open_task_branch(peer, tasks[0], repository=repository)
     except StrandedError:
-        repository = locate_repository(peer, queue)
         records = {task.id: MergeRecord(load_merge_record(peer, task).branch) for task in tasks}
     else:
         repository = branch.repository
@@ -219,7 +230,9 @@ def _compare_with_branches(
     return records
 
 
-def _report_changes(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
+def _report_changes(
+    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None
+) -> list[Task]:
     """Pass a queue's records on to its coordinator and the user; return the tasks that changed."""
     gained = []
     lost = []
@@ -229,19 +242,21 @@ def _report_changes(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
             lost.append(task)
         elif not task.is_merged and record.has_arrived and (*record.arrivals,) == task.code.landed:
             gained.append(task)
-    stage_merged(peer, queue, gained)
-    stage_merged(peer, queue, lost, is_merged=False)
-    _report_stranded_tasks(peer, queue)
+    stage_merged(peer, queue, gained, repository)
+    stage_merged(peer, queue, lost, repository, is_merged=False)
+    _report_stranded_tasks(peer, queue, repository)
     return gained + lost
 
 
-def _report_stranded_tasks(peer: LocalPeer, queue: MergeQueue) -> None:
+def _report_stranded_tasks(
+    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None
+) -> None:
     """Keep a problem open while a queue's done tasks lack their branch, repository or commits."""
     unmerged = [task for task in _list_done_tasks(peer, queue) if not task.is_merged]
     text = ""
     remedy = ""
     for tasks in split_by_target(peer, unmerged):
-        error = _find_obstacle(peer, tasks)
+        error = _find_obstacle(peer, tasks, repository)
         for task in tasks:
             record = load_merge_record(peer, task)
             store_merge_record(peer, task, record._replace(is_stranded=error is not None))
@@ -259,10 +274,14 @@ def _report_stranded_tasks(peer: LocalPeer, queue: MergeQueue) -> None:
             peer.home.problems.resolve("stranded_tasks", now_ms, queue.id)
 
 
-def _find_obstacle(peer: LocalPeer, tasks: Sequence[Task]) -> SomaError | None:
+def _find_obstacle(
+    peer: LocalPeer, tasks: Sequence[Task], repository: UserRepository | None
+) -> SomaError | None:
     task = tasks[-1]
     try:
-        read_commit(open_task_branch(peer, task).mirror, task, task.code.landed[-1])
+        read_commit(
+            open_task_branch(peer, task, repository=repository).mirror, task, task.code.landed[-1]
+        )
     except SomaError as error:
         # Another coordinator's commits may still be on their way.
         if isinstance(error, StrandedError) or task.is_coordinated_here:
@@ -270,15 +289,20 @@ def _find_obstacle(peer: LocalPeer, tasks: Sequence[Task]) -> SomaError | None:
     return None
 
 
-def _describe_head(peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task]) -> MergeQueueState:
+def _describe_head(
+    peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task], repository: UserRepository | None
+) -> MergeQueueState:
     """Return a queue at the user's latest commit, from which a takeover of other tasks starts."""
     submitted = peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
     if queue.state.partition:  # It does not follow the user's commits.
         return submitted
     ids = {task.id for task in tasks}
-    others = (task for task in list_unmerged_tasks(peer, queue) if task.id not in ids)
+    others = [task for task in list_unmerged_tasks(peer, queue) if task.id not in ids]
+    if not (others or queue.coordinator or any(task.is_merged for task in tasks)):
+        return submitted  # No task is left that could move.
     try:
-        branch = UserBranch(peer, queue, next((get_target(peer, task) for task in others), ""))
+        name = next((get_target(peer, task) for task in others), "")
+        branch = UserBranch(peer, queue, name, repository=repository)
     except StrandedError:
         return submitted
     branch.copy_head_to_mirror()

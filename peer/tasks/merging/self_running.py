@@ -16,9 +16,9 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from peer.git.command import SUBMODULE_MODE, Git, GitError, split_paths
+from peer.git.command import SUBMODULE_MODE, Git, GitError
+from peer.git.objects import ListedFile, list_tree, read_blob
 from peer.git.patches import EXECUTABLE_MODE, LINK_MODE, FilePatch
-from peer.git.trees import Tree
 from peer.git.user_repository import UserRepository
 from peer.knowledge.markdown.references import MAX_REFERENCE_DEPTH, list_candidates
 from peer.tasks.merging.hidden_content import fold_path, list_prefixes
@@ -118,7 +118,7 @@ class Triggers:
         self._included: set[str] = set()  # These take effect whatever their type is.
         self._imported: set[str] = set()  # Those of them that can import further instructions.
         self._package_scripts: set[str] = set()  # Names in a `package.json`, not paths.
-        self._read_blobs: set[tuple[str, str]] = set()
+        self._read_blobs: set[tuple[str, ListedFile]] = set()
 
     def classify(self, file: FilePatch) -> FileReason | None:
         """Return why a changed file runs by itself under its old or new name, or None."""
@@ -138,7 +138,10 @@ class Triggers:
         if not (file.new_blob and any(map(is_manifest, self._list_aliases(file.path)))):
             return False
         blobs = {"new": file.new_blob} | ({"old": file.old_blob} if file.status == "M" else {})
-        texts = read_texts(git, blobs)
+        texts = {}
+        for side, blob in blobs.items():
+            with suppress(GitError):  # An unreadable manifest counts as a change.
+                texts[side] = read_blob(git, blob, _MAX_SETTINGS_BYTES).decode(errors="replace")
         new, old = (
             read_install_steps(texts.get(side, "{}"), self._package_scripts)
             for side in ("new", "old")
@@ -182,12 +185,12 @@ class Triggers:
         """Record the links and settings of a commit, and return the paths of all of its files."""
         links = {}
         files = {}
-        for path, (mode, blob) in Tree(git, commit).entries.items():
-            if mode == LINK_MODE:
-                links[path] = blob
-            elif mode != SUBMODULE_MODE:
-                files[path] = blob
-        for path, target in read_texts(git, self._select_unread(links)).items():
+        for path, entry in list_tree(git, commit).items():
+            if entry.mode == LINK_MODE:
+                links[path] = entry
+            elif entry.mode != SUBMODULE_MODE:
+                files[path] = entry
+        for path, target in _read_texts(git, self._select_unread(links)).items():
             self.add_link(path, posixpath.join(posixpath.dirname(path), target))
         unread = self._select_unread(files)
         for directory, name in map(posixpath.split, [*links, *files]):
@@ -195,18 +198,16 @@ class Triggers:
             for sibling in _GIT_DIRECTORY_FILES if fold_path(name) == "head" else ():
                 self.add_link(".gitconfig", posixpath.join(directory, sibling))
         settings = {path: blob for path, blob in unread.items() if self._is_settings(path)}
-        for path, text in read_texts(git, settings).items():
+        for path, text in _read_texts(git, settings).items():
             self.add_settings(path, text)
         self._follow_imports(git, files)
         return [*links, *files]
 
     def add_checkout(self, repository: UserRepository) -> None:
         """Record the user's installed hooks, and the settings at the top of the working tree."""
-        top = Path(repository.find_working_tree() or repository.path).resolve()
+        top = Path(repository.working_tree or repository.path).resolve()
         directories = [Path(repository.git_directory, "hooks")]
-        fields = split_paths(repository.git.run("config", "--list", "--show-scope", "-z"))
-        for scope, setting in zip(fields[::2], fields[1::2], strict=True):
-            name, _, value = setting.partition("\n")
+        for scope, name, value in repository.git.settings:
             if name == "core.hookspath" and scope != "command":  # `Git` itself overrides it.
                 directories.append(top / os.path.expanduser(value))
             elif re.fullmatch(r"include(if\..*)?\.path", name):
@@ -233,17 +234,17 @@ class Triggers:
         self._imported |= paths
         self._included |= paths
 
-    def _follow_imports(self, git: Git, files: Mapping[str, str]) -> None:
+    def _follow_imports(self, git: Git, files: Mapping[str, ListedFile]) -> None:
         names = {path: self._list_aliases(path) for path in files} if self._imported else {}
         for _ in range(MAX_REFERENCE_DEPTH):
             blobs = {
                 path: files[path] for path in names if self._imported.intersection(names[path])
             }
-            for path, text in read_texts(git, blobs).items():
+            for path, text in _read_texts(git, blobs).items():
                 self._add_imports(path, text)
                 del names[path]
 
-    def _select_unread(self, blobs: Mapping[str, str]) -> dict[str, str]:
+    def _select_unread(self, blobs: Mapping[str, ListedFile]) -> dict[str, ListedFile]:
         unread = dict(blobs.items() - self._read_blobs)
         self._read_blobs.update(unread.items())
         return unread
@@ -306,23 +307,25 @@ def read_install_steps(
     return [hooks, steps]
 
 
-def read_texts(git: Git, blobs: Mapping[str, str]) -> dict[str, str]:
+def _read_texts(git: Git, blobs: Mapping[str, ListedFile]) -> dict[str, str]:
     """Return the text of each named git object, leaving out those that are larger than 1 MiB."""
-    if not blobs:
-        return {}
-    listing = git.run("cat-file", "--batch-check=%(objectsize)", stdin="\n".join(blobs.values()))
     sizes = {
-        name: int(size)
-        for name, size in zip(blobs, listing.split("\n"), strict=True)
-        if size.isdigit() and int(size) <= _MAX_SETTINGS_BYTES
+        name: blob.size_bytes
+        for name, blob in blobs.items()
+        if blob.size_bytes <= _MAX_SETTINGS_BYTES
     }
+    if not sizes:
+        return {}
     if sum(sizes.values()) > _MAX_TOTAL_BYTES:
         raise GitError("the hooks and settings are too large to inspect; remove some of them")
-    output = git.run_binary("cat-file", "--batch", stdin="\n".join(blobs[name] for name in sizes))
+    request = "\n".join(blobs[name].object_id for name in sizes)
+    output = git.run_binary("cat-file", "--batch", stdin=request)
     texts = {}
     end = -1
     for name, size in sizes.items():
         start = output.index(b"\n", end + 1) + 1
+        if not output[end + 1 : start].endswith(b" blob %d\n" % size):
+            raise GitError("a file of the result is missing from the mirror; submit the task again")
         end = start + size
         texts[name] = output[start:end].decode(errors="replace")
     return texts

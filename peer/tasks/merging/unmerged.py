@@ -78,9 +78,17 @@ class UserBranch:
     """
 
     def __init__(
-        self, peer: LocalPeer, queue: MergeQueue, name: str = "", remote: RemoteBase | None = None
+        self,
+        peer: LocalPeer,
+        queue: MergeQueue,
+        name: str = "",
+        remote: RemoteBase | None = None,
+        *,
+        repository: UserRepository | None = None,
     ) -> None:
         """Open the queue's target, the branch `name`, or a commit of a `remote` branch.
+
+        The queue's `repository` is located unless the caller has it open.
 
         Raises:
             StrandedError: The branch or the repository is gone.
@@ -94,21 +102,19 @@ class UserBranch:
         self.name = name or queue.state.target
         self.mirror = open_mirror(peer, queue)
         try:
-            self.repository = locate_repository(peer, queue)
+            self.repository = repository or locate_repository(peer, queue)
         except UsageError as error:
             remedy = "if the repository has moved, run `peer task merge` in its new directory"
             raise StrandedError(str(error), remedy) from error
         if self.name == "HEAD" and self.repository.path != queue.path:
             raise self._build_stranded_error(f"the worktree {queue.path} is gone")
-        self.worktree: str | None = None
         self.is_remote = bool(remote or (queue.state.pull_request and not name))
         if queue.state.snapshot and not name:
             self.name = self._follow_snapshot()
-        self.head = self.read_head() or self._follow_rename()
-        if self.name == "HEAD":
-            self.worktree = self.repository.find_working_tree()
-        elif not self.is_remote:
-            self.worktree = self.repository.find_checkout(self.name)
+        self.head, self.worktree = self.read_position()
+        if not self.head:
+            self._follow_rename()
+            self.head, self.worktree = self.read_position()
         if self.worktree and self.worktree != self.repository.path:
             self._enter_worktree(self.worktree)
 
@@ -125,14 +131,13 @@ class UserBranch:
                 return
         self.worktree = None  # Git's record of the worktree is out of date.
 
-    def _follow_rename(self) -> str:
-        """Take the branch's new name and return its commit, or raise StrandedError."""
+    def _follow_rename(self) -> None:
+        """Take the branch's new name, or raise StrandedError."""
         tasks = self._peer.home.tasks.list_by_queue(self.queue.id)
         since_s = max((task.added_at for task in tasks), default=0) // 1_000
         if not (name := self.repository.find_renamed_branch(self.name, since_s)):
             raise self._build_stranded_error(f"the branch {self.name} no longer exists")
         self.name = name
-        return self.read_head()
 
     def _build_stranded_error(self, problem: str) -> StrandedError:
         tasks = list_unmerged_tasks(self._peer, self.queue)
@@ -166,7 +171,7 @@ class UserBranch:
         """Return the current branch if the uncommitted changes have moved there, or the target."""
         repository = self.repository
         current = repository.git.query("symbolic-ref", "HEAD").removeprefix("refs/heads/") or "HEAD"
-        if current == self.name or self._contains_snapshot(self.read_head()):
+        if current == self.name or self._contains_snapshot(self.read_position()[0]):
             return self.name
         is_carried = not self._snapshot_paths.isdisjoint(read_status(repository.git))
         return current if is_carried or self._contains_snapshot(repository.head) else self.name
@@ -221,16 +226,16 @@ class UserBranch:
         changed = self.mirror.list_changed_files(f"{state.root}^", self.base)
         return self._snapshot_paths.isdisjoint(changed)
 
-    def read_head(self) -> str:
-        """Return the branch's current commit, or "" if the branch does not exist."""
+    def read_position(self) -> tuple[str, str | None]:
+        """Return the branch's current commit or "", and the worktree that has it checked out."""
         if self._remote:
-            return self._remote.commit
+            return self._remote.commit, None
         if self.is_remote:
             submitted = self._peer.home.merge_queues.find_submitted_state(self.queue.id)
-            return (submitted or self.queue.state).root
+            return (submitted or self.queue.state).root, None
         if self.name == "HEAD":
-            return self.repository.git.resolve_commit("HEAD")
-        return self.repository.resolve_branch(self.name)
+            return self.repository.git.resolve_commit("HEAD"), self.repository.working_tree
+        return self.repository.read_branch(self.name)
 
     def copy_head_to_mirror(self) -> None:
         """Make `head` available in the peer's private repository, where merges are computed."""
@@ -263,6 +268,8 @@ class UserBranch:
         if not owners:
             return []
         commits = {commit: steps[commit]._replace(task=task) for commit, task in owners.items()}
+        if len(commits) == 1:
+            return list(commits.values())
         # After a reset, the commits can be from before and after a rebuild of the queue.
         git = self.mirror.git
         starts = {step.parent for step in commits.values()} - commits.keys()
@@ -300,7 +307,9 @@ class UserBranch:
             if conflicts:
                 raise ReplayConflictError(task, sorted(conflicts))
             if merged.tree != mirror.git.resolve_tree(tip):
-                replayed = mirror.git.create_commit(merged.tree, [tip], "peer", "Replay a task")
+                replayed = commit
+                if parent != tip or task.is_replica:
+                    replayed = mirror.git.create_commit(merged.tree, [tip], "peer", "Replay a task")
                 commits.append(TaskCommit(task, tip, replayed))
                 self.originals.setdefault(replayed, commit)  # A later replay can repeat a hash.
                 tip = replayed
@@ -327,10 +336,14 @@ class UserBranch:
 BranchGroup = list[tuple[UserBranch, list[Task]]]  # The queues of one branch, with their tasks.
 
 
-def open_task_branch(peer: LocalPeer, task: Task, into: str = "") -> UserBranch:
+def open_task_branch(
+    peer: LocalPeer, task: Task, into: str = "", repository: UserRepository | None = None
+) -> UserBranch:
     """Open the branch into which a task is merged, or the branch `into` of its repository."""
     queue = peer.home.merge_queues.get(task.code.queue)
-    return UserBranch(peer, queue, into or load_merge_record(peer, task).branch)
+    return UserBranch(
+        peer, queue, into or load_merge_record(peer, task).branch, repository=repository
+    )
 
 
 def describe_target(peer: LocalPeer, task: Task, into: str = "") -> str:
@@ -396,7 +409,16 @@ def read_commit(mirror: TaskMirror, task: Task, commit: str) -> TaskCommit:
         ) from error
     if len(parents) != 1:
         raise _build_invalid_commit_error(task)
+    mirror.git.facts.add("parent", commit, output=parents[0].encode())
     return TaskCommit(task, parents[0], commit)
+
+
+def recall_commit(mirror: TaskMirror, task: Task, commit: str) -> TaskCommit:
+    """Return the result of `read_commit`, without checking again that a known commit exists."""
+    parent = mirror.git.facts.get("parent", commit)
+    return (
+        TaskCommit(task, parent.decode(), commit) if parent else read_commit(mirror, task, commit)
+    )
 
 
 def _build_invalid_commit_error(task: Task) -> SomaError:
@@ -461,13 +483,12 @@ def list_unmerged_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
 
 
 @contextmanager
-def open_staging(peer: LocalPeer, branch: UserBranch) -> Iterator[StagingRepository]:
+def open_staging(repository: UserRepository, mirror: TaskMirror) -> Iterator[StagingRepository]:
     """Create a temporary repository with the tasks' commits and the user's attribute rules."""
-    repository = branch.repository
-    rules = read_rules(repository.git, repository.git_directory, branch.worktree or repository.path)
-    object_format = repository.git.read_object_format()
+    top = repository.working_tree or repository.path
+    rules = read_rules(repository.git, repository.git_directory, top)
     with (
         open_temporary_directory("peer-merge-") as folder,
-        open_staging_repository(folder, object_format, rules, branch.mirror) as staging,
+        open_staging_repository(folder, rules, mirror) as staging,
     ):
         yield staging

@@ -25,7 +25,7 @@ from peer.git.external_content import (
     select_sent_content,
 )
 from peer.git.path_text import format_paths
-from peer.git.user_repository import read_status
+from peer.git.user_repository import UserRepository, read_status
 from peer.governance.squads import is_pool_worker
 from peer.platform.encoding import decode_losslessly
 from peer.platform.programs import find_program
@@ -97,35 +97,34 @@ _Problem = tuple[str, str]  # A description, and a path to which it applies.
 
 
 def list_checkout_warnings(
-    repository: str, check: str, *, is_remote: bool, start: str = "HEAD"
+    repository: UserRepository, check: str, *, is_remote: bool, start: str = ""
 ) -> list[str]:
     """Return one warning for each part of the user's checkout that a task cannot use.
 
     Args:
-        repository: A directory in the user's repository.
+        repository: The user's repository.
         check: The task's own check command, or an empty string.
         is_remote: Whether the task is for another peer.
-        start: The commit at which the task starts.
+        start: The commit at which the task starts, if that is not HEAD.
 
     Returns:
         Lines that are safe to print. There are none if the directory is not in a working tree.
     """
     try:
-        top = Git.with_user_config(repository).run("rev-parse", "--show-toplevel")
-        git = Git.with_user_config(top)
-        commit = git.run("rev-parse", "--verify", start)
+        top, git = _open_top(repository)
+        commit = start or repository.head
         config = read_repository_config(git, commit)
-        content = locate_content(git, commit, top)
+        content = locate_content(git, repository.git_directory, commit, top)
         problems = _find_local_gaps(content, top)
         if is_remote:
             problems += _find_remote_gaps(content)
-        problems += [(_NESTED_REPOSITORIES, path) for path in _list_nested(git)]
+        problems += [(_NESTED_REPOSITORIES, path) for path in _list_nested(repository)]
         problems += _find_filtered_files(git)
         commands = f"{config.check}\n{check}".strip()
         # A setup command is expected to install the dependencies and the project itself.
         if commands and not config.setup:
             if not _INSTALL_COMMAND.search(commands):
-                directories = _list_ignored_dependencies(git, config)
+                directories = _list_ignored_dependencies(repository, config)
                 problems += [(_IGNORED_DIRECTORIES, path) for path in directories]
             if not is_remote:
                 link_files = _find_editable_installs(top, commands)
@@ -148,11 +147,10 @@ def list_local_only_paths(repository: str, *, send_copies: bool) -> list[str]:
         send_copies: Whether the files that `.peer.toml` copies may go to other peers.
     """
     try:
-        top = Git.with_user_config(repository).run("rev-parse", "--show-toplevel")
-        git = Git.with_user_config(top)
-        commit = git.run("rev-parse", "--verify", "HEAD")
-        config = read_repository_config(git, commit)
-        gaps = _find_remote_gaps(locate_content(git, commit, top))
+        user = UserRepository(repository)
+        top, git = _open_top(user)
+        config = read_repository_config(git, user.head)
+        gaps = _find_remote_gaps(locate_content(git, user.git_directory, user.head, top))
     except SomaError:
         return []  # Submitting the task reports an unusable repository.
     copies = () if send_copies else config.copy
@@ -174,13 +172,12 @@ def list_missing_dependencies(repository: str, check: str, config: RepositoryCon
     if config.setup or not os.path.isdir(repository):
         return []
     try:
-        top = Git.with_user_config(repository).run("rev-parse", "--show-toplevel")
-        git = Git.with_user_config(top)
-        directories = _list_ignored_dependencies(git, config)
+        user = UserRepository(repository)
+        directories = _list_ignored_dependencies(user, config)
     except SomaError:
         return []
     words = _COMMAND_WORD.findall(check) if directories else []
-    files = [git.query("cat-file", "blob", f"HEAD:{word}") for word in words]
+    files = [user.git.query("cat-file", "blob", f"HEAD:{word}") for word in words]
     # Tests and other source code mention such directories without needing them.
     scripts = [
         text
@@ -191,6 +188,13 @@ def list_missing_dependencies(repository: str, check: str, config: RepositoryCon
     if _INSTALL_COMMAND.search(text):
         return []
     return [directory for directory in dict.fromkeys(directories) if f"{directory}/" in text]
+
+
+def _open_top(repository: UserRepository) -> tuple[str, Git]:
+    """Return the top of a repository's working tree and a runner there, or raise UsageError."""
+    if repository.working_tree is None:
+        raise UsageError(f"{repository.path} has no working tree")
+    return repository.working_tree, repository.open_top()
 
 
 def _find_local_gaps(content: LocalContent, top: str) -> list[_Problem]:
@@ -231,9 +235,9 @@ def _list_missing_content(content: LocalContent) -> list[_Problem]:
     ]
 
 
-def _list_nested(git: Git) -> list[str]:
+def _list_nested(repository: UserRepository) -> list[str]:
     """Return the untracked repositories, which are the only directories that git lists here."""
-    paths = split_paths(git.run("ls-files", "-z", "--others", "--exclude-standard"))
+    paths = [path for path, state in repository.status.items() if state == "??"]
     return [path.removesuffix("/") for path in paths if path.endswith("/")]
 
 
@@ -251,9 +255,8 @@ def _find_filtered_files(git: Git) -> list[_Problem]:
     ]
 
 
-def _list_ignored_dependencies(git: Git, config: RepositoryConfig) -> list[str]:
-    options = ("-z", "--others", "--ignored", "--exclude-standard", "--directory")
-    paths = split_paths(git.run("ls-files", *options))
+def _list_ignored_dependencies(repository: UserRepository, config: RepositoryConfig) -> list[str]:
+    paths = [path for path, state in repository.status.items() if state == "!!"]
     directories = [match[0] for path in paths if (match := _DEPENDENCY_DIRECTORY.match(path))]
     copied = {path.rstrip("/") for path in config.copy}
     return [directory for directory in directories if directory not in copied]
@@ -292,20 +295,20 @@ def _format_paths(paths: Iterable[str]) -> str:
     return ", ".join(names) + (f" and {omitted} more" if omitted else "")
 
 
-def list_config_warnings(options: TaskOptions, start: str = "HEAD") -> list[str]:
+def list_config_warnings(
+    repository: UserRepository, options: TaskOptions, start: str = ""
+) -> list[str]:
     """Return warnings about an uncommitted `.peer.toml`, and about files that are not copied.
 
     Raises:
-        UsageError: The file is invalid in `start`, the commit at which the task starts.
+        UsageError: The file is invalid in `start`, the commit at which the task starts, or HEAD.
     """
     try:
-        top = Git.with_user_config(options.repo).run("rev-parse", "--show-toplevel")
-        git = Git.with_user_config(top)
-        status = git.run("status", "--porcelain", "--ignored", "-uall", "--", CONFIG_FILE)
+        top, git = _open_top(repository)
+        status = repository.status.get(CONFIG_FILE)
     except (GitError, UsageError):
         return []  # Submitting the task reports an unusable repository.
-    if not (head := git.resolve_commit(start)):
-        return []
+    head = start or repository.head
     try:
         config = read_repository_config(git, head)
     except UsageError as error:
@@ -335,10 +338,13 @@ def list_config_warnings(options: TaskOptions, start: str = "HEAD") -> list[str]
     return warnings
 
 
-def list_missing_check_warnings(options: TaskOptions, start: str = "HEAD") -> list[str]:
+def list_missing_check_warnings(
+    repository: UserRepository, options: TaskOptions, start: str = ""
+) -> list[str]:
     """Warn if a task has no check, or if this machine lacks a program for the detected one."""
     with suppress(SomaError):  # Submitting the task reports an unusable repository.
-        git = Git.with_user_config(options.repo)
+        git = repository.git
+        start = start or repository.head
         config = read_repository_config(git, start)
         if config.detected and not options.is_remote:
             warning = describe_missing_programs(detect_in_commit(git, start))
@@ -351,18 +357,18 @@ def list_missing_check_warnings(options: TaskOptions, start: str = "HEAD") -> li
     return []
 
 
-def list_missing_file_warnings(options: TaskOptions, text: str) -> list[str]:
+def list_missing_file_warnings(
+    repository: UserRepository, options: TaskOptions, text: str
+) -> list[str]:
     """Warn a session about the files that its tasks will not see, naming those that they mention.
 
     Args:
+        repository: The user's repository.
         options: The tasks' options, whose `repo` is the top of a working tree.
         text: The texts of all the tasks.
     """
-    git = Git.with_user_config(options.repo)
-    arguments = ("-z", "--porcelain", "--no-renames", "-uall", "--ignored=matching")
-    entries = split_paths(git.run("status", *arguments, "--ignore-submodules=dirty"))
-    ignored = [entry[3:] for entry in entries if entry.startswith("!!")]
-    changed = [entry[3:] for entry in entries if not entry.startswith("!!")]
+    ignored = [path for path, state in repository.status.items() if state == "!!"]
+    changed = [path for path, state in repository.status.items() if state != "!!"]
     words = {word.rstrip(".") for word in _PATH_WORD.findall(text)}
     basenames = set(map(os.path.basename, words))
     warnings = []

@@ -12,7 +12,7 @@ from pathlib import Path
 from peer.core.local_peer import LocalPeer
 from peer.core.task_environment import is_called_by_agent
 from peer.core.text import format_count, one_line
-from peer.git.user_repository import UserRepository, count_uncommitted_files
+from peer.git.user_repository import UserRepository
 from peer.storage.paths import get_home_root
 from peer.tasks.workspace.config_rules import CONFIG_FILE
 from soma_protocol.errors import UsageError
@@ -60,12 +60,14 @@ def select_repository(peer: LocalPeer, root: str | None, *, is_remote: bool) -> 
     return root, f"the history of {shown} goes into the shared folder (--no-repo opts out)"
 
 
-def describe_uncommitted_files(path: str, *, plan_path: str = "") -> str:
+def describe_uncommitted_files(repository: UserRepository, *, plan_path: str = "") -> str:
     """Return a warning that a task cannot see the uncommitted changes, or "" if there are none.
 
     The submitted plan file does not count, because its tasks do not need it.
     """
-    count = count_uncommitted_files(path, excluded_file=plan_path)
+    top = Path(repository.working_tree or "").resolve()
+    plan = Path(plan_path).resolve() if plan_path else None
+    count = sum(state != "!!" and top / path != plan for path, state in repository.status.items())
     if not count:
         return ""
     files = format_count(count, "file")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 
@@ -13,7 +13,7 @@ from peer.agents.selection.ranking import list_candidates
 from peer.catalog import list_equipment_paths
 from peer.core.caller import get_agent_name
 from peer.core.local_peer import LocalPeer
-from peer.git.command import Git, quote_path, split_paths
+from peer.git.command import Git, quote_path
 from peer.git.file_sources import CommitSource
 from peer.git.user_repository import UserRepository
 from peer.git.working_tree import TreeSnapshot
@@ -57,6 +57,7 @@ class EquipmentPreview:
         peer: LocalPeer,
         origin: TaskOrigin,
         snapshots: Mapping[str, TreeSnapshot],
+        open_repository: Callable[[str], UserRepository],
         *,
         reads_working_tree: bool,
     ) -> None:
@@ -65,6 +66,7 @@ class EquipmentPreview:
             origin, by_agent=origin.by_agent or bool(get_agent_name(peer.caller))
         )
         self._snapshots = snapshots
+        self._open_repository = open_repository
         self._reads_working_tree = reads_working_tree
         self._repositories: dict[tuple[str, bool], Equipment] = {}
         self._list_server_lacks = cache(list_server_lacks)
@@ -187,7 +189,7 @@ class EquipmentPreview:
             self._repositories[key] = Equipment()
             snapshot = self._snapshots.get(key[0]) if options.uncommitted else None
             with suppress(SomaError):  # Submitting the task reports an unusable repository.
-                repository = UserRepository(key[0])
+                repository = self._open_repository(options.repo)
                 equipment = self._repositories[key] = _load_commit(repository, snapshot)
                 if self._reads_working_tree:
                     equipment.lacks[:0] = _list_uncommitted(repository, equipment, options)
@@ -213,21 +215,13 @@ def _list_uncommitted(
     repository: UserRepository, equipment: Equipment, options: TaskOptions
 ) -> Iterator[Lack]:
     """Yield the equipment in the user's working tree that the task's commit does not have."""
-    top = repository.find_working_tree()
+    top = repository.working_tree
     if top is None:
         return
     locations = [path for kind in _KINDS for path in list_equipment_paths(kind)]
     used = {file.path for file in equipment.files}
-    flags = (
-        "--porcelain",
-        "-z",
-        "--no-renames",
-        "-uall",
-        "--ignored=matching",
-        "--ignore-submodules",
-    )
-    for line in split_paths(repository.git.run("status", *flags)):
-        state, path = line[:2], line[3:].removesuffix("/")
+    for entry, state in repository.status.items():
+        path = entry.removesuffix("/")
         is_equipment = path in used or find_scope(path, locations) is not None
         if state != "!!":
             if is_equipment and not options.uncommitted:

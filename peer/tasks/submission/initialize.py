@@ -105,7 +105,7 @@ def initialize_repository(
         UsageError: Tasks cannot run in the repository, or its `.peer.toml` is invalid.
     """
     require_user(peer.caller, f"try and write {CONFIG_FILE}")
-    top = UserRepository(os.path.abspath(directory)).find_working_tree()
+    top = UserRepository(os.path.abspath(directory)).working_tree
     if not top:
         raise UsageError("the repository has no working tree; run this in a clone of it")
     repository = UserRepository(top)

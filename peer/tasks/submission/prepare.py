@@ -94,6 +94,7 @@ class PreparedTasks:
         base_branch: The remote's branch for a pull request, or "" to follow the current one.
         base_commits: The commit at which a pull request is expected to start, by repository path.
         on_added: Called with each new task in the transaction that adds it.
+        open_repository: Opens the repository at a path, once for all predictions.
     """
 
     tasks: dict[str, NewTask]
@@ -115,6 +116,9 @@ class PreparedTasks:
     base_branch: str = ""
     base_commits: dict[str, str] = field(default_factory=dict)
     on_added: Callable[[Task], object] | None = None
+    open_repository: Callable[[str], UserRepository] = field(
+        default_factory=lambda: cache(UserRepository)
+    )
 
     def describe_snapshots(self, peer: LocalPeer) -> list[str]:
         """Return the lines to show before uncommitted changes are sent, if any will be."""
@@ -202,7 +206,11 @@ def prepare_tasks(
         prepared.key = _compute_plan_id(plan._replace(tasks=tasks), (key or "") + trees, parent)
     if channel != "internal":
         preview = EquipmentPreview(
-            peer, origin, prepared.snapshots, reads_working_tree=channel in SHELL_CHANNELS
+            peer,
+            origin,
+            prepared.snapshots,
+            prepared.open_repository,
+            reads_working_tree=channel in SHELL_CHANNELS,
         )
         if parent is None:  # This follows the plan's ID, which must not depend on who is online.
             tasks.update({name: preview.resolve_skill(task) for name, task in tasks.items()})
@@ -446,21 +454,8 @@ def _list_warnings(
     warnings: list[str | None] = []
     if options.pull_request and options.repo not in prepared.base_commits:
         prepared.base_commits[options.repo] = fetch_base(peer, options.repo).commit
-    start = prepared.base_commits[options.repo] if options.pull_request else "HEAD"
-    # A tool's server runs outside its agent's sandbox, so it does not examine that agent's files.
-    if options.repo and prepared.channel in SHELL_CHANNELS:
-        warnings += list_checkout_warnings(
-            options.repo, options.check, is_remote=options.is_remote, start=start
-        )
-        warnings += list_config_warnings(options, start)
-        plan_path = prepared.plan.path if prepared.plan else ""
-        with suppress(SomaError):  # Submitting the task reports an unusable repository.
-            omitted = describe_uncommitted_files(options.repo, plan_path=plan_path)
-            if omitted and not (options.uncommitted or options.pull_request):
-                hint = "" if options.every or prepared.parent else "; --uncommitted includes them"
-                warnings.append(omitted + hint)
-    if options.repo and task.method != PLAN:
-        warnings += list_missing_check_warnings(options, start)
+    if options.repo:
+        warnings += _list_repository_warnings(task, prepared)
     runs_agent = uses_agent(peer, task.method)
     if (runs_agent or task.method == SHELL or options.check) and _may_run_here(peer, options):
         warnings.append(describe_missing_confinement(peer, options, prepared.origin))
@@ -468,6 +463,31 @@ def _list_warnings(
         engine = get_engine(peer, runner)
         warnings.append(billing.describe_api_keys(peer, runner, engine))
     return [warning for warning in warnings if warning]
+
+
+def _list_repository_warnings(task: NewTask, prepared: PreparedTasks) -> list[str]:
+    options = task.options
+    try:
+        repository = prepared.open_repository(options.repo)
+    except UsageError:
+        return []  # Submitting the task reports an unusable repository.
+    start = prepared.base_commits[options.repo] if options.pull_request else ""
+    warnings = []
+    # A tool's server runs outside its agent's sandbox, so it does not examine that agent's files.
+    if prepared.channel in SHELL_CHANNELS:
+        warnings += list_checkout_warnings(
+            repository, options.check, is_remote=options.is_remote, start=start
+        )
+        warnings += list_config_warnings(repository, options, start)
+        plan_path = prepared.plan.path if prepared.plan else ""
+        with suppress(SomaError):
+            omitted = describe_uncommitted_files(repository, plan_path=plan_path)
+            if omitted and not (options.uncommitted or options.pull_request):
+                hint = "" if options.every or prepared.parent else "; --uncommitted includes them"
+                warnings.append(omitted + hint)
+    if task.method != PLAN:
+        warnings += list_missing_check_warnings(repository, options, start)
+    return warnings
 
 
 def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:

@@ -90,8 +90,7 @@ def open_staging(
     peer: LocalPeer, mirror: TaskMirror, rules: GitRules
 ) -> Iterator[StagingRepository]:
     """Create a temporary repository that can read a mirror's objects."""
-    object_format = mirror.git.read_object_format()
-    with open_staging_repository(_get_folder(peer), object_format, rules, mirror) as staging:
+    with open_staging_repository(_get_folder(peer), rules, mirror) as staging:
         yield staging
 
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from peer.core.config.toml_source import decode_source, find_line, parse_toml
 from peer.git.command import Git
-from peer.platform.encoding import encode_losslessly
+from peer.git.objects import list_tree, read_blob
 from peer.tasks.workspace.config_rules import (
     CONFIG_FILE,
     MAX_ENTRY_CHARS,
@@ -47,17 +47,16 @@ def read_repository_config(git: Git, commit: str) -> RepositoryConfig:
 
 def _read_config_source(git: Git, commit: str) -> str:
     """Return the text of a commit's `.peer.toml`, or "" if it has none."""
-    entry = git.run("ls-tree", "--full-tree", "--long", commit, "--", CONFIG_FILE).split()
-    if not entry:
+    entries = list_tree(git, commit)
+    file = entries.get(CONFIG_FILE)
+    if file is None and not any(path.startswith(f"{CONFIG_FILE}/") for path in entries):
         return ""
-    mode, _, blob, size = entry[:4]
-    if not mode.startswith("100"):
+    if file is None or not file.mode.startswith("100"):
         raise UsageError(f"{CONFIG_FILE} is a link or a directory; commit a regular file")
-    if int(size) > MAX_CONFIG_BYTES:
+    if file.size_bytes > MAX_CONFIG_BYTES:
         raise UsageError(f"{CONFIG_FILE} is larger than 16 KiB; move long commands into scripts")
-    # `Git.run` drops the final line feed, which may be half of a Windows line ending.
-    data = encode_losslessly(git.run("cat-file", "blob", blob)) + b"\n"
-    return decode_source(CONFIG_FILE, data)
+    data = read_blob(git, file.object_id, MAX_CONFIG_BYTES)
+    return decode_source(CONFIG_FILE, data.removesuffix(b"\n") + b"\n")
 
 
 def sets_commands(source: str) -> bool:

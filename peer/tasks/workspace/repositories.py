@@ -113,7 +113,8 @@ def store_clone(
         peer: The local peer, which is the submitter.
         queue: The merge queue that will use them. Its mirror has the commit.
         repository: The user's repository.
-        commit: The user's commit. It must never be one that another peer has chosen.
+        commit: The user's commit. It must never be one that another peer has chosen. The mirror
+            keeps it for the queue too.
         branch: The name of its branch, or `HEAD`.
     """
     mirror = open_mirror(peer, queue)
@@ -130,7 +131,7 @@ def store_clone(
     is_remote = bool(queue.coordinator)
     manifest = capture_clone(mirror, repository, commit, branch, previous, is_remote=is_remote)
     clone = known if known and manifest == previous else store_manifest(mirror, manifest)
-    mirror.keep_commits(queue.id, clone)
+    mirror.keep_commits(queue.id, commit, clone)
     return clone
 
 
@@ -181,6 +182,7 @@ def require_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
         if not queue.path or queue.state.snapshot:
             raise UsageError(f"{peer.name} no longer has the task's commits; submit it again")
         _fill_mirror(mirror, locate_repository(peer, queue), queue.state)
+        mirror.keep_commits(queue.id, queue.state.root)
         _store_clone_again(peer, queue)
     return mirror
 
@@ -222,15 +224,14 @@ def _name_project(repository: UserRepository, scope: str | None) -> str | None:
     """Return the last part of a repository's origin, which all clones share, or of its path."""
     if scope and "/" in scope:
         return scope.rpartition("/")[2]
-    directory = os.path.basename(repository.find_working_tree() or repository.git_directory)
+    directory = os.path.basename(repository.working_tree or repository.git_directory)
     return "".join(filter(str.isprintable, directory)) or None
 
 
 def _fill_mirror(mirror: TaskMirror, repository: UserRepository, state: MergeQueueState) -> None:
     mirror.create(infer_object_format(state.root))
     mirror.fetch_from_user(repository, state.root)
-    mirror.keep_commits(state.id, state.root)
-    working_tree = repository.find_working_tree() or os.path.dirname(repository.git_directory)
+    working_tree = repository.working_tree or os.path.dirname(repository.git_directory)
     mirror.write_rules(read_rules(repository.git, repository.git_directory, working_tree))
 
 

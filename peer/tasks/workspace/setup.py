@@ -20,8 +20,9 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import WORKSPACE, get_task_dir
 from peer.git.command import Git, infer_object_format, join_paths, split_paths
 from peer.git.mirror import open_staging_repository
+from peer.git.objects import list_changes
 from peer.git.path_text import format_paths
-from peer.git.read_only import ChangeRefusedError, list_changes
+from peer.git.read_only import ChangeRefusedError
 from peer.git.snapshot import Confine
 from peer.platform.deletion import delete_tree
 from peer.platform.encoding import decode_losslessly, encode_losslessly
@@ -88,7 +89,7 @@ def run_setup(
     mirror = open_mirror(peer, queue)
     folder = get_task_dir(peer, task.id)
     rules = mirror.read_rules()
-    with open_staging_repository(folder, infer_object_format(commit), rules, mirror) as staging:
+    with open_staging_repository(folder, rules, mirror) as staging:
         staging.git.run("read-tree", commit)
         prefix = confine([workspace.directory, staging.path, mirror.objects], [])
         # An interrupted setup leaves its first listing behind, so that its files count as new.

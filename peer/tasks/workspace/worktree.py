@@ -27,7 +27,6 @@ from peer.core.local_peer import LocalPeer
 from peer.core.task_paths import AGENT_STATE, OMITTED_DIR, get_task_dir
 from peer.git.agent_commits import read_agent_messages
 from peer.git.clone.manifest import format_refs
-from peer.git.command import infer_object_format
 from peer.git.external_content import list_external_content
 from peer.git.merge_trees import MergeResult, list_leftover_markers
 from peer.git.mirror import open_staging_repository
@@ -333,7 +332,7 @@ class _Workspace:
     def _apply_work(self, work: str | None) -> tuple[str, MergeResult]:
         """Return a child of the attempt's base that has some work, and the merge that led to it."""
         mirror = self._mirror
-        result = MergeResult(f"{self._base}^{{tree}}")
+        result = MergeResult(mirror.git.resolve_tree(self._base))
         if work:
             result = merge_saved_work(mirror, self._task, work, self._base, self._queue.state.root)
         author = self._peer.address
@@ -362,9 +361,8 @@ class _Workspace:
         mirror = self._mirror
         directory = self._checkout.directory
         excluded = list_excluded_paths(self._folder)
-        object_format = infer_object_format(state.base)
         rules = read_workspace_rules(mirror, state.base, self._queue.state.config.check)
-        with open_staging_repository(self._folder, object_format, rules, mirror) as staging:
+        with open_staging_repository(self._folder, rules, mirror) as staging:
             snapshot = take_snapshot(
                 directory, state.commit, mirror, staging, self._confine, excluded
             )
@@ -372,22 +370,29 @@ class _Workspace:
             if snapshot.tree != staging.git.resolve_tree(commit):
                 refuse_copied_content(self._folder, staging.git, state.base, snapshot.tree)
                 repository = find_user_repository(self._queue)
-                references = {self._queue.state.root, commit}
-                references = {name for name in references if mirror.git.resolve_commit(name)}
+                root = self._queue.state.root
+                has_root = root == state.base or mirror.git.resolve_commit(root)
+                references = [commit, root] if has_root else [commit]
                 check_read_only_paths(staging, state.base, snapshot.tree, references, repository)
                 author = self._peer.address
                 commit = staging.git.create_commit(
                     snapshot.tree, [state.base], author, _SAVED_MESSAGE
                 )
-                mirror.fetch_from_staging(staging, commit)
-                mirror.keep_commits(self._task.id, commit)
+                mirror.fetch_from_staging(staging, commit, owner_id=self._task.id)
             messages = read_agent_messages(directory, state.base, mirror, staging, self._confine)
             places = []
             if uses_agent(self._peer, self._task.method) and not self._task.discards_changes:
                 queue = self._queue._replace(state=replace(self._queue.state, clone=state.clone))
                 refs = format_refs(mirror, load_clone(self._peer, queue).top)
                 places = find_stray_work(
-                    directory, commit, mirror, staging, self._confine, excluded, user_refs=refs
+                    directory,
+                    state.base,
+                    commit,
+                    mirror,
+                    staging,
+                    self._confine,
+                    excluded,
+                    user_refs=refs,
                 )
         has_changed = commit != state.commit and not is_by_setup
         self._update(
@@ -407,9 +412,11 @@ class _Workspace:
         if self.state.has_directory:
             self._update(has_directory=False, has_unsaved_work=False)
         self.state = replace(self.state, started_ns=0)
-        git = create_checkout(self._peer, self._queue, self._mirror, commit, self._checkout)
-        # Nothing has run in the new checkout yet.
-        git.run("reset", "--quiet", self._base)
+        has_work = len(set(self._mirror.git.resolve_trees(self._base, commit))) > 1
+        start = commit if has_work else self._base
+        git = create_checkout(self._peer, self._queue, self._mirror, start, self._checkout)
+        if has_work:  # Nothing has run in the new checkout yet.
+            git.run("reset", "--quiet", self._base)
 
     def _move_checkout(self, commit: str) -> bool:
         """Change the files of the existing checkout to a commit's; return False if that fails."""
@@ -428,10 +435,9 @@ class _Workspace:
             return False  # Submodules and LFS files can be expanded only in a new checkout.
         self._update(has_directory=False)
         if not has_same_files:
-            object_format = infer_object_format(commit)
             rules = mirror.read_rules()
             directory = self._checkout.directory
-            with open_staging_repository(self._folder, object_format, rules, mirror) as staging:
+            with open_staging_repository(self._folder, rules, mirror) as staging:
                 try:
                     move_working_directory(
                         directory, state.commit, commit, mirror, staging, self._confine

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 import click
 
@@ -27,6 +28,7 @@ from peer.formatting.tasks import (
     format_claimed_task,
     format_merge,
 )
+from peer.git.user_repository import UserRepository
 from peer.platform.shell import quote_argument
 from peer.tasks.budgets.limits import MAX_BUDGET_DOLLARS
 from peer.tasks.lifecycle.states import is_ready
@@ -40,7 +42,7 @@ from peer.tasks.submission import commands
 from peer.tasks.submission.current_repository import describe_uncommitted_files
 from peer.tasks.transfer.live_output import is_output_current
 from peer.views.models import TaskSummary
-from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.tasks import PLAN
 
 _into_option = click.option(
@@ -148,7 +150,7 @@ def merge_tasks(
     except MergeError as error:
         _print_check_output(error)
         raise
-    tasks = [peer.task(task_id) for task_id in outcome.delivered]
+    tasks = [peer.home.tasks.get(task_id) for task_id in outcome.delivered]
     findings = [
         finding
         for failure in outcome.failures
@@ -228,8 +230,9 @@ def rebase_tasks(invocation: Invocation, id: str, into: str) -> None:
     base = "working tree" if any(row.options.uncommitted for row in rows) else "latest commit"
     queues = [peer.home.merge_queues.get(row.code.queue) for row in rows]
     for repository in sorted({queue.path for queue in queues if not queue.state.partition}):
-        if warning := describe_uncommitted_files(repository):
-            output.print_note(warning)
+        with suppress(SomaError):
+            if warning := describe_uncommitted_files(UserRepository(repository)):
+                output.print_note(warning)
     lines = []
     for task in tasks:
         condition = " once it receives this request" if task.pending_action else ""
