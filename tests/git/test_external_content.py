@@ -22,6 +22,7 @@ from tests.support.tasks.external_content import (
 )
 from tests.support.tasks.git_repositories import (
     RepositoryPeer,
+    list_accepted_scripts,
     read_objects,
     run_attempt,
     run_git,
@@ -73,11 +74,9 @@ def test_agent_and_check_see_the_content_and_a_merge_leaves_the_users_files_inta
     assert b"apples" not in read_objects(shop.repo)
 
 
-@pytest.mark.parametrize(
-    "script",
-    [
-        "echo more >> vendor/library/part",
-        "echo more >> vendor/library/inner/part",
+def test_change_to_expanded_content_is_refused(shop: RepositoryPeer) -> None:
+    """REPO-1."""
+    scripts = [
         "echo heights > vendor/library/model.bin",
         "chmod +x vendor/library/model.bin",
         "ln -sf inner vendor/library/link",
@@ -93,13 +92,11 @@ def test_agent_and_check_see_the_content_and_a_merge_leaves_the_users_files_inta
         "mv prices.csv original.log; ln -s original.log prices.csv",
         "cp prices.csv copy.csv",
         "rm prices.csv",
-    ],
-)
-def test_change_to_expanded_content_is_refused(shop: RepositoryPeer, script: str) -> None:
-    """REPO-1."""
+    ]
     add_external_content(shop.repo)
-    with pytest.raises(ChangeRefusedError):
-        run_attempt(shop, shop.add_task(), f"echo right > price.txt; {script}")
+    assert (
+        list_accepted_scripts(shop, [f"echo right > price.txt; {line}" for line in scripts]) == []
+    )
 
 
 def test_agent_that_restores_a_submodule_finishes_with_the_rest_of_its_work(

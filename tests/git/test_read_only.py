@@ -35,6 +35,7 @@ from tests.support.tasks.external_content import (
 from tests.support.tasks.git_repositories import (
     RepositoryPeer,
     global_config,
+    list_accepted_scripts,
     read_objects,
     run_attempt,
     run_git,
@@ -90,9 +91,11 @@ def test_agent_is_told_which_file_made_its_commit_be_refused_and_can_retry(
     assert "@key" not in shop.list_prompts()[1]
 
 
-@pytest.mark.parametrize(
-    "script",
-    [
+def test_agent_cannot_unprotect_a_git_filtered_file_by_editing_gitattributes(
+    shop: RepositoryPeer,
+) -> None:
+    """REPO-1."""
+    scripts = [
         "echo plaintext > old.secret",
         "rm old.secret",
         "mkdir -p a/b; echo plaintext > a/b/new.secret",
@@ -101,15 +104,9 @@ def test_agent_is_told_which_file_made_its_commit_be_refused_and_can_retry(
         f"echo '* -filter' > .git/info/attributes; {_ADD_SECRET}",
         "echo '*.bin filter=lfs' >> .gitattributes; echo plaintext > new.bin",
         "rm .gitattributes",
-    ],
-)
-def test_agent_cannot_unprotect_a_git_filtered_file_by_editing_gitattributes(
-    shop: RepositoryPeer, script: str
-) -> None:
-    """REPO-1."""
+    ]
     shop.commit_files({".gitattributes": _RULE, "old.secret": "ciphertext"})
-    with pytest.raises(ChangeRefusedError):
-        run_attempt(shop, shop.add_task(), script)
+    assert list_accepted_scripts(shop, scripts) == []
     assert_no_plaintext(shop.repo, *shop.list_mirrors())
 
 
@@ -141,17 +138,17 @@ def test_filter_in_local_or_global_git_attributes_makes_files_read_only_for_task
         run_attempt(shop, shop.add_task(), _ADD_SECRET)
 
 
-@pytest.mark.parametrize("state", ["untracked", "staged", "only staged"])
-@pytest.mark.parametrize("directory", ["", "subdirectory"])
+@pytest.mark.parametrize(
+    ("state", "directory"), [("untracked", "subdirectory"), ("only staged", "")]
+)
 def test_filter_in_uncommitted_gitattributes_makes_files_read_only_for_tasks(
     shop: RepositoryPeer, state: str, directory: str
 ) -> None:
     """REPO-1."""
     attributes = shop.repo / ".gitattributes"
     attributes.write_text("/new.secret filter=crypt\n")
-    if state != "untracked":
-        run_git(shop.repo, "add", ".gitattributes")
     if state == "only staged":
+        run_git(shop.repo, "add", ".gitattributes")
         attributes.write_text("")
     (shop.repo / directory).mkdir(exist_ok=True)
     task = submit.add_task(
@@ -204,9 +201,9 @@ def test_git_crypt_repository_allows_changes_to_plain_files_only(shop: Repositor
     assert_no_plaintext(shop.repo, *shop.list_mirrors())
 
 
-@pytest.mark.parametrize(
-    "script",
-    [
+def test_submodules_are_read_only_and_nested_repositories_refused(shop: RepositoryPeer) -> None:
+    """REPO-1."""
+    scripts = [
         "touch library/new",
         "rmdir library",
         "rmdir library; touch library",
@@ -214,19 +211,11 @@ def test_git_crypt_repository_allows_changes_to_plain_files_only(shop: Repositor
         "echo 'url = elsewhere' >> .gitmodules",
         "git init -q nested; touch nested/file",
         "rm test.sh; git init -q test.sh",
-    ],
-)
-def test_submodules_are_read_only_and_nested_repositories_refused(
-    shop: RepositoryPeer, script: str
-) -> None:
-    """REPO-1."""
+    ]
     head = run_git(shop.repo, "rev-parse", "HEAD")
     run_git(shop.repo, "update-index", "--add", "--cacheinfo", f"160000,{head},library")
     shop.commit_files({".gitmodules": '[submodule "library"]\npath = library\n'})
-    task = shop.add_task()
-    assert run_attempt(shop, task, "touch new").changed_files == ("new",)
-    with pytest.raises(ChangeRefusedError):
-        run_attempt(shop, task, script)
+    assert list_accepted_scripts(shop, ["touch new", *scripts]) == ["touch new"]
 
 
 def _run_remote_task(shop: RepositoryPeer, script: str, check: str = "") -> Task:

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from peer.git.command import Git, GitCrashError
-from peer.git.read_only import ChangeRefusedError
 from peer.tasks.merging.results import fetch_result
 from peer.tasks.workspace.repositories import open_mirror
 from soma_protocol.errors import UsageError
@@ -16,6 +15,7 @@ from tests.support import homes
 from tests.support.tasks.git_repositories import (
     RepositoryPeer,
     global_config,
+    list_accepted_scripts,
     run_attempt,
     run_git,
     run_script,
@@ -43,21 +43,17 @@ def test_task_commit_process_starts_outside_the_workspace_without_workers_enviro
     assert "LD_LIBRARY_PATH" not in environment
 
 
-@pytest.mark.parametrize(
-    "script",
-    [
+def test_ambiguous_gitattributes_file_is_refused(shop: RepositoryPeer) -> None:
+    """REPO-1."""
+    scripts = [
         r"printf '#\000\n*.secret -filter\n' >> .gitattributes",
         r"printf '\357\273\277*.secret -filter\n' > keys/.gitattributes",
         "ln -s ../price.txt keys/.gitattributes",
         "mkdir keys/.gitattributes; touch keys/.gitattributes/file",
         "echo '*.secret -filter' > keys/.GitAttributes",
-    ],
-)
-def test_ambiguous_gitattributes_file_is_refused(shop: RepositoryPeer, script: str) -> None:
-    """REPO-1."""
+    ]
     shop.commit_files({".gitattributes": "*.secret filter=crypt\n", "keys/old.secret": "cipher"})
-    with pytest.raises(ChangeRefusedError):
-        run_attempt(shop, shop.add_task(), script)
+    assert list_accepted_scripts(shop, scripts) == []
 
 
 def test_git_query_that_hangs_raises_instead_of_returning_empty(
@@ -69,17 +65,14 @@ def test_git_query_that_hangs_raises_instead_of_returning_empty(
         Git.isolated(str(shop.repo)).query("hash-object", str(tmp_path / "pipe"))
 
 
-@pytest.mark.parametrize(
-    "script", ["touch my.log", "mkdir my.log; touch my.log/file", "touch logs"]
-)
 def test_task_result_that_would_overwrite_a_git_ignored_file_is_refused(
-    shop: RepositoryPeer, script: str
+    shop: RepositoryPeer,
 ) -> None:
+    scripts = ["touch my.log", "mkdir my.log; touch my.log/file", "touch logs"]
     (shop.repo / "logs").mkdir()
     for name in ("my.log", "logs/old.log"):
         (shop.repo / name).write_text("precious")
-    with pytest.raises(ChangeRefusedError):
-        run_attempt(shop, shop.add_task(), f"rm .gitignore; {script}")
+    assert list_accepted_scripts(shop, [f"rm .gitignore; {script}" for script in scripts]) == []
     result = run_attempt(shop, shop.add_task(), "rm .gitignore; mkdir logs; touch logs/new.log")
     assert result.changed_files == (".gitignore", "logs/new.log")
 

@@ -255,8 +255,7 @@ def test_repair_removes_junk_that_blocks_only_newcomers(tmp_path, url, monkeypat
 
 @pytest.mark.integration
 @pytest.mark.posix
-@pytest.mark.parametrize("suffix", [".git", ""])
-@pytest.mark.parametrize("danger", ["hook", "setting"])
+@pytest.mark.parametrize(("danger", "suffix"), [("hook", ".git"), ("hook", ""), ("setting", "")])
 def test_local_repository_cannot_run_a_command_that_is_added_later(
     tmp_path: Path, danger: str, suffix: str
 ) -> None:

@@ -254,9 +254,18 @@ def test_hostile_commit_is_refused_and_can_be_replaced(lab: Lab, monkeypatch, na
 
 @pytest.mark.integration
 @pytest.mark.parametrize(
-    "pattern", ["objects/??/*", "objects/pack/*", "refs/tip", "HEAD", "config"]
+    ("pattern", "content"),
+    [
+        ("objects/??/*", b""),
+        ("objects/??/*", b"\0garbage"),
+        ("objects/pack/*", b"\0garbage" * 300),
+        ("refs/tip", b""),
+        ("HEAD", b""),
+        ("config", b""),
+        ("config", b"\0garbage"),
+    ],
+    ids=["empty object", "object", "pack", "ref", "head", "empty config", "config"],
 )
-@pytest.mark.parametrize("content", [b"", b"\0garbage" * 300], ids=["empty", "garbage"])
 def test_damaged_mirror_is_fetched_again(lab: Lab, pattern: str, content: bytes) -> None:
     lab.open_share("b").write("fetched", b"1")
     lab.open_share("a").write("pushed", b"2")

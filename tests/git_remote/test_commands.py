@@ -127,6 +127,8 @@ def test_rewind_loses_no_message_and_lifts_no_halt(team: GitTeam, https_server) 
     """GIT-10."""
     earlier = https_server.run_git("rev-parse", DEFAULT_REF).decode().strip()
     team.kay("halt", "scout")
+    assert team.kay("status", "--json").json["peers"] == {"halted": 1}
+    assert team.scout("status", "--json").json["halts"]  # It has not ticked yet.
     team.scout("tick")
     team.kay("send", "scout", "unread")
     https_server.run_git("update-ref", DEFAULT_REF, earlier)
@@ -134,6 +136,8 @@ def test_rewind_loses_no_message_and_lifts_no_halt(team: GitTeam, https_server) 
     team.scout("send", "kay", "still halted", code=6)
     assert list_texts(team.scout) == ["unread"]
     assert https_server.run_git("ls-tree", f"{DEFAULT_REF}:orders")
+    team.kay("resume", "scout")
+    assert not team.scout("status", "--json").json["halts"]
 
 
 @pytest.mark.parametrize("has_mirror", [True, False])
@@ -248,14 +252,6 @@ def test_link_carries_a_message_to_a_cluster_on_git(team: GitTeam, tmp_path: Pat
         team.kay("tick", "--all")
     team.scout("tick")
     assert list_texts(team.scout) == ["from the plant"]
-
-
-def test_status_shows_a_halt_and_its_end_before_the_next_tick(team: GitTeam) -> None:
-    team.kay("halt", "scout")
-    assert team.kay("status", "--json").json["peers"] == {"halted": 1}
-    assert team.scout("status", "--json").json["halts"]
-    team.kay("resume", "scout")
-    assert not team.scout("status", "--json").json["halts"]
 
 
 @pytest.mark.slow

@@ -6,7 +6,8 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple, TypeVar
@@ -16,6 +17,7 @@ import pytest
 from peer.core.config.settings_editor import update_settings
 from peer.core.local_peer import LocalPeer, open_peer
 from peer.core.task_paths import MIRRORS, get_task_dir
+from peer.git.read_only import ChangeRefusedError
 from peer.git.snapshot import Confine, run_unconfined
 from peer.platform.deletion import delete_tree
 from peer.storage.paths import select_identity
@@ -253,6 +255,16 @@ def save_work(shop: RepositoryPeer, task: Task, confine: Confine = run_unconfine
     homes.update_task_code(shop.peer, task, saved=commit)
     mirror = open_mirror(shop.peer, shop.get_queue(task))
     return SavedWork(commit, tuple(mirror.list_changed_files(f"{commit}^", commit)))
+
+
+def list_accepted_scripts(shop: RepositoryPeer, scripts: Sequence[str]) -> list[str]:
+    """Run each script as the agent of a new task, and return those whose result is not refused."""
+    accepted = []
+    for script in scripts:
+        with suppress(ChangeRefusedError):
+            run_attempt(shop, shop.add_task(), script)
+            accepted.append(script)
+    return accepted
 
 
 def run_attempt(shop: RepositoryPeer, task: Task, script: str) -> SavedWork:
