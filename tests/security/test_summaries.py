@@ -7,7 +7,7 @@ attacker holds both keys of the first bridge: `to-eu@lab.eu` and `to-lab@eu`.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
+from functools import lru_cache, partial
 from hashlib import sha256
 from typing import Any
 
@@ -38,7 +38,7 @@ from soma_registry import layout
 from tests.support import homes
 from tests.support.governance.stewards import reset_stewards
 from tests.support.governance.votes import cast_votes, propose_value, veto_proposal
-from tests.support.links import add_bridge, revoke_key
+from tests.support.links import add_bridge, copy_linked_clusters, revoke_key
 from tests.support.network import Network
 
 STRANGER = Signer(b"7" * 32)
@@ -49,15 +49,10 @@ MEMBERS = ("ada", "core")
 class Region:
     """The three clusters, observed by `core@eu`."""
 
-    def __init__(self) -> None:
-        names = ("eu", "lab.eu", "plant.eu")
-        self.networks = [Network(MEMBERS, cluster=name, seed=i) for i, name in enumerate(names)]
-        self.eu, self.lab, self.plant = self.networks
-        for network in (self.lab, self.plant):
-            network.clock = self.eu.clock
-            add_bridge(self.eu, network)
+    def __init__(self, networks: list[Network]) -> None:
+        self.networks = networks
+        self.eu, self.lab, self.plant = networks
         self.observer = self.eu.peers["core"]
-        self.sync()
 
     def sync(self) -> None:
         for _ in range(4):
@@ -114,10 +109,21 @@ class Region:
         return [part.yes for part in tally.clusters]
 
 
+@lru_cache
+def build_template() -> list[Network]:
+    names = ("eu", "lab.eu", "plant.eu")
+    networks = [Network(MEMBERS, cluster=name, seed=i) for i, name in enumerate(names)]
+    for network in networks[1:]:
+        network.clock = networks[0].clock
+        add_bridge(networks[0], network)
+    Region(networks).sync()
+    return networks
+
+
 @pytest.fixture
 def region() -> Iterator[Region]:
     with enable_cache(10_000):
-        yield Region()
+        yield Region(copy_linked_clusters(build_template()))
 
 
 def test_forged_summaries_are_unverified_and_show_no_figures(region: Region) -> None:

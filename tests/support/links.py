@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
+from functools import lru_cache
 from itertools import pairwise
 from typing import Any
 
@@ -31,6 +33,11 @@ def make_linked_clusters(*clusters: str, seed: int = 1, roots: bool = True) -> l
         seed: The seed of the first cluster.
         roots: Whether each roster pins the roots of the neighbouring clusters.
     """
+    return copy_linked_clusters(_build_linked_clusters(clusters, seed, roots))
+
+
+@lru_cache
+def _build_linked_clusters(clusters: tuple[str, ...], seed: int, roots: bool) -> list[Network]:
     networks = []
     for index, cluster in enumerate(clusters):
         network = Network(("ada", "core"), cluster=cluster, seed=seed + index)
@@ -41,6 +48,19 @@ def make_linked_clusters(*clusters: str, seed: int = 1, roots: bool = True) -> l
     for network in networks:
         network.run_rounds(2)
     return networks
+
+
+def copy_linked_clusters(originals: Sequence[Network]) -> list[Network]:
+    """Return independent copies of networks that share a clock, with their bridges linked."""
+    copies = {network.cluster: network.copy() for network in originals}
+    clock = copies[originals[0].cluster].clock
+    for original, network in zip(originals, copies.values(), strict=True):
+        network.clock = network.signing.clock = clock
+        for name, peer in network.peers.items():
+            peer.clock = clock
+            for cluster, identity in original.peers[name].linked.items():
+                peer.linked[cluster] = copies[cluster].peers[identity.name]
+    return list(copies.values())
 
 
 def add_bridge(first: Network, second: Network, prefix: str = "to-", *, roots: bool = True) -> None:

@@ -283,6 +283,7 @@ class Network:
         clone.encryption = self.encryption.copy()
         clone.mailboxes = self.mailboxes.copy()
         clone.roles = self.roles.copy()
+        clone.linked = self.linked.copy()
         clone.holders = self.holders.copy()
         clone.signing = clone._make_signing(self.signing.archive)
         clone.peers = {
