@@ -209,7 +209,7 @@ def test_invalid_charter_draft_is_rejected_naming_the_file(peer: PeerCli) -> Non
     file.write_bytes(b"caf\xe9")
     assert "UTF-8" in peer("charter", "diff", str(file), code=2).stderr
     peer("charter", "diff", "missing.toml", code=2)
-    assert peer("charter", "sign", "--json").json == [], "without FILE it signs pending documents"
+    peer("charter", "sign", code=2)
     peer("charter", "show", "--toml", "--json", code=2)
     file.write_bytes(b"\xef\xbb\xbf" + b'values = ["Honesty."]\r\n')
     assert peer("charter", "diff", str(file), "--json").json["changed"] is True
