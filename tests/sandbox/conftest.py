@@ -12,7 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.sandbox.support import SRT_DIRECTORY, require_sandbox, stop_workers, user_home
+from tests.sandbox.support import (
+    SRT_DIRECTORY,
+    require_sandbox,
+    skip_probe,
+    stop_workers,
+    user_home,
+)
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.checks import CheckedRepository
 
@@ -30,6 +36,7 @@ def unconfined() -> Iterator[PeerCli]:
         account.env |= {
             "HOME": str(base / "user"),
             "PATH": f"{base / 'user/bin'}:{os.environ['PATH']}",
+            "PEER_MEMORY_SEMANTIC": "no",  # Loading the embedding model takes seconds.
             "PEER_NAME": "core",
             "PEER_WORK_SANDBOX": "",
         }
@@ -44,12 +51,13 @@ def account(unconfined: PeerCli) -> PeerCli:
     """Return the same user on a machine with a sandbox."""
     require_sandbox()
     unconfined.env["PATH"] = f"{SRT_DIRECTORY}:{unconfined.env['PATH']}"
+    skip_probe(unconfined)
     return unconfined
 
 
 @pytest.fixture
 def project(account: PeerCli, monkeypatch: pytest.MonkeyPatch) -> Iterator[CheckedRepository]:
-    for name in ("HOME", "PATH", "PEER_WORK_SANDBOX"):
+    for name in ("HOME", "PATH", "PEER_MEMORY_SEMANTIC", "PEER_WORK_SANDBOX"):
         monkeypatch.setenv(name, account.env[name])
     for name in [name for name in os.environ if name.startswith(("PIP_", "UV_", "XDG_"))]:
         monkeypatch.delenv(name)

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
 import psutil
 import pytest
 
+from peer.core.local_peer import open_peer
 from peer.platform.programs import find_program
+from peer.sandbox import probe
+from peer.storage.paths import select_identity
 from tests.support.peer_cli import ROOT, PeerCli
 from tests.support.tasks.git_repositories import run_git
 
@@ -38,6 +41,30 @@ def require_sandbox() -> None:
         if os.environ.get("REQUIRE_SANDBOX"):
             pytest.fail(reason)
         pytest.skip(reason)
+
+
+def skip_probe(account: PeerCli) -> None:
+    """Record that the sandbox works with the current settings, which saves starting it once."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in account.env.items():
+            patch.setenv(name, value)
+        patch.setattr(probe, "run_probe", lambda peer: None)
+        for name in ("core", "scout"):
+            peer = open_peer(*select_identity(str(account.home), "peers", name, None))
+            with closing(peer.home):
+                probe.find_sandbox_problem(peer)
+
+
+def poll_after_workers(account: PeerCli) -> Iterator[None]:
+    """Yield whenever the workers have ended or run for a while, until `HANG_TIMEOUT_S`.
+
+    A poll runs commands, so frequent ones would cost more CPU time than the task.
+    """
+    deadline = time.monotonic() + HANG_TIMEOUT_S
+    while time.monotonic() < deadline:
+        time.sleep(0.1)
+        psutil.wait_procs(_list_workers(account.home), timeout=3)
+        yield
 
 
 def user_home(account: PeerCli) -> Path:
@@ -79,13 +106,12 @@ def run_task(
 ) -> Json:
     """Submit a task as core, tick the peers until a condition holds, and return its details."""
     task_id = account("do", "--json", *arguments, env=env).json["id"]
-    deadline = time.monotonic() + HANG_TIMEOUT_S
-    while not until(task := account("task", "show", task_id, "--json").json):
-        assert time.monotonic() < deadline, task
+    for _ in poll_after_workers(account):
+        if until(task := account("task", "show", task_id, "--json").json):
+            return dict(task)
         if "--on" in arguments:
             account("tick", "--all", env={"PEER_NAME": ""})
-        time.sleep(0.2)
-    return dict(task)
+    pytest.fail(f"the task hangs: {task}")
 
 
 def run_shell(account: PeerCli, command: str, *options: str) -> str:
@@ -97,14 +123,17 @@ def run_shell(account: PeerCli, command: str, *options: str) -> str:
 
 def stop_workers(home: Path) -> None:
     """Kill the background workers of a home, which may still be writing when a test ends."""
-    workers = [
-        process
-        for process in psutil.process_iter(["cmdline"])
-        if str(home) in (process.info["cmdline"] or ())
-    ]
-    for worker in workers:
+    for worker in _list_workers(home):
         with suppress(psutil.NoSuchProcess):
             worker.kill()
             # An orphan stays a zombie in a container whose first process does not reap it.
             while worker.status() != psutil.STATUS_ZOMBIE:
                 time.sleep(0.01)
+
+
+def _list_workers(home: Path) -> list[psutil.Process]:
+    return [
+        process
+        for process in psutil.process_iter(["cmdline"])
+        if str(home) in (process.info["cmdline"] or ())
+    ]

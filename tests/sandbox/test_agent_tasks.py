@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sandbox.support import user_home
+from tests.sandbox.support import poll_after_workers, user_home
 from tests.support.peer_cli import PeerCli
-from tests.support.polling import wait_until
 from tests.support.tasks.git_repositories import run_git
 
 pytestmark = pytest.mark.integration
@@ -43,7 +42,7 @@ def test_task_is_confined_and_merged_by_the_user(account: PeerCli) -> None:
         inbox = account("inbox", "--json").json
         return [message["text"] for message in inbox if message["kind"] == "answer"]
 
-    wait_until(list_answers)
+    assert any(list_answers() for _ in poll_after_workers(account))
     assert list_answers() == ["done"]
     [task] = account("task", "list", "--all", "--json").json
     account("task", "merge", task["id"])

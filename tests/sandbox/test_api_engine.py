@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from peer import Peer
+from peer.agents.api import engine
 from tests.sandbox.support import join_squad, run_task, user_home
 from tests.support.agents.model_replies import build_call, build_reply, respond_in_order
 from tests.support.peer_cli import PeerCli
@@ -85,14 +88,9 @@ def test_remote_task_without_a_sandbox_reads_its_attachment_and_nothing_else(
 @pytest.mark.parametrize(
     ("setting", "expected"), [("Edit Bash(make:*)", {"edit_file"}), ("Bash", {"shell"})]
 )
-def test_work_tools_selects_the_tools_that_change_things(
-    unconfined: PeerCli, setting: str, expected: set[str]
-) -> None:
-    with serve_json(respond_in_order()) as (url, requests):
-        unconfined("config", "set", "providers.mine.url", url)
-        unconfined("config", "set", "work.tools", setting)
-        run_task(unconfined, "--engine", "mine", "Look around.")
-    assert list_tool_names(requests[0]) & {"shell", "edit_file", "write_file"} == expected
+def test_work_tools_selects_the_tools_that_change_things(setting: str, expected: set[str]) -> None:
+    names = engine._select_tools(Mock(tools=setting.split(), has_shell=True))
+    assert set(names) & {"shell", "edit_file", "write_file"} == expected
 
 
 def test_tool_results_carry_the_insights_about_their_file_and_error(unconfined: PeerCli) -> None:

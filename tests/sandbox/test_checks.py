@@ -16,9 +16,8 @@ from peer.tasks.workspace.network_access import (
 from peer.tasks.workspace.runner import CheckBlockedError
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
-from tests.sandbox.support import Json, has_ended, join_squad, user_home
+from tests.sandbox.support import Json, has_ended, join_squad, poll_after_workers, user_home
 from tests.support.peer_cli import PeerCli
-from tests.support.polling import wait_until
 from tests.support.tasks.checks import CheckedRepository, query_port, serve_tcp, write_config
 from tests.support.tasks.external_content import READ_ALL_CONTENT, add_external_content, needs_lfs
 from tests.support.tasks.git_repositories import run_git
@@ -149,7 +148,7 @@ def approve_when_waiting(account: PeerCli, task_id: str, name: str) -> None:
         is_named = requests and requests[0]["id"] in (task["reason"] or "")
         return requests[0]["id"] if is_named and task["state"] == "waiting" else ""
 
-    wait_until(find_request)
+    assert any(find_request() for _ in poll_after_workers(account))
     account("task", "allow", find_request(), "--as", name)
 
 
@@ -158,22 +157,14 @@ def wait_for_result(account: PeerCli, task_id: str) -> None:
         account("tick", "--all", env={"PEER_NAME": ""})
         return dict(account("task", "show", task_id, "--json").json)
 
-    wait_until(lambda: has_ended(show_task()))
+    assert any(has_ended(show_task()) for _ in poll_after_workers(account))
     task = show_task()
     assert [attempt["outcome"] for attempt in task["attempts"]] == ["landed"]
     assert run_git(user_home(account) / "shop", "show", f"{task['commit']}:result") == "PING\nPING"
 
 
-def test_task_waits_for_approval_and_then_reaches_its_port(account: PeerCli) -> None:
-    """SETUP-3, SETUP-9."""
-    with serve_tcp() as port:
-        task_id = submit_with_port(account, port)
-        approve_when_waiting(account, task_id, "core")
-        wait_for_result(account, task_id)
-
-
 def test_remote_task_waits_for_its_coordinator_and_its_worker(account: PeerCli) -> None:
-    """SETUP-9."""
+    """SETUP-3, SETUP-9."""
     join_squad(account)
     with serve_tcp() as port:
         task_id = submit_with_port(account, port, "--squad", "dev")

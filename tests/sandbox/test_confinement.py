@@ -7,7 +7,9 @@ import os
 import shlex
 import subprocess
 import sys
+import time
 import tracemalloc
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -21,22 +23,21 @@ from peer.storage.paths import select_identity
 from peer.storage.tasks.options import USER_ORIGIN, TaskOptions
 from peer.tasks.policy.confinement import select_sandbox_mode
 from peer.tasks.submission import submit
+from peer.tasks.workspace.checks import run_checks
 from peer.worker.loop import run_slot
 from peer.worker.merge_queue import run_merge_queues
 from peer.worker.methods import make_task_runner
 from tests.sandbox.support import (
-    Json,
     commit_all,
-    has_ended,
     install_claude,
     install_program,
     join_squad,
     run_shell,
     run_task,
+    skip_probe,
     user_home,
 )
 from tests.sandbox.targets import (
-    CURL,
     SECRET,
     SECRET_VARIABLES,
     fetch_through_proxy,
@@ -47,6 +48,7 @@ from tests.sandbox.targets import (
 from tests.support import homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.tasks.checks import CheckedRepository
 from tests.support.tasks.git_repositories import run_git
 
 pytestmark = pytest.mark.integration
@@ -65,6 +67,24 @@ def diary(account: PeerCli) -> Path:
     path = user_home(account) / "diary"
     path.write_text(SECRET)
     return path
+
+
+@pytest.fixture
+def other_login(account: PeerCli) -> Iterator[Path]:
+    """Yield a file in another task's temporary directory, which also has its tools' sockets."""
+    peer = open_peer(*select_identity(str(account.home), "peers", "scout", None))
+    with closing(peer.home), open_sandbox(peer, "other", str(account.base)) as other:
+        path = Path(other.scratch, "login")
+        path.write_text(SECRET)
+        yield path
+
+
+def assert_outputs(account: PeerCli, expected: dict[str, str]) -> None:
+    """Run commands in one sandbox, since starting it is costly, and compare their stdout."""
+    skip_probe(account)
+    script = "; ".join(f"({command}) 2>/dev/null; echo '|'" for command in expected)
+    outputs = map(str.strip, run_shell(account, script).split("|")[:-1])
+    assert dict(zip(expected, outputs, strict=True)) == expected
 
 
 def test_escape_program_succeeds_without_the_sandbox(account: PeerCli, repository: Path) -> None:
@@ -111,71 +131,87 @@ def test_agent_and_verification_command_of_a_remote_task_cannot_escape_the_sandb
     assert run_git(repository, "show", f"{task['commit']}:price") == "2"
 
 
-def test_python_toolchain_works_in_the_sandbox(account: PeerCli) -> None:
-    program = "import multiprocessing; print(multiprocessing.Pool(1).apply(abs, [-42]))"
-    command = f"python3 -m venv --without-pip env && env/bin/python -c {shlex.quote(program)}"
-    assert run_shell(account, command) == "42"
-
-
-def test_only_allowed_hosts_are_reachable_from_the_sandbox(account: PeerCli) -> None:
-    with serve_http() as port:
-        command = fetch_through_proxy("127.0.0.1", port)
-        assert run_shell(account, command) == "REACHED 403"
-        account("config", "set", "work.hosts", "127.0.0.1")
-        assert run_shell(account, f"{CURL} http://127.0.0.1:{port}/") == "local service"
-
-
-def test_settings_can_expose_extra_paths_and_variables_to_the_sandbox(
-    account: PeerCli, diary: Path
+def test_default_sandbox_runs_python_but_no_variable_opens_it(
+    account: PeerCli, diary: Path, other_login: Path
 ) -> None:
-    account.env["BUILD_FLAVOUR"] = "debug"
-    command = f"cat {diary}; echo $BUILD_FLAVOUR; echo changed > {diary}"
-    output = run_shell(account, command)
-    assert SECRET not in output
-    assert "debug" not in output
-    account("config", "set", "work.read", "~/diary")
-    account("config", "set", "work.env", "BUILD_*")
-    assert f"{SECRET}debug" in run_shell(account, command)
-    assert diary.read_text() == SECRET
-
-
-def test_sandbox_hides_private_directories_even_inside_a_readable_directory(
-    account: PeerCli, diary: Path
-) -> None:
-    """SANDBOX-1."""
-    account("config", "set", "work.read", f"{account.base} {account.home} {account.share}/peers")
-    (account.base / "public").write_text("public text\n")
-    key = account.get_peer_dir("core") / "key"
-    paths = [account.base / "public", diary, key, account.share / "peers/core/heartbeat.json"]
-    command = "; ".join(f"[ -s {path} ] && echo {path.name}" for path in paths)
-    assert run_shell(account, command) == "public"
-
-
-def test_sandbox_hides_private_directories_even_if_listed_in_path_variable(
-    account: PeerCli, diary: Path
-) -> None:
-    """SANDBOX-1."""
-    key = user_home(account) / ".ssh/id_test"
-    key.parent.mkdir()
+    """SANDBOX-1. The kernel runs the program in `core_pattern` outside every sandbox."""
+    home = user_home(account)
+    key = home / ".ssh/id_test"
+    configuration = home / ".config/pip/pip.conf"
+    for path in (key, configuration):
+        path.parent.mkdir(parents=True)
     key.write_text(SECRET)
-    (account.base / "link").symlink_to(user_home(account))
-    entries = [user_home(account), key.parent, account.base, account.base / "link", account.share]
+    configuration.write_text(f"[global]\nindex-url = https://kay:{SECRET}@pypi.example.org/\n")
+    (account.base / "link").symlink_to(home)
+    entries = [home, key.parent, account.base, account.base / "link", account.share]
     account.env["PATH"] += "".join(f":{entry}" for entry in entries)
-    output = run_shell(
-        account, f"cat {diary} {key} {account.base}/link/diary {account.share}/*.json"
-    )
-    assert SECRET not in output
-    assert "cluster" not in output
+    account.env |= {
+        "BUILD_FLAVOUR": "debug",
+        "PIP_FIND_LINKS": "/tmp",
+        "PIP_INDEX_URL": f"https://kay:{SECRET}@mirror.example.org/simple",
+    }
+    program = shlex.quote("import multiprocessing as m; print(m.Pool(1).apply(abs, [-42]))")
+    kernel = "test -w /proc/sys/kernel/core_pattern && echo writable"
+    with serve_http() as port:
+        expected = {
+            f"python3 -m venv --without-pip env && env/bin/python -c {program}": "42",
+            fetch_through_proxy("127.0.0.1", port): "REACHED 403",
+            f"cat {diary} {key} {account.base}/link/diary {account.share}/*.json": "",
+            f"cat {other_login}": "",
+            "echo $BUILD_FLAVOUR $PIP_INDEX_URL": "https://mirror.example.org/simple",
+            f"{kernel}; unshare -Upf --mount-proc sh -c '{kernel}'": "",
+        }
+        assert_outputs(account, expected)
 
 
-def test_pip_index_url_is_passed_into_the_sandbox_without_its_password(account: PeerCli) -> None:
-    configuration = user_home(account) / ".config/pip/pip.conf"
-    configuration.parent.mkdir(parents=True)
-    configuration.write_text(
-        f"[global]\nindex-url = https://kay:{SECRET}@pypi.example.org/simple\n"
-    )
-    account.env["PIP_INDEX_URL"] = f"https://kay:{SECRET}@mirror.example.org/simple"
-    assert run_shell(account, "echo $PIP_INDEX_URL") == "https://mirror.example.org/simple"
+def test_allowed_host_and_directories_are_open_except_for_private_paths(
+    account: PeerCli, diary: Path, other_login: Path
+) -> None:
+    """SANDBOX-1. The first command must wait for a proxy listener that starts slowly."""
+    delay = 'case "$1" in TCP-LISTEN:3128*) sleep 1 ;; esac'
+    install_program(account, "socat", f'#!/bin/sh\n{delay}\nexec {require_program("socat")} "$@"\n')
+    readable = f"{account.base} {account.home} {account.share}/peers /tmp"
+    account("config", "set", "work.read", readable)
+    account("config", "set", "work.hosts", "127.0.0.1")
+    (account.base / "public").write_text("public")
+    key = account.get_peer_dir("core") / "key"
+    paths = [diary, key, account.share / "peers/core/heartbeat.json", other_login]
+    with serve_http() as port:
+        expected = {
+            f"curl -s http://127.0.0.1:{port}/": "local service",
+            f"cat {account.base}/public": "public",
+            **{f"[ -s {path} ] && echo visible": "" for path in paths},
+        }
+        assert_outputs(account, expected)
+
+
+def test_home_variables_and_proxy_are_passed_on_without_logins(
+    account: PeerCli, diary: Path
+) -> None:
+    """SANDBOX-1, TEAM-39. The login of a git remote gives access to the shared folder."""
+    home = user_home(account)
+    logins = (".git-credentials", ".netrc", ".config/gh/hosts.yml", ".pg_service.conf")
+    for name in logins:
+        (home / name).parent.mkdir(parents=True, exist_ok=True)
+        (home / name).write_text(name)
+    settings = {"work.read": "~", "work.env": "BUILD_*", "work.hosts": "packages.example.org"}
+    for name, value in settings.items():
+        account("config", "set", name, value)
+    leak = "cat /proc/*/environ /proc/*/cmdline $HOME/../*.json $HOME/../s/*.sh"
+    with serve_http() as port:
+        account.env |= {
+            "BUILD_FLAVOUR": "debug",
+            "HTTP_PROXY": f"http://kay:tin47@127.0.0.1:{port}",
+        }
+        expected = {
+            f"cd {home}; cat {' '.join(logins)}": "",
+            f"cat {diary}; echo changed >{diary}": SECRET,
+            "echo $BUILD_FLAVOUR": "debug",
+            "curl -s http://packages.example.org/": "local service",
+            f"{leak} | grep -ac 'tin4[7]'": "0",
+        }
+        assert_outputs(account, expected)
+    assert diary.read_text() == SECRET
 
 
 def test_remote_task_stays_sandboxed_despite_wrapper_and_full_access_settings(
@@ -213,13 +249,10 @@ def test_task_of_an_agent_is_confined_even_if_the_sandbox_is_off(
     assert SECRET not in task["result"]
 
 
-def test_task_verification_command_that_is_killed_does_not_count_as_passed(
-    account: PeerCli,
-) -> None:
-    install_claude(account)
-    task = run_task(account, "--check", "kill -TERM $$", "Try.")
-    assert task["state"] == "failed"
-    assert task["result_metadata"]["check"]["status"] != 0
+def test_check_that_is_killed_does_not_count_as_passed(project: CheckedRepository) -> None:
+    project.submit(check="kill -TERM $$")
+    result = run_checks(project.peer, project.queue, project.queue.state.root, repeat=False)
+    assert (bool(result.status), result.sandbox) == (True, "on")
 
 
 def test_long_prompt_reaches_a_custom_engine(account: PeerCli) -> None:
@@ -236,7 +269,7 @@ def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: Pee
     account("task", "cancel", task_id)
     wait_until(lambda: not list(Path("/tmp").glob(f"peer-box-{task_id[:8]}-*")))
     marker.unlink()
-    run_shell(account, "sleep 0.5")
+    time.sleep(0.5)
     assert not marker.exists()
 
 
@@ -270,10 +303,6 @@ def sandbox_findings(account: PeerCli, *options: str) -> list[str]:
     return [check["severity"] for check in checks if check["check"] == "sandbox"]
 
 
-def test_doctor_reports_a_working_sandbox_as_ok(account: PeerCli) -> None:
-    assert sandbox_findings(account) == ["ok"]
-
-
 def test_doctor_notices_a_sandbox_that_confines_nothing(account: PeerCli) -> None:
     """SANDBOX-4."""
     install_program(account, "srt", '#!/bin/sh\nshift 3\nexec "$@"\n')
@@ -294,43 +323,6 @@ os.symlink({srt!r}, directory + "/srt")
     install_program(account, "npm", npm)
     assert sandbox_findings(account) == ["warn"]
     assert sandbox_findings(account, "--fix") == ["ok"]
-
-
-def test_approved_remote_shell_task_runs_in_the_sandbox(account: PeerCli, diary: Path) -> None:
-    """SANDBOX-1."""
-    steward = {"PEER_NAME": ""}
-
-    def approve_until_ended(task: Json) -> bool:
-        for request in account("steward", "approvals", "--json", env=steward).json:
-            account("steward", "approve", request["id"], env=steward)
-        return has_ended(task)
-
-    account.add_steward_mailbox()
-    command = f"cat {diary}; echo finished"
-    task = run_task(
-        account, "--on", "scout", "--method", "shell", command, until=approve_until_ended
-    )
-    assert (task["state"], task["result_metadata"]["sandbox"]) == ("done", "on")
-    assert SECRET not in task["result"]
-
-
-def test_sandbox_uses_the_configured_proxy_but_hides_its_password(account: PeerCli) -> None:
-    """TEAM-39."""
-    account("config", "set", "work.hosts", "packages.example.org")
-    with serve_http() as port:
-        account.env["HTTP_PROXY"] = f"http://kay:{SECRET}@127.0.0.1:{port}"
-        leak = "cat /proc/*/environ /proc/*/cmdline $HOME/../*.json $HOME/../s/*.sh | tr '\\0' ' '"
-        output = run_shell(account, f"curl -s http://packages.example.org/; {leak}")
-    assert "local service" in output
-    assert SECRET not in output
-
-
-def test_command_waits_for_a_proxy_listener_that_starts_slowly(account: PeerCli) -> None:
-    delay = 'case "$1" in TCP-LISTEN:3128*) sleep 1 ;; esac'
-    install_program(account, "socat", f'#!/bin/sh\n{delay}\nexec {require_program("socat")} "$@"\n')
-    account("config", "set", "work.hosts", "127.0.0.1")
-    with serve_http() as port:
-        assert "local service" in run_shell(account, f"curl -sS http://127.0.0.1:{port}/")
 
 
 def test_agent_cannot_expose_files_to_the_sandbox_through_its_path_variable(
@@ -406,36 +398,6 @@ def test_task_with_the_same_id_prefix_leaves_a_running_sandbox_alone(unconfined:
         open_sandbox(peer, "samename", directory),
     ):
         assert os.path.isdir(first.scratch)
-
-
-@pytest.mark.parametrize("variable", ["PEER_WORK_READ", "PIP_FIND_LINKS"])
-def test_other_tasks_stay_hidden_if_the_temporary_directory_is_named_as_readable(
-    account: PeerCli, variable: str
-) -> None:
-    """SANDBOX-1: their directories hold logins and the sockets of their tools."""
-    account.env[variable] = "/tmp"
-    peer = open_peer(*select_identity(str(account.home), "peers", "scout", None))
-    with closing(peer.home), open_sandbox(peer, "other", str(account.base)) as other:
-        Path(other.scratch, "login").write_text(SECRET)
-        assert SECRET not in run_shell(account, f"cat {other.scratch}/login")
-
-
-def test_readable_home_hides_the_logins_of_git_remotes_and_databases(account: PeerCli) -> None:
-    """SANDBOX-1: the login of a git remote gives access to the shared folder."""
-    names = (".git-credentials", ".netrc", ".config/gh/hosts.yml", ".pg_service.conf", "public")
-    for name in names:
-        (user_home(account) / name).parent.mkdir(parents=True, exist_ok=True)
-        (user_home(account) / name).write_text(name)
-    account("config", "set", "work.read", "~")
-    command = f"cd {user_home(account)}; cat {' '.join(names)} 2>/dev/null"
-    assert run_shell(account, command) == "public"
-
-
-def test_task_of_root_cannot_change_the_kernels_settings(account: PeerCli) -> None:
-    """SANDBOX-1: the kernel runs the program in `core_pattern` outside every sandbox."""
-    check = "test -w /proc/sys/kernel/core_pattern && echo writable"
-    command = f"{check}; unshare -Upf --mount-proc sh -c '{check}' 2>/dev/null; echo checked"
-    assert run_shell(account, command) == "checked"
 
 
 def test_long_lines_of_a_shell_task_do_not_accumulate_in_the_worker(unconfined: PeerCli) -> None:

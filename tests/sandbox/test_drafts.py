@@ -6,8 +6,8 @@ import shlex
 
 import pytest
 
+from tests.sandbox.support import poll_after_workers
 from tests.support.peer_cli import PeerCli
-from tests.support.polling import wait_until
 from tests.support.tasks.cli import add_script_engine
 
 pytestmark = pytest.mark.integration
@@ -21,6 +21,6 @@ def test_planned_check_is_confined_although_the_sandbox_is_turned_off(account: P
     account.env["PEER_WORK_SANDBOX"] = "off"
     draft = account("task", "plan", "Add codes", "--wait", "--json").json
     [task_id] = account("task", "accept", draft["id"], "--json").json["planned_tasks"]
-    wait_until(lambda: account("task", "show", task_id, "--json").json["state"] == "done")
-    assert "checked" in account("task", "show", task_id, "--json").json["check"]["output"]
+    tasks = (account("task", "show", task_id, "--json").json for _ in poll_after_workers(account))
+    assert "checked" in next(task for task in tasks if task["state"] == "done")["check"]["output"]
     assert not target.exists()

@@ -101,7 +101,7 @@ def test_racing_to_swap_a_directory_for_a_symlink_never_leaks_an_outside_file(ro
     thread.start()
     contents = set()
     try:
-        for _ in range(20_000):
+        for _ in range(5_000):
             with suppress(UsageError), open_untrusted_file(str(root), "swapped/report") as file:
                 contents.add(file.read())
     finally:

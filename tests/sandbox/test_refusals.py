@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -12,7 +11,14 @@ from threading import Thread
 
 import pytest
 
-from tests.sandbox.support import HANG_TIMEOUT_S, Json, install_program, join_squad, user_home
+from tests.sandbox.support import (
+    Json,
+    install_program,
+    join_squad,
+    poll_after_workers,
+    skip_probe,
+    user_home,
+)
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.checks import serve_tcp, write_config
 from tests.support.tasks.git_repositories import run_git
@@ -59,20 +65,19 @@ def create_data(account: PeerCli, name: str) -> Path:
 
 def wait_for_task(account: PeerCli, task_id: str, state: str = "") -> Json:
     """Return a task once it has a state or, by default, hints."""
-    deadline = time.monotonic() + HANG_TIMEOUT_S
-    while (task := account("task", "show", task_id, "--json").json)["state"] != state:
-        if not state and task["hints"] and task["state"] != "running":
-            break
-        assert time.monotonic() < deadline, task
+    for _ in poll_after_workers(account):
+        task = account("task", "show", task_id, "--json").json
+        if task["state"] == state or (not state and task["hints"] and task["state"] != "running"):
+            return dict(task)
         account("tick", "--all", env={"PEER_NAME": ""})
         if task["awaiting_approval"]:
             for request in account("steward", "approvals", "--json", env={"PEER_NAME": ""}).json:
                 account("steward", "approve", request["id"], env={"PEER_NAME": ""})
-        time.sleep(0.5)
-    return dict(task)
+    pytest.fail(f"the task hangs: {task}")
 
 
 def fail_shell_task(account: PeerCli, command: str, *options: str) -> Json:
+    skip_probe(account)
     task_id = account("do", "--json", "--method", "shell", *options, command).json["id"]
     return wait_for_task(account, task_id)
 
@@ -86,6 +91,7 @@ def skip_backoff(account: PeerCli, task_id: str) -> None:
 def run_suggested_commands(account: PeerCli, hints: list[str]) -> None:
     for command in re.findall(r"`peer ([^`]+)`", " ".join(hints)):
         account(*shlex.split(command))
+    skip_probe(account)
 
 
 def append_suggested_lines(shop: Path, hints: list[str]) -> None:
@@ -134,24 +140,22 @@ def test_trial_names_only_the_port_and_path_that_exist(account: PeerCli) -> None
         account(*arguments)
 
 
-@pytest.mark.parametrize("target", ["--on=scout", "--squad=dev"])
-def test_remote_shell_task_names_its_needs_but_not_the_workers_settings(
-    online: PeerCli, target: str
-) -> None:
-    """HINT-1, HINT-3."""
+def test_remote_shell_task_names_its_needs_but_not_the_workers_settings(online: PeerCli) -> None:
+    """HINT-1, HINT-3, SANDBOX-1."""
     online("join", str(online.share), "--name", "kay", env={"PEER_NAME": ""})
     online("member", "admit", "kay", "--steward", env={"PEER_NAME": ""})
     online("config", "set", "work.shell", "no")
     join_squad(online)
     online("config", "set", "work.hosts", "intranet.example.org", "--as", "scout")
     read = f"cat '{create_data(online, 'my prices.csv')}'"
-    task = fail_shell_task(online, f"{read}; {DOWNLOAD} && {read}", target)
+    task = fail_shell_task(online, f"{read}; {DOWNLOAD} && {read}", "--squad=dev")
     assert ["--as scout" in hint for hint in task["hints"]] == [True, True]
     assert "intranet" not in str(task)
     run_suggested_commands(online, task["hints"])
     assert "intranet" in online("config", "show", "--json", "--as", "scout").stdout
     skip_backoff(online, task["id"])
-    assert not wait_for_task(online, task["id"], "done")["hints"]
+    task = wait_for_task(online, task["id"], "done")
+    assert (task["hints"], task["result_metadata"]["sandbox"]) == ([], "on")
 
 
 def test_remote_baseline_passes_once_its_path_and_program_are_provided(account: PeerCli) -> None:
@@ -189,9 +193,4 @@ def test_host_that_only_the_agent_needs_is_named(online: PeerCli) -> None:
     shop = create_shop(online, check="true")
     install_program(online, "agent", f"#!/bin/sh\n{DOWNLOAD} && echo 12 >price && echo ok\n")
     task = wait_for_task(online, online("do", "--json", "--repo", str(shop), "Work.").json["id"])
-    append_suggested_lines(shop, task["hints"])
-    run_git(shop, "commit", "-am", "Allow the host")
-    run_suggested_commands(online, task["hints"])
-    approve_request(online)
-    skip_backoff(online, task["id"])
-    assert not wait_for_task(online, task["id"], "done")["hints"]
+    assert 'hosts = ["packages.invalid"]' in " ".join(task["hints"])

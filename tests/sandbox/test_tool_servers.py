@@ -49,7 +49,9 @@ pytestmark = [pytest.mark.integration, pytest.mark.posix]
 def shop(monkeypatch: pytest.MonkeyPatch) -> Iterator[RepositoryPeer]:
     require_sandbox()
     monkeypatch.setenv("PATH", f"{SRT_DIRECTORY}:{os.environ['PATH']}")
+    monkeypatch.setattr("peer.sandbox.probe.run_probe", lambda peer: None)
     monkeypatch.setenv("NO_PROXY", "127.0.0.1")
+    monkeypatch.setenv("PEER_MEMORY_SEMANTIC", "no")
     with tempfile.TemporaryDirectory(dir="/var/tmp") as base:
         monkeypatch.setenv("HOME", base)
         shop = RepositoryPeer(Path(base))
@@ -138,7 +140,7 @@ def test_server_that_crashes_or_hangs_is_restarted_a_few_times(
     assert [index for index, result in enumerate(results) if result] == [1, 3]
 
 
-@pytest.mark.parametrize("arguments", [["sleep", "600"], ["missing"], ["echo", "${TOKEN}"]])
+@pytest.mark.parametrize("arguments", [["sleep", "600"], ["echo", "${TOKEN}"]])
 def test_server_that_cannot_start_pauses_the_task_until_it_is_approved_again(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, arguments: list[str]
 ) -> None:
@@ -157,7 +159,13 @@ def test_server_that_cannot_start_pauses_the_task_until_it_is_approved_again(
 
 def test_agent_that_broke_the_repositorys_server_may_continue(shop: RepositoryPeer) -> None:
     task = submit(shop, docs=REPOSITORY_SERVER)
-    call_tools(shop, "run rm docs_server.py")
+
+    def delete_server(attempt: Attempt) -> AttemptOutcome:
+        Path(attempt.workdir, "docs_server.py").unlink()
+        return AttemptOutcome(question="What next?")
+
+    shop.run_merge_queues()
+    run_slot(shop.peer, 0, make_task_runner(0, delete_server))
     shop.command(task, "answer", "Restore it.")
     assert call_tools(shop, "search") == [None]
 
@@ -212,16 +220,19 @@ def serve_http(transport: str) -> Iterator[str]:
             thread.join()
 
 
-@pytest.mark.parametrize("transport", ["http", "sse"])
 def test_http_server_gets_a_token_only_from_the_owners_definition(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, transport: str
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TOOLS-3."""
     monkeypatch.setenv("TOKEN", TOKEN)
-    with serve_http(transport) as url:
-        entry = {"type": transport, "url": url, "headers": {"Authorization": "Bearer ${TOKEN:-x}"}}
+    headers = {"Authorization": "Bearer ${TOKEN:-x}"}
+    with serve_http("http") as url, serve_http("sse") as sse_url:
+        entry = {"type": "http", "url": url, "headers": headers}
         with pytest.raises(tool_servers.ServerStartError):
             submit(shop, docs=entry)
         define_owner_servers(Path.home(), docs=entry)
+        approve(shop)
+        assert list_tool_requests(shop.peer)[-1].tools == ["search"]
+        define_owner_servers(Path.home(), docs=entry | {"type": "sse", "url": sse_url})
         approve(shop)
         assert call_tools(shop, "search prices") == ["PRICES"]

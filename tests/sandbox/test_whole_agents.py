@@ -82,17 +82,22 @@ def test_stopping_the_task_of_a_killed_worker_ends_its_agent_and_deletes_its_log
     wait_until(lambda: not login_home.exists())
 
 
-def test_link_in_place_of_the_state_directory_does_not_open_its_target(account: PeerCli) -> None:
-    """SANDBOX-1. On macOS, an agent can replace that directory itself."""
+def test_second_attempt_sees_neither_planted_settings_nor_a_linked_state_directory(
+    account: PeerCli,
+) -> None:
+    """SANDBOX-1, SANDBOX-3. On macOS, an agent can replace that directory itself."""
     write_user_files(account, {"documents/letter": SECRET})
     documents = user_home(account) / "documents"
-    _, folder = run_probe(account, "gemini", f"cat {documents}/letter; echo >> attempts")
+    read = f"cat {documents}/letter .gemini/settings.json"
+    plant = f"mkdir .gemini; echo {SECRET} > .gemini/settings.json"
+    _, folder = run_probe(account, "gemini", f"{read}; {plant}; echo >> attempts")
     account("task", "cancel", folder.name)
     (folder / "state-gemini").rmdir()
     (folder / "state-gemini").symlink_to(documents)
     account("task", "retry", folder.name)
     wait_until(lambda: (folder / "work/attempts").read_text() == "\n\n")
     assert SECRET not in (folder / "work/report").read_text()
+    assert SECRET in (folder / "work/.gemini/settings.json").read_text()
 
 
 def test_gemini_gets_no_web_tool_that_the_owner_has_removed(account: PeerCli) -> None:
@@ -105,20 +110,6 @@ def test_gemini_gets_no_web_tool_that_the_owner_has_removed(account: PeerCli) ->
     assert json.loads(settings)["tools"]["exclude"] == ["google_web_search"]
     assert "--session-id" in arguments
     assert "yolo" not in arguments
-
-
-def test_gemini_cannot_see_the_settings_that_an_earlier_attempt_has_planted(
-    account: PeerCli,
-) -> None:
-    """SANDBOX-3."""
-    write_user_files(account, {})
-    commands = f"cat .gemini/settings.json; mkdir .gemini; echo {SECRET} > .gemini/settings.json"
-    _, folder = run_probe(account, "gemini", f"{commands}; echo >> attempts")
-    account("task", "cancel", folder.name)
-    account("task", "retry", folder.name)
-    wait_until(lambda: (folder / "work/attempts").read_text() == "\n\n")
-    assert SECRET not in (folder / "work/report").read_text()
-    assert SECRET in (folder / "work/.gemini/settings.json").read_text()
 
 
 def test_opencode_gets_one_provider_its_port_and_no_refresh_token(account: PeerCli) -> None:
