@@ -69,7 +69,7 @@ def test_sample_network_is_identical_across_time_zones_and_hash_seeds(
 ) -> None:
     variables = {"PYTHONHASHSEED": "4242", "TZ": "Asia/Kolkata", "LC_ALL": "C"}
     command = ("-m", "tests.support.sample.generate", "other")
-    run_python(*command, cwd=tmp_path, PYTHONPATH=str(root), **variables)
+    run_python(*command, cwd=tmp_path, code=0, PYTHONPATH=str(root), **variables)
     assert read_all_files(tmp_path / "other") == read_all_files(fresh)
 
 

@@ -330,7 +330,7 @@ def test_malformed_or_oversized_cross_cluster_messages_do_not_block_valid_ones()
     pages: list[dict[str, Any]] = [{}, {"signed": []}, {"signed": {"type": "soma/receipt/1"}}]
     for to, page in product(("core", "to-eu"), pages):
         lab.send("ada", to, Relay(page=page))
-        lab.send("ada", to, Relay(mail=page, card=page))  # type: ignore[arg-type]
+        lab.send("ada", to, Relay(mail=page, card=page))
     lab.send("ada", "core@eu", "x" * 44_000)
     with pytest.raises(UsageError, match="limit between clusters"):
         lab.send("ada", "core@eu", "x" * 46_000)
