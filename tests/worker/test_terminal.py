@@ -73,11 +73,11 @@ def test_attach_opens_the_running_session_and_the_task_continues_after_it(cli: P
         terminal.resize(90, 30)
 
         def has_new_size() -> bool:
-            enter(terminal, "size")
+            terminal.press("size", "Enter")  # The banner has scrolled away.
             return "90 columns" in terminal.read_screen()
 
         terminal.wait_until(has_new_size, "the new size")
-        enter(terminal, "quit")
+        terminal.press("quit", "Enter")
         assert wait_for_exit(terminal) == 0
     shown = task.wait_for_state("done")
     assert (shown["result"], shown["failed_attempts"], len(shown["attempts"])) == ("resumed", 0, 1)
