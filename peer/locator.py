@@ -194,10 +194,7 @@ class Locator:
         if name or self.network:
             return "create one with `peer join DIR --name NAME`"
         if paths.list_identities(self.home, "stewards", errors=[]):
-            return (
-                "this home has only a steward's key: list documents to sign with `peer charter"
-                " pending`, or add a peer with `peer join DIR --name NAME`"
-            )
+            return "this home has only a steward's key: add a peer with `peer join DIR --name NAME`"
         return "run `peer setup`, or the command that `peer member invite` printed elsewhere"
 
     def _filter_steward_peers(self, candidates: Identities) -> Identities:
