@@ -63,4 +63,19 @@ DROP TABLE mentoring;
 UPDATE item SET understood = 0 WHERE kind IN ('certificate', 'mentoring');
 """
 
-MIGRATIONS: tuple[str, ...] = (_ADD_TURNS, _SIMPLIFY_VOTES_AND_MENTORING)
+# Erasures no longer reach the search index of messages, so it must not stay.
+_REMOVE_FOLLOWING_AND_SEARCH = """
+DROP TABLE insight_use;
+DROP TABLE IF EXISTS mail_fts;
+DROP TABLE IF EXISTS indexed_item;
+ALTER TABLE imported_path DROP COLUMN is_followed;
+ALTER TABLE imported_path DROP COLUMN fingerprint;
+ALTER TABLE imported_path DROP COLUMN branches;
+DELETE FROM problem WHERE kind IN ('paused_learning', 'failed_import', 'forged_page');
+"""
+
+MIGRATIONS: tuple[str, ...] = (
+    _ADD_TURNS,
+    _SIMPLIFY_VOTES_AND_MENTORING,
+    _REMOVE_FOLLOWING_AND_SEARCH,
+)
