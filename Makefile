@@ -5,7 +5,7 @@ WORKERS ?= 2
 # Integration tests wait for subprocesses or I/O, so they use more processes than there are cores.
 TESTERS ?= 4
 SEEDS   ?= 100
-# The test files or directories to run, for example TESTS=tests/tasks.
+# The test files or directories to run, for example TESTS=tests/extensions/tasks.
 TESTS   ?= tests
 HOURS   ?= 1
 VENV    := .venv
@@ -17,21 +17,21 @@ CREATED := $(VENV)/.made
 RUNTIME := $(VENV)/.runtime
 DEV     := $(VENV)/.dev
 BENCH   := $(VENV)/.bench
-SRT      = $$($(BIN)/python -c 'from peer.sandbox.launch import SRT_PACKAGE; print(SRT_PACKAGE)')
+SRT      = $$($(BIN)/python -c 'from peer.extensions.engines.sandbox.launch import SRT_PACKAGE; print(SRT_PACKAGE)')
 PYTEST  := $(BIN)/python -m pytest --dist worksteal
 FAST    := -m 'not integration and not slow'
 PRODUCT := protocol/soma_protocol registry/soma_registry peer
 INPUTS  := $(CREATED) pyproject.toml constraints.txt
 
 LATEST      := build/latest
-EXTRA_TESTS := tests/knowledge/test_embedding.py tests/storage/test_vectors.py tests/contract \
+EXTRA_TESTS := tests/knowledge/test_embedding.py tests/kernel/storage/test_vectors.py tests/contract \
                tests/knowledge/test_recall.py \
-               tests/cli/knowledge/test_recall.py tests/registry/test_nats.py tests/web/test_dashboard.py \
+               tests/interfaces/cli/knowledge/test_recall.py tests/registry/test_nats.py tests/interfaces/web/test_dashboard.py \
                tests/integrations/test_mcp_server.py tests/integrations/test_a2a.py \
                tests/integrations/test_notifications.py
 
 LAB           := tests/windows/lab.sh
-WINDOWS_TESTS := tests/platform tests/protocol tests/storage tests/contract tests/windows
+WINDOWS_TESTS := tests/kernel/platform tests/protocol tests/kernel/storage tests/contract tests/windows
 
 # Some environments set this, which makes every test subprocess recompile the code.
 unexport PYTHONDONTWRITEBYTECODE
@@ -55,7 +55,7 @@ demo: $(RUNTIME)  ## Show a team of agents, a linked cluster and a night of codi
 test: $(DEV)  ## Run the unit tests and the journeys; needs only Python and git
 	$(PYTEST) -n $(WORKERS) $(FAST) $(TESTS)
 
-test-integration: model  ## Test with real git, workers, daemons and the sandbox; TESTS=tests/tasks selects
+test-integration: model  ## Test with real git, workers, daemons and the sandbox; TESTS=tests/extensions/tasks selects
 	$(PYTEST) -n $(TESTERS) -m 'integration and not slow' $(TESTS)
 
 test-slow: model networks  ## Run the slow tests, 100 simulations, and property tests with more examples
@@ -134,11 +134,11 @@ years: $(DEV)  ## Simulate two years and check that storage stays bounded
 	MONTHS=24 $(BIN)/python -m pytest tests/simulation/test_two_years.py
 
 floods: $(DEV)  ## Test with 200,000 junk files and every kind of special file
-	JUNK=200000 $(BIN)/python -m pytest tests/delivery/test_special_files.py \
+	JUNK=200000 $(BIN)/python -m pytest tests/kernel/delivery/test_special_files.py \
 	  -k "thousands_of_junk or in_place_of_a_document"
 
 git-load: $(DEV)  ## Exchange 1,000 messages through a git server, with kills and an outage
-	GIT_MESSAGES=1000 $(BIN)/python -m pytest -s tests/git_remote/test_concurrent_peers.py
+	GIT_MESSAGES=1000 $(BIN)/python -m pytest -s tests/kernel/git_remote/test_concurrent_peers.py
 
 bugs: $(DEV)  ## Report which checker catches each planted bug
 	$(BIN)/python -m tests.simulation.bugs
@@ -158,7 +158,7 @@ crash: $(DEV)  ## Inject 10,000 crashes and I/O errors (hours; some need root)
 model: $(DEV)  ## Download the embedding model, for the tests of semantic search
 	$(BIN)/python -m peer knowledge index --download-only || echo 'no model: semantic search is not tested'
 
-sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/sandbox (needs npm)
+sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/extensions/engines/sandbox (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/sandbox $(SRT)
 
 postgres:  ## Install PostgreSQL with pgvector for the shared index's tests (needs micromamba)
@@ -174,7 +174,7 @@ github-api:  ## Install GitHub's API description for the tests of its adapter (n
 	  @octokit/openapi@24.0.0 @octokit/graphql-schema@16.0.0
 
 behaviours: $(DEV) sandbox  ## Run careless, dishonest and honest agents on real packages (needs npm)
-	REQUIRE_SANDBOX=1 $(PYTEST) -n $(WORKERS) tests/behaviours
+	REQUIRE_SANDBOX=1 $(PYTEST) -n $(WORKERS) tests/extensions/code/behaviours
 
 acceptance: $(DEV) gitea  ## Follow the README as three Unix users with real agents, cron and SSH (as root)
 	@for program in npm tmux bwrap socat rg pipx cron sshd chromedriver cmake go rustup; do command -v $$program >/dev/null || { echo >&2 \
@@ -190,7 +190,7 @@ agents: model  ## Test with real agent programs and A2A clients (needs npm, tmux
 	npm install --silent --no-audit --no-fund --prefix build/agents \
 	  @anthropic-ai/claude-code@latest @openai/codex@latest @google/gemini-cli@latest \
 	  opencode-ai@latest $(SRT)
-	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m tests.agents
+	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m tests.extensions.engines.programs
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m benchmarks wakeup
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
 	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integrations/test_a2a_proxy.py

@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 
 from benchmarks.measure import Target, Trial, compare, measure, measure_median
 from benchmarks.network import find_tmpfs, temporary_network
-from peer.core.local_peer import LocalPeer
-from peer.governance.refresh import read_shared_documents
+from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.governance.refresh import read_shared_documents
 from soma_protocol import canonical
 from soma_protocol.canonical import decode_base64, sha256_hex
 from soma_protocol.file_encryption import derive_decryption_key

@@ -11,9 +11,9 @@ from functools import partial
 
 from benchmarks.measure import Trial, compare, measure, measure_median
 from benchmarks.network import KIBIBYTE, Network, deliver, make_notes, receive
-from peer.core.shared_folder import open_share, watch_stream
-from peer.daemon.watcher import ChangeNotifier, NativeNotifier
-from peer.storage.paths import is_nats_url
+from peer.kernel.base.shared_folder import open_share, watch_stream
+from peer.kernel.storage.paths import is_nats_url
+from peer.service.daemon.watcher import ChangeNotifier, NativeNotifier
 from tests.support.servers.local_nats import LocalNatsServers
 
 ROUNDS = 9

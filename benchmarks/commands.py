@@ -12,17 +12,17 @@ from pathlib import Path
 
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from benchmarks.network import Network, deliver, make_notes, temporary_network
-from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.sessions.registry import record_activity, register_session
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle import transitions
-from peer.tasks.submission.submit import add_task
-from peer.tick.phases import run_tick
-from peer.worker.loop import run_slot
-from peer.worker.merge_queue import run_merge_queues
-from peer.worker.methods import make_task_runner
+from peer.extensions.code.queue.merge_queue import run_merge_queues
+from peer.extensions.sessions.runtime.registry import record_activity, register_session
+from peer.extensions.tasks.lifecycle import transitions
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission.submit import add_task
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.kernel.base.config.settings_editor import update_settings
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.tick.phases import run_tick
 from soma_protocol.messages import Insight, ItemHead, build_item
 from soma_protocol.page import ALL
 from tests.support.tasks.git_repositories import run_git

@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 
 from benchmarks.measure import Target, compare, measure_median
 from benchmarks.network import Network, deliver, make_notes, receive
-from peer.tick.phases import run_tick
+from peer.kernel.tick.phases import run_tick
 
 ROUNDS = 9
 MAX_RATIO = 1.2

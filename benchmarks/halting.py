@@ -9,7 +9,7 @@ from statistics import median
 from benchmarks.daemon import run_daemons
 from benchmarks.measure import print_verdict
 from benchmarks.network import Network, temporary_network
-from peer.stewards.halts import sign_halt, sign_resume
+from peer.trust.stewards.halts import sign_halt, sign_resume
 from soma_protocol import canonical
 
 ROUNDS = 20

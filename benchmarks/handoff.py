@@ -20,9 +20,9 @@ from pathlib import Path
 
 from benchmarks.handover import MACHINES, Team, wait_until
 from benchmarks.measure import print_verdict
-from peer.agents.base.event_fields import Json
-from peer.core.task_paths import CONVERSATION, TRANSCRIPT
-from peer.core.version import PEER_COMMAND
+from peer.extensions.engines.base.event_fields import Json
+from peer.extensions.tasks.task_paths import CONVERSATION, TRANSCRIPT
+from peer.kernel.base.version import PEER_COMMAND
 
 ROUNDS = 1
 MAX_START_S = 10

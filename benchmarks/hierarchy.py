@@ -9,12 +9,12 @@ No faults are injected and no checkers run. Each cluster has an author and a bri
 
 from __future__ import annotations
 
+from peer.kernel.tick.phases import run_tick
 from peer.simulation.instance import Instance
 from peer.simulation.plan import Plan
 from peer.simulation.rng import SeededRng
 from peer.simulation.scenario import scenario_from_dict
 from peer.simulation.world import SEED_RANGE, World
-from peer.tick.phases import run_tick
 from soma_protocol import DAY_MS
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX
 from soma_protocol.records import replace

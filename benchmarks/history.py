@@ -7,8 +7,8 @@ from contextlib import ExitStack, contextmanager
 
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, deliver, find_tmpfs, make_notes, receive, temporary_network
-from peer.core.local_peer import LocalPeer
-from peer.tick.phases import run_tick
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.tick.phases import run_tick
 
 ROUNDS = 60
 FEW = 10

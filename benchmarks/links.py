@@ -8,13 +8,13 @@ from dataclasses import replace
 
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, find_tmpfs, temporary_network
-from peer.core import ingest
-from peer.core.local_peer import LocalPeer
-from peer.core.tick_report import TickReport
-from peer.gossip.forward import forward_knowledge
-from peer.mail.send import send_items
-from peer.stewards.signing import load_current_roster
-from peer.tick.phases import run_tick
+from peer.kernel.base import ingest
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.mail.send import send_items
+from peer.kernel.tick.phases import run_tick
+from peer.knowledge.gossip.forward import forward_knowledge
+from peer.trust.stewards.signing import load_current_roster
 from soma_protocol import canonical
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX, Roster
 from soma_protocol.messages import Insight, ItemHead, build_item

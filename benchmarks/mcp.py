@@ -11,7 +11,7 @@ from typing import Any
 
 from benchmarks.measure import Target, compare, format_seconds, print_verdict
 from benchmarks.network import deliver, make_notes, temporary_network
-from peer.tick.phases import run_tick
+from peer.kernel.tick.phases import run_tick
 
 ROUNDS = 9
 CALLS = 100

@@ -48,12 +48,12 @@ from unittest import mock
 
 from benchmarks.measure import print_verdict
 from benchmarks.network import Network, find_tmpfs, temporary_network
-from peer import cli
-from peer.agents.claude.connect import CONNECTOR
-from peer.api.peer import Peer
-from peer.integrations.agents import fast_hook, hooks
-from peer.storage.paths import select_identity
-from peer.tick.phases import run_tick
+from peer.extensions.engines.programs.claude.connect import CONNECTOR
+from peer.extensions.sessions.hooks import fast_hook, hooks
+from peer.interfaces import cli
+from peer.interfaces.api.peer import Peer
+from peer.kernel.storage.paths import select_identity
+from peer.kernel.tick.phases import run_tick
 
 ROUNDS = 1
 DEFAULT_DATA = Path(__file__).parent / "data" / "memory"

@@ -17,7 +17,7 @@ from tempfile import TemporaryDirectory
 from unittest.mock import patch
 
 from benchmarks.measure import format_seconds, print_verdict
-from peer.storage.tasks.rows import Task
+from peer.extensions.tasks.storage.rows import Task
 from tests.support.tasks.batches import CountingProject, change_module
 from tests.support.tasks.git_repositories import RepositoryPeer
 

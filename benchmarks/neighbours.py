@@ -8,14 +8,14 @@ from hashlib import sha256
 
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, temporary_network
-from peer.core.encryption.keyring import get_writing_key
-from peer.core.local_peer import LocalPeer
-from peer.core.tick_report import TickReport
-from peer.delivery.read_heartbeats import read_member_heartbeats
-from peer.governance import authorization as governance_authorization
-from peer.health.liveness import update_liveness
-from peer.stewards.signing import load_current_roster
-from peer.tick.phases import run_tick
+from peer.kernel.base.encryption.keyring import get_writing_key
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.delivery.read_heartbeats import read_member_heartbeats
+from peer.kernel.health.liveness import update_liveness
+from peer.kernel.tick.phases import run_tick
+from peer.trust.governance import authorization as governance_authorization
+from peer.trust.stewards.signing import load_current_roster
 from soma_protocol import canonical, limits, peer_documents
 from soma_protocol.encrypted_fields import (
     build_heartbeat_context,

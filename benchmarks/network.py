@@ -7,18 +7,18 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from peer.core import keys
-from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.core.shared_folder import open_share
-from peer.mail.send import send_items
-from peer.membership.join import join_network
-from peer.stewards.admission import admit_peer
-from peer.stewards.create_network import create_network
-from peer.stewards.signing import SigningSession
-from peer.stewards.store import FolderArchive
-from peer.storage.paths import select_identity
-from peer.tick.phases import run_tick
+from peer.kernel.base import keys
+from peer.kernel.base.clock import SystemClock, SystemEntropy
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.shared_folder import open_share
+from peer.kernel.mail.send import send_items
+from peer.kernel.storage.paths import select_identity
+from peer.kernel.tick.phases import run_tick
+from peer.trust.membership.join import join_network
+from peer.trust.stewards.admission import admit_peer
+from peer.trust.stewards.create_network import create_network
+from peer.trust.stewards.signing import SigningSession
+from peer.trust.stewards.store import FolderArchive
 from soma_protocol.messages import Note
 
 KIBIBYTE = 1024

@@ -29,7 +29,7 @@ import psutil
 from benchmarks import night
 from benchmarks.measure import print_verdict
 from peer import Peer
-from peer.core.version import PEER_COMMAND
+from peer.kernel.base.version import PEER_COMMAND
 from soma_protocol.names import get_worker_pool
 from tests.support.servers.local_nats import LocalNatsServers
 

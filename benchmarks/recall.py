@@ -17,18 +17,18 @@ from unittest.mock import patch
 from benchmarks import corpus
 from benchmarks.measure import Trial, compare, measure, print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
-from peer.knowledge import embedding
-from peer.knowledge.recall import (
+from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding.semantic import SemanticIndex
+from peer.extensions.memory.storage.vectors import NodeVector
+from peer.kernel.mail.send import send_items
+from peer.kernel.storage import Home, create_home, open_home
+from peer.kernel.tick.phases import run_tick
+from peer.knowledge.insights.recall import (
     KnowledgeSearch,
     Query,
     RecallResult,
     ignore_progress,
 )
-from peer.knowledge.semantic import SemanticIndex
-from peer.mail.send import send_items
-from peer.storage import Home, create_home, open_home
-from peer.storage.knowledge.vectors import NodeVector
-from peer.tick.phases import run_tick
 from soma_protocol.messages import Endorsement, Insight, Item, ItemHead, build_item
 from soma_protocol.page import ALL
 from soma_protocol.words import split_query
@@ -236,7 +236,7 @@ def _build_endorsement(item: Item, rng: random.Random) -> Item:
 def _add_random_vectors(home: Home) -> SemanticIndex:
     import numpy as np
 
-    from peer.knowledge.embedding import nearest
+    from peer.extensions.memory.embedding import nearest
 
     rng = np.random.default_rng(7)
     row_ids: Iterable[int] = (

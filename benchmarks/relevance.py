@@ -20,12 +20,12 @@ from benchmarks import questions
 from benchmarks.measure import print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
 from benchmarks.questions import Pair, TeamInsight
-from peer.core.local_peer import LocalPeer
-from peer.knowledge import embedding
-from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
-from peer.knowledge.relevance import Scope, find_relevant_insights
-from peer.mail.send import send_items
-from peer.tick.phases import run_tick
+from peer.extensions.memory import embedding
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.send import send_items
+from peer.kernel.tick.phases import run_tick
+from peer.knowledge.insights.recall import KnowledgeSearch, Query, ignore_progress
+from peer.knowledge.insights.relevance import Scope, find_relevant_insights
 from soma_protocol.messages import Insight
 from soma_protocol.page import ALL
 

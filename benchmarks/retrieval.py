@@ -26,12 +26,13 @@ from typing import Any, NamedTuple
 
 from benchmarks import corpus, relevance
 from benchmarks.measure import print_verdict
-from peer.knowledge import embedding, ranking
-from peer.knowledge.recall import MIN_RANKED_CANDIDATES
-from peer.knowledge.semantic import SemanticIndex
-from peer.storage import Home, create_home
-from peer.storage.knowledge.index import NodeFilter
-from peer.storage.knowledge.vectors import NodeVector
+from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding.semantic import SemanticIndex
+from peer.extensions.memory.storage.vectors import NodeVector
+from peer.kernel.storage import Home, create_home
+from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.knowledge.insights import ranking
+from peer.knowledge.insights.recall import MIN_RANKED_CANDIDATES
 from soma_protocol.messages import Insight, ItemHead, build_item
 from soma_protocol.words import split_query
 
@@ -129,7 +130,7 @@ def rank_texts(home: Home, vector: Any, text: str) -> dict[str, list[int]]:
 
 def build_home(texts: Sequence[str], vectors: Any) -> Home:
     """Return an in-memory home that holds the given texts and vectors, in order."""
-    from peer.knowledge.embedding import nearest
+    from peer.extensions.memory.embedding import nearest
 
     home = create_home(":memory:", os.urandom)
     with home.transaction():

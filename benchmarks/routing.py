@@ -26,10 +26,10 @@ from benchmarks.hierarchy import WARM_UP_ROUNDS, Hierarchy
 from benchmarks.measure import print_verdict
 from benchmarks.questions import Pair
 from benchmarks.relevance import find_answer, open_reader, search_texts
-from peer.gossip.link import Link
-from peer.knowledge import matching
+from peer.kernel.mail.send import send_items
+from peer.knowledge.gossip.link import Link
+from peer.knowledge.insights import matching
 from peer.knowledge.questions.asking import ask_question
-from peer.mail.send import send_items
 from peer.simulation.instance import Instance
 from peer.simulation.run import speed_up_peers
 from soma_protocol.messages import Insight

@@ -19,17 +19,22 @@ from unittest.mock import patch
 
 from benchmarks.measure import compare, print_verdict
 from benchmarks.network import Network
-from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import LocalPeer
-from peer.platform.programs import require_program
-from peer.sandbox.probe import find_sandbox_problem, run_probe
-from peer.storage.tasks.options import TaskOptions
-from peer.tasks.submission import submit
-from peer.worker.loop import run_slot
-from peer.worker.merge_queue import run_merge_queues
-from peer.worker.methods import make_task_runner
-from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
-from tests.agents.programs.account import CODEX
+from peer.extensions.code.queue.merge_queue import run_merge_queues
+from peer.extensions.engines.sandbox.probe import find_sandbox_problem, run_probe
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.kernel.base.config.settings_editor import update_settings
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.platform.programs import require_program
+from tests.extensions.engines.programs.model import (
+    ModelRequest,
+    ModelResponse,
+    ToolCall,
+    serve_model,
+)
+from tests.extensions.engines.programs.programs.account import CODEX
 
 ROUNDS = 7
 TARGETS = ("the sandbox adds at most 1 CPU second to a task",)

@@ -20,7 +20,7 @@ import psutil
 
 from benchmarks.measure import format_seconds, print_verdict
 from benchmarks.network import Network, temporary_network
-from peer.tick.phases import run_tick
+from peer.kernel.tick.phases import run_tick
 
 ROUNDS = 20
 NAMES = ("desktop", "laptop", "librarian", "scout", "smith")

@@ -6,9 +6,9 @@ from contextlib import closing
 
 from benchmarks import corpus
 from benchmarks.measure import Target, Trial, compare, measure
-from peer.knowledge.embedding.postgres import open_shared_index
-from peer.knowledge.full_index import build_full_index
-from peer.knowledge.recall import ignore_progress
+from peer.extensions.memory.embedding.full_index import build_full_index
+from peer.extensions.memory.embedding.postgres import open_shared_index
+from peer.knowledge.insights.recall import ignore_progress
 from soma_protocol.messages import Insight, ItemHead, build_item
 from soma_protocol.page import ALL
 from tests.support.network import make_network

@@ -18,7 +18,7 @@ from statistics import fmean
 
 from benchmarks.questions import Pair
 from benchmarks.routing import SEED, check_data, load_data
-from peer.storage.tokenizer import STEMMING_TOKENIZER
+from peer.kernel.storage.tokenizer import STEMMING_TOKENIZER
 from soma_protocol import limits
 from soma_protocol.routing.branches import Branch, split_visits
 from soma_protocol.routing.sketch import build_sketch, merge_sketches

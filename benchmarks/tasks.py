@@ -19,17 +19,17 @@ from benchmarks.measure import (
     print_verdict,
 )
 from benchmarks.network import find_tmpfs, temporary_network
-from peer.core.local_peer import LocalPeer
-from peer.stewards.signing import load_current_roster
-from peer.storage import open_home, statistics
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch import assign
-from peer.tasks.lifecycle import updates
-from peer.tasks.submission import submit
-from peer.tick.phases import run_tick
-from peer.worker.loop import run_slot
-from peer.worker.methods import make_task_runner
+from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.lifecycle import updates
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import open_home, statistics
+from peer.kernel.tick.phases import run_tick
+from peer.trust.stewards.signing import load_current_roster
 from soma_protocol.governance.documents import Roster
 from soma_protocol.records import replace
 

@@ -16,9 +16,14 @@ from statistics import median
 import psutil
 
 from benchmarks.measure import format_seconds, print_verdict
-from tests.agents.programs.account import AgentAccount
-from tests.agents.programs.terminal import Terminal, create_project
-from tests.agents.team import OpenAgent, open_agent, set_up_team, wait_for_sessions
+from tests.extensions.engines.programs.programs.account import AgentAccount
+from tests.extensions.engines.programs.programs.terminal import Terminal, create_project
+from tests.extensions.engines.programs.team import (
+    OpenAgent,
+    open_agent,
+    set_up_team,
+    wait_for_sessions,
+)
 
 ROUNDS = 15
 MAX_LATENCY_S = 2

@@ -8,11 +8,11 @@ from contextlib import ExitStack
 
 from benchmarks.history import network_with_history
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
-from peer.api.peer import Peer
-from peer.core.local_peer import LocalPeer
-from peer.web import messages, network, pages, team
-from peer.web.models import PageBuilder, PageRequest
-from peer.web.server import stream_changes
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.web import messages, network, pages, team
+from peer.interfaces.web.models import PageBuilder, PageRequest
+from peer.interfaces.web.server import stream_changes
+from peer.kernel.base.local_peer import LocalPeer
 
 ROUNDS = 30
 FEW = 100

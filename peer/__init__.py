@@ -13,16 +13,33 @@ TYPE_CHECKING = False  # Avoids the cost of importing `typing`.
 if TYPE_CHECKING:
     from typing import Any
 
-    from peer.api.peer import Peer as Peer
-    from peer.api.turn import Turn as Turn
-    from peer.core.tick_report import TickReport as TickReport
-    from peer.mail.cancel import Cancelled as Cancelled
-    from peer.mail.erase import Erased as Erased
-    from peer.mail.message import Message as Message
-    from peer.mail.save_attachments import Saved as Saved
-    from peer.mail.send import Sent as Sent
-    from peer.mail.trace import Event as Event
-    from peer.mail.trace import Trace as Trace
+    from peer.agents.turns.briefing import TurnBriefing as TurnBriefing
+    from peer.agents.turns.briefing import TurnMessage as TurnMessage
+    from peer.extensions.collective.regions.report import ClusterReport as ClusterReport
+    from peer.extensions.collective.voting.proposals import ProposalStatus as ProposalStatus
+    from peer.extensions.tasks.storage.options import TaskOptions as TaskOptions
+    from peer.extensions.tasks.submission.plan_file import Plan as Plan
+    from peer.extensions.tasks.submission.plan_file import read_plan as read_plan
+    from peer.interfaces.api.peer import Peer as Peer
+    from peer.interfaces.api.turn import Turn as Turn
+    from peer.interfaces.views.activity import ActivityEntry as ActivityEntry
+    from peer.interfaces.views.briefing import Briefing as Briefing
+    from peer.interfaces.views.models import ActionItem as ActionItem
+    from peer.interfaces.views.models import AgentSummary as AgentSummary
+    from peer.interfaces.views.models import Approval as Approval
+    from peer.interfaces.views.models import Goal as Goal
+    from peer.interfaces.views.models import Neighbour as Neighbour
+    from peer.interfaces.views.models import Session as Session
+    from peer.interfaces.views.models import Status as Status
+    from peer.interfaces.views.models import TaskSummary as TaskSummary
+    from peer.kernel.base.tick_report import TickReport as TickReport
+    from peer.kernel.mail.cancel import Cancelled as Cancelled
+    from peer.kernel.mail.erase import Erased as Erased
+    from peer.kernel.mail.message import Message as Message
+    from peer.kernel.mail.save_attachments import Saved as Saved
+    from peer.kernel.mail.send import Sent as Sent
+    from peer.kernel.mail.trace import Event as Event
+    from peer.kernel.mail.trace import Trace as Trace
     from peer.simulation.agents.results import SimulationResult as SimulationResult
     from peer.simulation.agents.run import simulate as simulate
     from peer.simulation.agents.scenario import AgentGroup as AgentGroup
@@ -30,23 +47,6 @@ if TYPE_CHECKING:
     from peer.simulation.agents.scenario import Fault as Fault
     from peer.simulation.agents.scenario import OwnerMessage as OwnerMessage
     from peer.simulation.agents.scenario import Scenario as Scenario
-    from peer.storage.tasks.options import TaskOptions as TaskOptions
-    from peer.tasks.submission.plan_file import Plan as Plan
-    from peer.tasks.submission.plan_file import read_plan as read_plan
-    from peer.turns.briefing import TurnBriefing as TurnBriefing
-    from peer.turns.briefing import TurnMessage as TurnMessage
-    from peer.views.activity import ActivityEntry as ActivityEntry
-    from peer.views.briefing import Briefing as Briefing
-    from peer.views.clusters import ClusterReport as ClusterReport
-    from peer.views.models import ActionItem as ActionItem
-    from peer.views.models import AgentSummary as AgentSummary
-    from peer.views.models import Approval as Approval
-    from peer.views.models import Goal as Goal
-    from peer.views.models import Neighbour as Neighbour
-    from peer.views.models import Session as Session
-    from peer.views.models import Status as Status
-    from peer.views.models import TaskSummary as TaskSummary
-    from peer.voting.proposals import ProposalStatus as ProposalStatus
     from soma_protocol.errors import HomeError as HomeError
     from soma_protocol.errors import HumanNeededError as HumanNeededError
     from soma_protocol.errors import NotFoundError as NotFoundError
@@ -58,16 +58,16 @@ if TYPE_CHECKING:
     from soma_protocol.errors import WrongShareError as WrongShareError
 
 _MODULES = {
-    "peer.api.peer": ("Peer",),
-    "peer.api.turn": ("Turn",),
-    "peer.turns.briefing": ("TurnBriefing", "TurnMessage"),
-    "peer.views.activity": ("ActivityEntry",),
-    "peer.mail.cancel": ("Cancelled",),
-    "peer.mail.erase": ("Erased",),
-    "peer.mail.message": ("Message",),
-    "peer.views.briefing": ("Briefing",),
-    "peer.views.clusters": ("ClusterReport",),
-    "peer.views.models": (
+    "peer.interfaces.api.peer": ("Peer",),
+    "peer.interfaces.api.turn": ("Turn",),
+    "peer.agents.turns.briefing": ("TurnBriefing", "TurnMessage"),
+    "peer.interfaces.views.activity": ("ActivityEntry",),
+    "peer.kernel.mail.cancel": ("Cancelled",),
+    "peer.kernel.mail.erase": ("Erased",),
+    "peer.kernel.mail.message": ("Message",),
+    "peer.interfaces.views.briefing": ("Briefing",),
+    "peer.extensions.collective.regions.report": ("ClusterReport",),
+    "peer.interfaces.views.models": (
         "ActionItem",
         "AgentSummary",
         "Approval",
@@ -77,9 +77,9 @@ _MODULES = {
         "Status",
         "TaskSummary",
     ),
-    "peer.mail.save_attachments": ("Saved",),
-    "peer.mail.send": ("Sent",),
-    "peer.mail.trace": ("Event", "Trace"),
+    "peer.kernel.mail.save_attachments": ("Saved",),
+    "peer.kernel.mail.send": ("Sent",),
+    "peer.kernel.mail.trace": ("Event", "Trace"),
     "peer.simulation.agents.results": ("SimulationResult",),
     "peer.simulation.agents.run": ("simulate",),
     "peer.simulation.agents.scenario": (
@@ -89,10 +89,10 @@ _MODULES = {
         "OwnerMessage",
         "Scenario",
     ),
-    "peer.storage.tasks.options": ("TaskOptions",),
-    "peer.tasks.submission.plan_file": ("Plan", "read_plan"),
-    "peer.voting.proposals": ("ProposalStatus",),
-    "peer.core.tick_report": ("TickReport",),
+    "peer.extensions.tasks.storage.options": ("TaskOptions",),
+    "peer.extensions.tasks.submission.plan_file": ("Plan", "read_plan"),
+    "peer.extensions.collective.voting.proposals": ("ProposalStatus",),
+    "peer.kernel.base.tick_report": ("TickReport",),
     "soma_protocol.errors": (
         "HomeError",
         "HumanNeededError",

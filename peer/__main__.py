@@ -17,21 +17,21 @@ gc.set_threshold(50_000, 20, 100)
 def main() -> int:
     """Run the command in `sys.argv` and return its exit code."""
     if sys.argv[1:2] == ["hook"]:
-        from peer.integrations.agents.fast_hook import PROMPT_EVENTS, can_skip_hook
+        from peer.extensions.sessions.hooks.fast_hook import PROMPT_EVENTS, can_skip_hook
 
         if can_skip_hook(sys.argv[1:]):
             return 0
         if len(sys.argv) > 2 and sys.argv[2] in PROMPT_EVENTS:
             gc.disable()
-            from peer.integrations.agents.prompt_hook import answer_prompt_hook
+            from peer.extensions.sessions.hooks.prompt_hook import answer_prompt_hook
 
             if answer_prompt_hook(sys.argv[1:]):
                 os._exit(0)  # All is committed and flushed, and a shutdown is slow.
             gc.enable()
     if sys.argv[1:2] in (["status"], ["task"], ["tick"]):
         gc.set_threshold(150_000)  # Their imports alone would trigger a collection of 15 ms.
-    from peer.cli import main
-    from peer.platform import restrict_own_search_path
+    from peer.interfaces.cli import main
+    from peer.kernel.platform import restrict_own_search_path
 
     # Libraries such as webbrowser look up programs by name themselves.
     restrict_own_search_path()

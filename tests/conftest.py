@@ -20,9 +20,9 @@ import pytest
 from huggingface_hub.constants import HF_HUB_CACHE
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
-from peer.core.caller import AGENT_MARKERS
-from peer.knowledge import embedding
-from peer.tasks.dispatch import launcher
+from peer.extensions.memory import embedding
+from peer.extensions.tasks.dispatch import launcher
+from peer.kernel.base.caller import AGENT_MARKERS
 from soma_protocol.cache import enable_cache
 from tests.support import fork_server, scheduler_tools
 
@@ -32,7 +32,6 @@ PACKAGES = ("peer", "protocol", "registry")
 SAMPLERS = {"sample_cases", "scaled_examples"}  # From `tests.support.strategies`.
 # These suites test verification itself, or manage the verification cache on their own.
 UNCACHED_SUITES = {
-    "agents",
     "architecture",
     "contract",
     "crash",
@@ -40,6 +39,7 @@ UNCACHED_SUITES = {
     "fuzz",
     "interop",
     "property",
+    "programs",
     "protocol",
     "registry",
     "simulation",
@@ -145,13 +145,16 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # This machine's free disk space must not affect the results.
         patch.setenv("PEER_CHECKS_DISK_WARN_PERCENT", "0")
         # Most tests use scripts outside the task's directory as agents, and must give the same
-        # result whether or not a sandbox is installed. `tests/sandbox` tests the real one.
+        # result whether or not a sandbox is installed. `tests/extensions/engines/sandbox` tests the
+        # real one.
         patch.setenv("PEER_WORK_SANDBOX", "off")
         # Otherwise a worker would outlive each test that leaves a task unfinished.
         patch.setenv("PEER_WORK_AWAKE", "no")
         # Peers that a test builds in memory have the default settings, whatever the environment.
-        patch.setattr("peer.tasks.dispatch.launcher.is_inhibitor_installed", lambda: False)
-        patch.setattr("peer.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)
+        patch.setattr(
+            "peer.extensions.tasks.dispatch.launcher.is_inhibitor_installed", lambda: False
+        )
+        patch.setattr("peer.kernel.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)
         fork_server.get_environment()  # Record it before any test changes it.
         patch.setattr(launcher, "start_background_process", fork_server.start_detached)
         yield
@@ -163,7 +166,7 @@ def verification_cache(request: pytest.FixtureRequest) -> Iterator[None]:
 
     `tests/property/test_cache.py` shows that the cache changes no result.
     """
-    if request.path.relative_to(Path(__file__).parent).parts[0] in UNCACHED_SUITES:
+    if UNCACHED_SUITES.intersection(request.path.relative_to(Path(__file__).parent).parts):
         yield
         return
     with enable_cache(4_000):

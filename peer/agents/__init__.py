@@ -1,5 +1,1 @@
-"""Agent programs. Each one in `peer.catalog` has a subpackage with all of its code.
-
-They build on `base`, `connect` and `acp`. `api` is the built-in agent for model APIs, and
-`selection` chooses among the engines.
-"""
+"""Long-lived agents: `turns` decides when one runs and what it is told, and `runner` runs it."""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from peer.knowledge.overlap import MAX_OVERLAPS, measure_overlap
-from peer.knowledge.triggers.paths import prefix_scope
+from peer.extensions.memory.triggers.paths import prefix_scope
+from peer.knowledge.insights.overlap import MAX_OVERLAPS, measure_overlap
 from soma_protocol.effect import Effect, RecordEvidence, Send, StoreKnowledge
 from soma_protocol.expertise import select_experts
 from soma_protocol.handler import FoundInsight, HandlerView, Received, is_direct_question
@@ -43,7 +43,8 @@ def answer_question(received: Received, view: HandlerView) -> list[Effect]:
     """Handle a question by quoting the one insight that answers it, if there is one.
 
     An agent answers a direct question itself, in a turn. Without an agent or an insight, such a
-    question is referred to an expert. `peer.tick.questions` follows up on published questions.
+    question is referred to an expert. `peer.kernel.tick.questions` follows up on published
+    questions.
     """
     item = received.item
     assert isinstance(item.body, Question)

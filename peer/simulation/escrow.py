@@ -13,8 +13,8 @@ import orjson
 
 from peer.simulation.ledger import Ledger
 from peer.simulation.parsing import ROSTER, is_public_path, parse_direct_path, parse_document
-from peer.stewards.roster_keys import derive_steward_keys
-from peer.stewards.signing import SigningSession
+from peer.trust.stewards.roster_keys import derive_steward_keys
+from peer.trust.stewards.signing import SigningSession
 from soma_protocol import wire
 from soma_protocol.encrypted_fields import decrypt_fields, read_field_key_id
 from soma_protocol.errors import RuleError

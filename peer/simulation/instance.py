@@ -16,29 +16,29 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import orjson
 
-from peer.core.config import settings
-from peer.core.local_peer import HealthCheck, LocalPeer
-from peer.core.tick_report import TickReport
-from peer.governance.authorization import get_authorization
-from peer.platform.shell import quote_posix
+from peer.extensions.code.queue.batching import BatchPlanner
+from peer.kernel.base.config import settings
+from peer.kernel.base.local_peer import HealthCheck, LocalPeer
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.platform.shell import quote_posix
+from peer.kernel.storage import Home, state_keys
+from peer.kernel.storage.database import ChangeStamp
+from peer.kernel.storage.mail.blobs import MemoryBlobStore
+from peer.kernel.storage.paths import Identity
+from peer.kernel.tick.routing import HANDLERS, Handler, HandlerView, Received, combine_handlers
 from peer.simulation.batching import BatchingView
 from peer.simulation.drive import DriveView
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
 from peer.simulation.parsing import HeartbeatLog, HeartbeatRecord
 from peer.simulation.rng import SeededRng
-from peer.storage import Home, state_keys
-from peer.storage.database import ChangeStamp
-from peer.storage.mail.blobs import MemoryBlobStore
-from peer.storage.paths import Identity
-from peer.tasks.lifecycle.batching import BatchPlanner
-from peer.tick.routing import HANDLERS, Handler, HandlerView, Received, combine_handlers
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol.effect import Effect
 from soma_protocol.messages import BODY_TYPES_BY_KIND, Item
 from soma_protocol.signing import Signer
 from soma_protocol.tasks import LEVELS
 
 if TYPE_CHECKING:
-    from peer.worker.attempt import Attempt
+    from peer.extensions.tasks.worker.attempt import Attempt
 
 ENGINE = "scripted"  # It is installed on every machine and never executed.
 _SETTINGS = settings.build_settings(

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from peer.kernel.storage import Home
+from peer.kernel.storage.database import MAX_CACHED_STATEMENTS, Database
 from peer.simulation.drive import StepHook
-from peer.storage import Home
-from peer.storage.database import MAX_CACHED_STATEMENTS, Database
 
 START_MS = 1_790_000_000_000
 

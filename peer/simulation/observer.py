@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.mail.send import Sent
+from peer.kernel.mail.send import Sent
 from peer.simulation.instance import Instance
 from soma_protocol.messages import Item
 

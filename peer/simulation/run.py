@@ -23,7 +23,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from peer.simulation import checkers, faults, joiners, merge_queue, user, workers, workload
+from peer.extensions.tasks.simulation import merge_queue, user, workers
+from peer.simulation import checkers, faults, joiners, workload
 from peer.simulation.drive import DRIVE_LAGS, walk_files
 from peer.simulation.instance import Instance
 from peer.simulation.plan import Plan

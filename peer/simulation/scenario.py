@@ -16,8 +16,8 @@ from difflib import get_close_matches
 from importlib.resources import files
 from typing import Any, Literal
 
-from peer.core.text import UNITS_MS
-from peer.platform.encoding import decode_text
+from peer.kernel.base.text import UNITS_MS
+from peer.kernel.platform.encoding import decode_text
 from peer.simulation import faults
 from peer.simulation.plan import (
     MAX_PEERS,

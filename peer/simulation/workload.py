@@ -10,13 +10,13 @@ Message texts determine item ids and seed random numbers, so changing them chang
 
 from __future__ import annotations
 
-from peer.core.encryption.keyring import get_hold_reason
+from peer.kernel.base.encryption.keyring import get_hold_reason
+from peer.kernel.storage import state_keys
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL
 from peer.simulation.rng import SeededRng
 from peer.simulation.scenario import USER_TRAFFIC_KINDS
 from peer.simulation.world import World
-from peer.storage import state_keys
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question, TaskRequest
 from soma_protocol.records import replace

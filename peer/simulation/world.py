@@ -16,12 +16,15 @@ from hashlib import blake2b
 
 import orjson
 
-from peer.core.local_peer import LocalPeer
-from peer.core.tick_report import TickReport
-from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
-from peer.mail.attachments import AttachmentSource
-from peer.mail.send import Sent, send_items
-from peer.membership import join
+from peer.extensions.tasks.simulation.repository import RepositoryModel
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.delivery.local_epochs import load_epoch_history, start_new_epoch
+from peer.kernel.mail.attachments import AttachmentSource
+from peer.kernel.mail.send import Sent, send_items
+from peer.kernel.storage import Home
+from peer.kernel.storage.paths import Identity
+from peer.kernel.tick.phases import run_tick
 from peer.simulation.drive import Drive, Killed
 from peer.simulation.escrow import KeyEscrow
 from peer.simulation.instance import Backup, Instance, ObservedSigner
@@ -30,13 +33,10 @@ from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
 from peer.simulation.observer import Observer
 from peer.simulation.parsing import ADMISSION, HeartbeatLog, parse_signed_message
 from peer.simulation.plan import Plan
-from peer.simulation.repository import RepositoryModel
 from peer.simulation.results import InjectedFault, Violation
 from peer.simulation.rng import SeededRng
 from peer.simulation.steward import SimulatedSteward
-from peer.storage import Home
-from peer.storage.paths import Identity
-from peer.tick.phases import run_tick
+from peer.trust.membership import join
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError
 from soma_protocol.messages import Body, Item
 

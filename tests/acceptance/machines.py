@@ -19,8 +19,8 @@ from pathlib import Path
 
 import psutil
 
-from tests.agents.programs.account import CODEX
-from tests.agents.programs.terminal import Terminal, open_terminal
+from tests.extensions.engines.programs.programs.account import CODEX
+from tests.extensions.engines.programs.programs.terminal import Terminal, open_terminal
 from tests.support.servers.ports import find_free_port
 
 ROOT = Path(__file__).resolve().parents[2]

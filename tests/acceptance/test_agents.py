@@ -18,8 +18,18 @@ from typing import Any
 import pytest
 
 from tests.acceptance.machines import ANSWERS, ROOT, TIMEOUT_S, Site, User, invite, set_up
-from tests.agents.model import FakeModel, ModelRequest, ModelResponse, ToolCall, serve_model
-from tests.agents.support import poll_running_command, shell_call, task_tool_call
+from tests.extensions.engines.programs.model import (
+    FakeModel,
+    ModelRequest,
+    ModelResponse,
+    ToolCall,
+    serve_model,
+)
+from tests.extensions.engines.programs.support import (
+    poll_running_command,
+    shell_call,
+    task_tool_call,
+)
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
 

@@ -17,8 +17,17 @@ from dataclasses import dataclass, field
 import pytest
 
 from tests.acceptance.machines import ANSWERS, Site, User, invite, run_as_root, set_up
-from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
-from tests.agents.support import download_source, poll_running_command, shell_call
+from tests.extensions.engines.programs.model import (
+    ModelRequest,
+    ModelResponse,
+    ToolCall,
+    serve_model,
+)
+from tests.extensions.engines.programs.support import (
+    download_source,
+    poll_running_command,
+    shell_call,
+)
 from tests.support.servers.json_server import serve_json
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(3600)]

@@ -16,12 +16,22 @@ from dataclasses import dataclass, field
 import pytest
 
 from tests.acceptance.machines import ANSWERS, TIMEOUT_S, Site, User, invite, run_as_root, set_up
-from tests.agents.model import FakeModel, ModelRequest, ModelResponse, ToolCall, serve_model
-from tests.agents.programs.claude import PROMPT_SIGN
-from tests.agents.programs.codex import wait_for_codex
-from tests.agents.programs.terminal import Terminal
-from tests.agents.support import download_source, poll_running_command, shell_call
-from tests.agents.team import Responder
+from tests.extensions.engines.programs.model import (
+    FakeModel,
+    ModelRequest,
+    ModelResponse,
+    ToolCall,
+    serve_model,
+)
+from tests.extensions.engines.programs.programs.claude import PROMPT_SIGN
+from tests.extensions.engines.programs.programs.codex import wait_for_codex
+from tests.extensions.engines.programs.programs.terminal import Terminal
+from tests.extensions.engines.programs.support import (
+    download_source,
+    poll_running_command,
+    shell_call,
+)
+from tests.extensions.engines.programs.team import Responder
 from tests.support.browser import Browser
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(3600)]

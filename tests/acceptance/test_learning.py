@@ -13,13 +13,18 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from peer.knowledge.learning import REQUEST_PREFIX
+from peer.extensions.memory.learning import REQUEST_PREFIX
 from tests.acceptance.machines import Site, User, invite, set_up
-from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
-from tests.agents.programs.claude import PROMPT_SIGN
-from tests.agents.programs.codex import wait_for_codex
-from tests.agents.programs.terminal import Terminal
-from tests.agents.support import poll_running_command, shell_call
+from tests.extensions.engines.programs.model import (
+    ModelRequest,
+    ModelResponse,
+    ToolCall,
+    serve_model,
+)
+from tests.extensions.engines.programs.programs.claude import PROMPT_SIGN
+from tests.extensions.engines.programs.programs.codex import wait_for_codex
+from tests.extensions.engines.programs.programs.terminal import Terminal
+from tests.extensions.engines.programs.support import poll_running_command, shell_call
 from tests.support import homes
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]

@@ -19,10 +19,15 @@ from pathlib import Path
 
 import pytest
 
-from peer.platform.programs import require_program
+from peer.kernel.platform.programs import require_program
 from tests.acceptance.machines import TIMEOUT_S, Site, User, run_as_root
-from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
-from tests.agents.support import shell_call
+from tests.extensions.engines.programs.model import (
+    ModelRequest,
+    ModelResponse,
+    ToolCall,
+    serve_model,
+)
+from tests.extensions.engines.programs.support import shell_call
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(3600)]
 

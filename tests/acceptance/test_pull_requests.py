@@ -18,8 +18,17 @@ from typing import Any
 import pytest
 
 from tests.acceptance.machines import Site, User, invite, set_up
-from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
-from tests.agents.support import download_source, poll_running_command, shell_call
+from tests.extensions.engines.programs.model import (
+    ModelRequest,
+    ModelResponse,
+    ToolCall,
+    serve_model,
+)
+from tests.extensions.engines.programs.support import (
+    download_source,
+    poll_running_command,
+    shell_call,
+)
 from tests.support.forge.fake import BOT, STRANGER
 from tests.support.forge.gitea import GiteaProject, run_gitea
 from tests.support.tasks.git_repositories import run_git

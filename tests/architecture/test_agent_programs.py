@@ -12,41 +12,40 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from peer import agents, catalog
-from peer.agents.base.waker import select_hook_waker
-from peer.agents.connect.connector import list_connectors
-from peer.agents.selection.engines import get_engine
-from peer.agents.selection.login_exposure import exposes_login
-from peer.agents.selection.ranking import select_model_engine
-from peer.agents.selection.status import list_engine_programs
-from peer.catalog.descriptor import AgentProgram
-from peer.integrations.agents import install
-from peer.integrations.agents.edit_tools import list_edited_files
-from peer.sandbox.account_paths import list_account_paths
+from peer.extensions.engines import catalog, programs
+from peer.extensions.engines.base.waker import select_hook_waker
+from peer.extensions.engines.catalog.descriptor import AgentProgram
+from peer.extensions.engines.connect.connector import list_connectors
+from peer.extensions.engines.edit_tools import list_edited_files
+from peer.extensions.engines.sandbox.account_paths import list_account_paths
+from peer.extensions.engines.selection.engines import get_engine
+from peer.extensions.engines.selection.login_exposure import exposes_login
+from peer.extensions.engines.selection.ranking import select_model_engine
+from peer.extensions.engines.selection.status import list_engine_programs
+from peer.extensions.sessions.connect import install
 from tests.support.network import make_network
 
 if TYPE_CHECKING:
     from tests.conftest import Source
 
-SHARED_PACKAGES = {"acp", "api", "base", "connect", "export", "selection"}
 PARTS = ("connector", "waker", "engine", "terminal", "conversation", "credential_check")
 ALLOWED_MENTIONS = {
-    "peer/catalog/__init__.py": set(catalog.PROGRAM_NAMES),
+    "peer/extensions/engines/catalog/__init__.py": set(catalog.PROGRAM_NAMES),
     # An ACP agent reveals its dialect in its messages, also if `acp.NAME` has started it.
-    "peer/agents/acp/client.py": {"gemini-cli"},
-    "peer/agents/acp/tool_calls.py": {"gemini-cli"},
+    "peer/extensions/engines/acp/client.py": {"gemini-cli"},
+    "peer/extensions/engines/acp/tool_calls.py": {"gemini-cli"},
     # These are settings of opencode.
-    "peer/agents/opencode/engine.py": {"OPENCODE_DISABLE_CLAUDE_CODE"},
-    "peer/agents/opencode/login.py": {"GEMINI_API_KEY"},
+    "peer/extensions/engines/programs/opencode/engine.py": {"OPENCODE_DISABLE_CLAUDE_CODE"},
+    "peer/extensions/engines/programs/opencode/login.py": {"GEMINI_API_KEY"},
     # The sandbox program `srt` uses these names for every agent.
-    "peer/git/snapshot.py": {".claude"},
-    "peer/sandbox/launch.py": {"/tmp/claude", "CLAUDE_CODE_TMPDIR"},
-    "peer/core/config/settings.py": {"claude-sonnet-5"},  # A model, not a program.
-    "peer/core/skill_format.py": {"${CLAUDE_SKILL_DIR}"},  # Skills for any agent use it.
+    "peer/extensions/code/git/snapshot.py": {".claude"},
+    "peer/extensions/engines/sandbox/launch.py": {"/tmp/claude", "CLAUDE_CODE_TMPDIR"},
+    "peer/kernel/base/config/settings.py": {"claude-sonnet-5"},  # A model, not a program.
+    "peer/kernel/base/skill_format.py": {"${CLAUDE_SKILL_DIR}"},  # Skills for any agent use it.
 }
 NEW_PROGRAM = {
     "__init__.py": """
-from peer.catalog.descriptor import AgentProgram
+from peer.extensions.engines.catalog.descriptor import AgentProgram
 
 class Program(AgentProgram):
     connector = "parts:CONNECTOR"
@@ -58,11 +57,11 @@ class Program(AgentProgram):
     edit_tools = {"save": "path"}
 """,
     "parts.py": """
-from peer.agents.base.command import CommandEngine
-from peer.agents.base.waker import Waker
-from peer.agents.connect.config_files import ServerEntry, SkillFile
-from peer.agents.connect.connector import SERVER, Connector
-from peer.agents.connect.connector import ConfigDirectory
+from peer.extensions.engines.base.command import CommandEngine
+from peer.extensions.engines.base.waker import Waker
+from peer.extensions.engines.connect.config_files import ServerEntry, SkillFile
+from peer.extensions.engines.connect.connector import SERVER, Connector
+from peer.extensions.engines.connect.connector import ConfigDirectory
 
 ENGINE = CommandEngine("nova --print")
 CONNECTOR = Connector(
@@ -97,7 +96,7 @@ def list_code_words(tree: ast.Module) -> Iterator[str]:
 def test_code_outside_the_directory_of_a_program_does_not_name_it(sources: list[Source]) -> None:
     mentions = {}
     for source in sources:
-        others = [name for name in catalog.PROGRAM_NAMES if f"/agents/{name}/" not in source.path]
+        others = [name for name in catalog.PROGRAM_NAMES if f"/programs/{name}/" not in source.path]
         # Several programs read the plugin format that has this directory.
         pattern = re.compile(f"(?:{'|'.join(others)})(?!-plugin/)")
         if not pattern.search(source.text.lower()):
@@ -108,8 +107,10 @@ def test_code_outside_the_directory_of_a_program_does_not_name_it(sources: list[
 
 
 def test_catalog_lists_every_program_directory(root: Path) -> None:
-    packages = {file.parent.name for file in root.glob("peer/agents/*/__init__.py")}
-    assert packages - SHARED_PACKAGES == set(catalog.PROGRAM_NAMES)
+    packages = {
+        file.parent.name for file in root.glob("peer/extensions/engines/programs/*/__init__.py")
+    }
+    assert packages == set(catalog.PROGRAM_NAMES)
 
 
 @pytest.mark.parametrize("name", catalog.PROGRAM_NAMES)
@@ -119,9 +120,13 @@ def test_descriptor_is_valid_and_imports_only_its_base_class(root: Path, name: s
     assert all(argument.lower().endswith("path") for argument in program.edit_tools.values())
     for reference in filter(None, (getattr(program, part) for part in PARTS)):
         assert getattr(program.load(reference), "name", name) == name
-    tree = ast.parse((root / "peer/agents" / name / "__init__.py").read_bytes())
+    tree = ast.parse(
+        (root / "peer/extensions/engines/programs" / name / "__init__.py").read_bytes()
+    )
     imports = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
-    assert list(map(ast.unparse, imports)) == ["from peer.catalog.descriptor import AgentProgram"]
+    assert list(map(ast.unparse, imports)) == [
+        "from peer.extensions.engines.catalog.descriptor import AgentProgram"
+    ]
 
 
 @pytest.fixture
@@ -130,10 +135,10 @@ def new_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Non
     (tmp_path / "nova").mkdir()
     for name, text in NEW_PROGRAM.items():
         (tmp_path / "nova" / name).write_text(text, encoding="utf-8")
-    monkeypatch.setattr(agents, "__path__", [*agents.__path__, str(tmp_path)])
+    monkeypatch.setattr(programs, "__path__", [*programs.__path__, str(tmp_path)])
     monkeypatch.setattr(catalog, "PROGRAM_NAMES", (*catalog.PROGRAM_NAMES, "nova"))
     yield
-    for module in ("peer.agents.nova", "peer.agents.nova.parts"):
+    for module in (f"{programs.__name__}.nova", f"{programs.__name__}.nova.parts"):
         sys.modules.pop(module, None)
 
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import click
 import pytest
 
-from peer.cli import cli
+from peer.interfaces.cli import cli
 from tests.docs.reference import walk_commands
 
 if TYPE_CHECKING:

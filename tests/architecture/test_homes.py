@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from peer.storage import Home
+from peer.kernel.storage import Home
 
 TESTS = Path(__file__).resolve().parents[1]
 STORES = {"db", *(name for name in vars(Home) if name[0] != "_")} - {
@@ -26,24 +26,24 @@ EXEMPT = (
     "simulation/bugs/",
     "crash/planted_bugs.py",
     "knowledge/test_full_text_search.py",
-    "storage/test_schema.py",
-    "storage/test_paths.py",
-    "storage/test_quarantine_limits.py",
-    "storage/test_query_cache.py",
-    "storage/test_statistics.py",
-    "storage/test_vectors.py",
-    "storage/test_wal_preallocation.py",
-    "delivery/test_outbox_floods.py::test_one_author_filling_the_quarantine_does_not_evict_another_authors_content",
-    "delivery/test_outbox_floods.py::test_quarantine_tracks_a_limited_number_of_possibly_half_written_files",
+    "kernel/storage/test_schema.py",
+    "kernel/storage/test_paths.py",
+    "kernel/storage/test_quarantine_limits.py",
+    "kernel/storage/test_query_cache.py",
+    "kernel/storage/test_statistics.py",
+    "kernel/storage/test_vectors.py",
+    "kernel/storage/test_wal_preallocation.py",
+    "kernel/delivery/test_outbox_floods.py::test_one_author_filling_the_quarantine_does_not_evict_another_authors_content",
+    "kernel/delivery/test_outbox_floods.py::test_quarantine_tracks_a_limited_number_of_possibly_half_written_files",
     "fuzz/test_regressions.py::test_quarantine_stays_bounded_while_a_flood_of_invalid_files_is_being_read",
     "knowledge/test_beliefs.py::test_pruning_keeps_insights_and_recently_endorsed_items",
     "knowledge/test_beliefs.py::test_pruning_to_size_limit_deletes_oldest_insights_of_most_prolific",
-    "mail/test_erase.py::test_erasure_records_are_capped_for_remote_authors_but_not_for_own",
+    "kernel/mail/test_erase.py::test_erasure_records_are_capped_for_remote_authors_but_not_for_own",
     "property/test_knowledge.py::test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages",
-    "tasks/test_machine_faults.py::test_full_database_in_a_savepoint_is_not_called_damaged",
-    "tick/test_retention.py::test_records_of_bogus_message_streams_and_damaged_pages_are_eventually_deleted",
-    "tick/test_retention.py::test_author_claiming_huge_sequence_number_does_not_block_other_authors_messages",
-    "tick/test_retention.py::test_cancelled_message_loses_its_text_and_its_record_is_deleted_after_a_year",
+    "extensions/tasks/test_machine_faults.py::test_full_database_in_a_savepoint_is_not_called_damaged",
+    "kernel/tick/test_retention.py::test_records_of_bogus_message_streams_and_damaged_pages_are_eventually_deleted",
+    "kernel/tick/test_retention.py::test_author_claiming_huge_sequence_number_does_not_block_other_authors_messages",
+    "kernel/tick/test_retention.py::test_cancelled_message_loses_its_text_and_its_record_is_deleted_after_a_year",
 )
 
 

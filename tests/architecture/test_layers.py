@@ -58,14 +58,25 @@ def lint_with_planted_imports(
     return lint_imports(copy)
 
 
-def test_import_contracts_exempt_no_import(root: Path) -> None:
+def test_import_contracts_exempt_only_the_cores_imports_of_extensions(root: Path) -> None:
     config = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
     linter = config["tool"]["importlinter"]
     contracts = linter["contracts"]
     assert "exclude_type_checking_imports" not in linter
-    assert not [contract["id"] for contract in contracts if "ignore_imports" in contract]
-    exhaustive = [contract["containers"] for contract in contracts if contract.get("exhaustive")]
-    assert exhaustive == [["peer"], ["peer.tasks"]]
+    exempt = [
+        (each["id"], each["ignore_imports"]) for each in contracts if "ignore_imports" in each
+    ]
+    assert exempt == [("layers", ["peer.** -> peer.extensions.**"])]
+
+
+def test_every_module_of_the_core_belongs_to_a_layer(root: Path, sources: list[Source]) -> None:
+    config = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
+    [layers] = [
+        c["layers"] for c in config["tool"]["importlinter"]["contracts"] if c["id"] == "layers"
+    ]
+    prefixes = ("peer/extensions", *(layer.replace(".", "/") for layer in layers))
+    paths = [source.path for source in sources if source.path.startswith("peer/")]
+    assert not [path for path in paths if not path.startswith(prefixes) and "__init__" not in path]
 
 
 def test_no_import_cycle_passes_through_the_init_module_of_a_package() -> None:
@@ -88,18 +99,30 @@ def test_no_directory_has_too_many_modules(root: Path) -> None:
 # The importing module, the import to add to it, and the start of the broken contract's name.
 PLANTED = [
     ("soma_protocol.errors", "soma_registry.interface", "Top-level packages"),
-    ("soma_registry.interface", "peer.core.clock", "Top-level packages"),
-    ("peer.core.clock", "peer.tick.phases", "Layers of peer"),
-    ("peer.delivery.remote_epochs", "peer.mail.send", "Layers of peer"),
-    ("peer.storage.key_value", "peer.governance.policy", "Layers of peer"),
-    ("peer.tasks.budgets.daily", "peer.tasks.merging.merge", "Layers of peer.tasks"),
-    ("peer.agents.base.engine", "peer.agents.acp.job", "Layers of peer.agents"),
-    ("peer.agents.codex.rollout", "peer.agents.selection.ranking", "Agent programs"),
+    ("soma_registry.interface", "peer.kernel.base.clock", "Top-level packages"),
+    ("peer.kernel.base.clock", "peer.kernel.tick.phases", "Layers of the core"),
+    ("peer.kernel.delivery.remote_epochs", "peer.kernel.mail.send", "Layers of the core"),
+    ("peer.kernel.storage.key_value", "peer.trust.governance.policy", "Layers of the core"),
+    (
+        "peer.extensions.tasks.budgets.daily",
+        "peer.extensions.tasks.dispatch.assign",
+        "Layers of tasks",
+    ),
+    (
+        "peer.extensions.engines.base.engine",
+        "peer.extensions.engines.acp.job",
+        "Layers of engines",
+    ),
+    (
+        "peer.extensions.engines.programs.codex.rollout",
+        "peer.extensions.engines.selection.ranking",
+        "Agent programs",
+    ),
     ("soma_registry.folder", "soma_registry.layout", "Storage backends"),
     ("soma_registry.memory", "soma_protocol.page", "Storage backends"),
-    ("peer.tick.process", "soma_registry.folder", "Only peer.core"),
+    ("peer.kernel.tick.process", "soma_registry.folder", "Only peer.kernel.base"),
     ("soma_protocol.peer_documents", "os", "soma_protocol performs no I/O"),
-    ("peer.health.handlers", "peer.core.clock", "Handlers"),
+    ("peer.kernel.health.handlers", "peer.kernel.base.clock", "Handlers"),
     ("peer.knowledge.handlers", "sqlite3", "Handlers"),
     ("soma_registry.interface", "sqlite3", "SQLite"),
 ]
@@ -151,12 +174,12 @@ def check_banned_apis(root: Path, path: str, text: str) -> str:
 )
 def test_clock_and_randomness_are_banned_outside_the_clock_module(root: Path, line: str) -> None:
     for module in (
-        "peer/tick/phases.py",
+        "peer/kernel/tick/phases.py",
         "protocol/soma_protocol/page.py",
         "registry/soma_registry/folder.py",
     ):
         assert "TID251" in check_banned_apis(root, module, line + "\n")
-    assert "TID251" not in check_banned_apis(root, "peer/core/clock.py", line + "\n")
+    assert "TID251" not in check_banned_apis(root, "peer/kernel/base/clock.py", line + "\n")
 
 
 def test_no_module_suppresses_the_lint_rule_against_banned_apis(sources: list[Source]) -> None:
@@ -187,7 +210,7 @@ def test_platform_specific_call_occurs_only_in_peer_platform(
     delegation = re.compile(r"def isatty\(self\).*:\n(?:\s+\"\"\".*\n)?\s+return .*")
     paths = [source.path for source in sources if fragment in delegation.sub("", source.text)]
     assert paths
-    assert not [path for path in paths if not path.startswith("peer/platform/")]
+    assert not [path for path in paths if not path.startswith("peer/kernel/platform/")]
 
 
 def find_imported_names(tree: ast.Module) -> Iterator[str]:
@@ -254,23 +277,29 @@ def test_number_of_catch_all_except_clauses_does_not_exceed_the_allowed_maximum(
 # All module-level mutable state. The caches hold results of pure functions, so they cannot change
 # behaviour. The exceptions are the started subprocesses and the reusable NATS and git connections.
 ALLOWED_GLOBAL_STATE = {
-    "peer/web/highlight.py": {"highlight_snippets", "_find_lexer"},  # Caches of pure functions.
-    "peer/knowledge/curation/comparison.py": {"_parse"},
-    "peer/tasks/lifecycle/leases.py": {"_decode_capacity"},
+    "peer/extensions/code/web/highlight.py": {
+        "highlight_snippets",
+        "_find_lexer",
+    },  # Caches of pure functions.
+    "peer/knowledge/insights/curation/comparison.py": {"_parse"},
+    "peer/extensions/tasks/lifecycle/leases.py": {"_decode_capacity"},
     "protocol/soma_protocol/routing/sketch.py": {"_decode_filters", "_encode_word"},
-    "peer/knowledge/embedding/__init__.py": {"load_embedder", "load_model"},
-    "peer/knowledge/embedding/model.py": {"_build_gelu_table"},
+    "peer/extensions/memory/embedding/__init__.py": {"load_embedder", "load_model"},
+    "peer/extensions/memory/embedding/model.py": {"_build_gelu_table"},
     "peer/knowledge/questions/history.py": {"_analyze_question", "_find_objects"},
-    "peer/storage/database.py": {"_extract_tables", "_get_empty_template"},
-    "peer/storage/tasks/rows.py": {"_decode_column"},
-    "peer/tasks/workspace/detection.py": {"_detections"},  # By tree and installed programs.
-    "peer/storage/tokenizer.py": {"_compute_stems"},
-    "peer/core/git_remote/mirror.py": {"open_mirror"},
-    "peer/git/command.py": {"_read_version"},
-    "peer/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
-    "peer/tasks/transfer/notifiers.py": {"identify_target"},  # A slow, pure hash.
-    "peer/turns/launcher.py": {"_started"},
-    "peer/web/pages.py": {"_load_templates"},
+    "peer/kernel/storage/database.py": {"_extract_tables", "_get_empty_template"},
+    "peer/extensions/tasks/storage/rows.py": {"_decode_column"},
+    "peer/extensions/tasks/repository/detection.py": {
+        "_detections"
+    },  # By tree and installed programs.
+    "peer/kernel/extension_points.py": {"_manifests"},
+    "peer/kernel/storage/tokenizer.py": {"_compute_stems"},
+    "peer/kernel/base/git_remote/mirror.py": {"open_mirror"},
+    "peer/extensions/engines/git/command.py": {"_read_version"},
+    "peer/extensions/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
+    "peer/extensions/chat/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.
+    "peer/agents/turns/launcher.py": {"_started"},
+    "peer/interfaces/web/pages.py": {"_load_templates"},
     "protocol/soma_protocol/cache.py": {"_active_caches"},
     "protocol/soma_protocol/signing.py": {"_load_public_key"},
     "protocol/soma_protocol/wire.py": {"_adapters", "_converters", "_validators"},
@@ -334,6 +363,6 @@ def test_importing_every_module_loads_no_slow_library(sources: list[Source]) -> 
 
 @pytest.mark.integration
 def test_importing_core_modules_loads_no_web_or_mcp_library(sources: list[Source]) -> None:
-    excluded = ("peer/web/", "peer/integrations/")
+    excluded = ("peer/interfaces/web/", "peer/interfaces/mcp/", "peer/extensions/")
     core_sources = [source for source in sources if not source.path.startswith(excluded)]
     assert not list_loaded_modules(core_sources) & CORE_EXCLUDED_LIBRARIES

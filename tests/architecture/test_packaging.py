@@ -131,7 +131,7 @@ def test_wheel_contains_every_package_file(root: Path, wheel: Path) -> None:
     }
     assert not sorted(expected - packed)
     assert {f"{package}/py.typed" for package in PACKAGES} <= packed
-    assert "peer/storage/schema.sql" in packed
+    assert "peer/kernel/storage/schema.sql" in packed
     assert [name for name in packed if name.startswith("soma_protocol/schemas/")]
 
 
@@ -164,5 +164,7 @@ def test_wheel_works_without_a_checkout(wheel: Path, tmp_path: Path) -> None:
     print_origins = f"for name in {list(PACKAGES)}: print(__import__(name).__file__)"
     origins = run_python("-c", print_origins, cwd=tmp_path, path=site).split()
     assert origins == [str(site / package / "__init__.py") for package in PACKAGES]
-    print_help = "import sys; sys.argv = ['peer', '--help']; from peer.cli import main; main()"
+    print_help = (
+        "import sys; sys.argv = ['peer', '--help']; from peer.interfaces.cli import main; main()"
+    )
     assert "Usage: peer" in run_python("-c", print_help, cwd=tmp_path, path=site)

@@ -6,23 +6,26 @@ import re
 from pathlib import Path
 
 ALLOWED_MODULES = {
-    r"INTO task\b": {"storage/tasks/store"},
+    r"INTO task\b": {"tasks/storage/store"},
     r"\.insert_task\b": {
         "tasks/submission/submit",
         # These tasks have no local submitter. Each module authorizes the item that causes one.
         "tasks/transfer/records",  # Another peer's task.
         "tasks/lifecycle/reviews",  # The review of a result.
     },
-    r"\bPreparedTasks\(": {"tasks/submission/prepare", "simulation/user"},
+    r"\bPreparedTasks\(": {"tasks/submission/prepare", "tasks/simulation/user"},
     # The internal channel gives no warnings.
-    r"submit(\.| import .*)add_task\b": {"simulation/workers"},
+    r"submit(\.| import .*)add_task\b": {"tasks/simulation/workers"},
 }
 
 
 def test_only_the_listed_modules_create_tasks(root: Path) -> None:
     package = root / "peer"
     texts = {
-        path.relative_to(package).with_suffix("").as_posix(): path.read_text(encoding="utf-8")
+        path.relative_to(package)
+        .with_suffix("")
+        .as_posix()
+        .removeprefix("extensions/"): path.read_text(encoding="utf-8")
         for path in package.rglob("*.py")
     }
     for pattern, allowed in ALLOWED_MODULES.items():

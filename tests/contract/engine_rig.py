@@ -15,10 +15,21 @@ from typing import Any
 
 import psutil
 
-from peer.core.task_paths import LOG
-from tests.agents.model import FakeModel, ModelRequest, ModelResponse, ModelScript, ToolCall
-from tests.agents.programs.account import AgentAccount
-from tests.agents.support import HANG_TIMEOUT_S, poll_running_command, shell_call, task_tool_call
+from peer.extensions.tasks.task_paths import LOG
+from tests.extensions.engines.programs.model import (
+    FakeModel,
+    ModelRequest,
+    ModelResponse,
+    ModelScript,
+    ToolCall,
+)
+from tests.extensions.engines.programs.programs.account import AgentAccount
+from tests.extensions.engines.programs.support import (
+    HANG_TIMEOUT_S,
+    poll_running_command,
+    shell_call,
+    task_tool_call,
+)
 
 Json = dict[str, Any]
 # These need the real programs, which `make agents` installs.

@@ -15,10 +15,10 @@ from typing import Protocol
 
 import pytest
 
+from peer.kernel.storage.paths import Identity
 from peer.simulation.batching import BatchingView
 from peer.simulation.drive import Drive
 from peer.simulation.rng import SeededRng
-from peer.storage.paths import Identity
 from soma_protocol.file_encryption import make_cluster_key
 from soma_registry.encrypted import EncryptedShare
 from soma_registry.folder import FolderShare

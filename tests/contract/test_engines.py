@@ -19,9 +19,6 @@ from threading import Event
 import psutil
 import pytest
 
-from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse
-from tests.agents.programs.account import AgentAccount
-from tests.agents.support import HANG_TIMEOUT_S
 from tests.contract.engine_rig import (
     CONFIGURED_ENGINES,
     PROGRAM_ENGINES,
@@ -29,7 +26,10 @@ from tests.contract.engine_rig import (
     SPARE_RESULT,
     EngineRig,
 )
-from tests.sandbox.support import SRT_DIRECTORY, commit_all, require_sandbox
+from tests.extensions.engines.programs.model import ErrorResponse, ModelRequest, ModelResponse
+from tests.extensions.engines.programs.programs.account import AgentAccount
+from tests.extensions.engines.programs.support import HANG_TIMEOUT_S
+from tests.extensions.engines.sandbox.support import SRT_DIRECTORY, commit_all, require_sandbox
 from tests.support.polling import wait_until
 from tests.support.tasks.equipment import (
     PERSONAL_FILES,

@@ -9,13 +9,15 @@ from typing import Any
 
 import pytest
 
-from peer.knowledge import embedding, recall, vector_source
-from peer.knowledge.embedding.postgres import open_shared_index
-from peer.knowledge.full_index import build_full_index
-from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
-from peer.knowledge.semantic import SemanticIndex
-from peer.knowledge.visibility import filter_visible
-from peer.mail.erase import erase_item
+from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding import vector_source
+from peer.extensions.memory.embedding.full_index import build_full_index
+from peer.extensions.memory.embedding.postgres import open_shared_index
+from peer.extensions.memory.embedding.semantic import SemanticIndex
+from peer.kernel.mail.erase import erase_item
+from peer.knowledge.insights import recall
+from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
+from peer.knowledge.insights.visibility import filter_visible
 from soma_protocol.messages import Insight
 from tests.support.network import make_insight, make_network
 from tests.support.servers.postgres import PostgresServer, run_postgres

@@ -10,11 +10,11 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from peer.delivery import verify_pages
-from peer.governance import approval_requests
-from peer.mail.send import Sent
-from peer.storage.mail.received import ReceivedStore
-from peer.tick import receiving
+from peer.kernel.delivery import verify_pages
+from peer.kernel.mail.send import Sent
+from peer.kernel.storage.mail.received import ReceivedStore
+from peer.kernel.tick import receiving
+from peer.trust.governance import approval_requests
 from tests.crash import world
 from tests.crash.__main__ import main
 

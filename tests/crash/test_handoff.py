@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from peer.agents.base.conversation import Conversation, ConversationEntry
-from peer.storage.tasks.options import SourceSession, TaskOrigin
-from peer.tasks.handoff import prepare
-from peer.tasks.handoff.source import HandoffSource
+from peer.extensions.engines.base.conversation import Conversation, ConversationEntry
+from peer.extensions.handoff import prepare
+from peer.extensions.handoff.source import HandoffSource
+from peer.extensions.tasks.storage.options import SourceSession, TaskOrigin
 from tests.crash.processes import Job, Strace, run_in_fork
 from tests.support.harness.in_process import run_command
 from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, shop

@@ -20,26 +20,26 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from peer.core import keys
-from peer.core.clock import Clock, ClockReading, SystemClock
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.core.shared_folder import open_share
-from peer.health.doctor.checks import run_diagnostics
-from peer.knowledge.beliefs import Beliefs
-from peer.mail.attachments import AttachmentSource
-from peer.membership import repair
-from peer.membership.join import join_network
-from peer.stewards.admission import admit_peer
-from peer.stewards.charters import build_next_charter, get_base_charter
-from peer.stewards.create_network import create_network
-from peer.stewards.decisions import find_decision_subject, sign_decision
-from peer.stewards.signing import SigningSession
-from peer.stewards.store import FolderArchive
-from peer.storage.paths import list_identities, select_identity
-from peer.tick.phases import run_tick
-from peer.views.action_items import list_action_items
-from peer.voting import proposals
-from peer.voting.publishing import cast_vote, publish_proposal
+from peer.extensions.collective.voting import proposals
+from peer.extensions.collective.voting.publishing import cast_vote, publish_proposal
+from peer.interfaces.views.action_items import list_action_items
+from peer.kernel.base import keys
+from peer.kernel.base.clock import Clock, ClockReading, SystemClock
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.shared_folder import open_share
+from peer.kernel.mail.attachments import AttachmentSource
+from peer.kernel.storage.paths import list_identities, select_identity
+from peer.kernel.tick.phases import run_tick
+from peer.knowledge.insights.beliefs import Beliefs
+from peer.service.doctor.checks import run_diagnostics
+from peer.trust.membership import repair
+from peer.trust.membership.join import join_network
+from peer.trust.stewards.admission import admit_peer
+from peer.trust.stewards.charters import build_next_charter, get_base_charter
+from peer.trust.stewards.create_network import create_network
+from peer.trust.stewards.decisions import find_decision_subject, sign_decision
+from peer.trust.stewards.signing import SigningSession
+from peer.trust.stewards.store import FolderArchive
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
 from soma_protocol.governance.documents import Rule

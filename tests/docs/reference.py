@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 import click
 
-from peer.cli import COMMANDS, HIDDEN_COMMANDS, cli
-from peer.core.config.settings import environment_name, resolve_settings
+from peer.interfaces.cli import COMMANDS, HIDDEN_COMMANDS, cli
+from peer.kernel.base.config.settings import environment_name, resolve_settings
 from tests.docs.pages import ROOT
 
 COMMON_OPTIONS = ("home_option", "network_option", "as_option", "json_option")

@@ -20,8 +20,8 @@ import time
 from functools import lru_cache
 from pathlib import Path
 
-from peer.core.lock import is_held
-from peer.scheduling.service import CONFIG_FILE, ON_DEMAND_FILE, disable_service
+from peer.kernel.base.lock import is_held
+from peer.service.scheduling.service import CONFIG_FILE, ON_DEMAND_FILE, disable_service
 from tests.docs.pages import (
     ROOT,
     Step,

@@ -6,7 +6,7 @@ import hashlib
 from collections import Counter
 from collections.abc import Iterator
 
-from peer.delivery import remote_epochs
+from peer.kernel.delivery import remote_epochs
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import load_stored_item

@@ -15,13 +15,13 @@ from functools import cache
 from random import Random
 from typing import Any
 
-from peer.core.encryption.keyring import get_writing_key
-from peer.governance.authorization import get_authorization
-from peer.membership.tickets import build_request, publish_request
-from peer.stewards.invitations import InvitationCode, create_invitation
-from peer.stewards.key_rotation import rotate_cluster_key
-from peer.stewards.roster_keys import list_holders
-from peer.stewards.signing import SigningSession, load_current_roster
+from peer.kernel.base.encryption.keyring import get_writing_key
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.membership.tickets import build_request, publish_request
+from peer.trust.stewards.invitations import InvitationCode, create_invitation
+from peer.trust.stewards.key_rotation import rotate_cluster_key
+from peer.trust.stewards.roster_keys import list_holders
+from peer.trust.stewards.signing import SigningSession, load_current_roster
 from soma_protocol import canonical
 from soma_protocol.encrypted_fields import (
     build_heartbeat_context,

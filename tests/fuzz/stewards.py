@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.stewards.catalog import build_catalog
-from peer.voting import proposals
-from peer.voting.publishing import cast_vote, publish_proposal
-from peer.voting.team import MIN_VOTERS, select_voters
+from peer.extensions.collective.voting import proposals
+from peer.extensions.collective.voting.publishing import cast_vote, publish_proposal
+from peer.extensions.collective.voting.team import MIN_VOTERS, select_voters
+from peer.trust.stewards.catalog import build_catalog
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import (
     Charter,

@@ -11,18 +11,19 @@ from typing import Any
 import pytest
 from starlette.testclient import TestClient
 
-from peer.api.peer import Peer
-from peer.core import lock
-from peer.core.local_peer import LocalPeer
-from peer.core.task_paths import RESULT_DIR, get_task_dir
-from peer.integrations.a2a import ledger, rpc
-from peer.locator import Locator
-from peer.storage.tasks.rows import ResultMetadata, Task
-from peer.tasks.lifecycle.context_files import collect_context_files
-from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.policy import confinement, permissions
-from peer.web import a2a_server, actions, auth, pages
-from peer.web.json_api import JSON_ROUTES
+from peer.extensions.a2a import ledger, rpc
+from peer.extensions.a2a import server as a2a_server
+from peer.extensions.tasks.lifecycle.context_files import collect_context_files
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.policy import confinement, permissions
+from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.locator import Locator
+from peer.interfaces.web import actions, auth, pages
+from peer.interfaces.web.json_api import JSON_ROUTES
+from peer.kernel.base import lock
+from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HomeError
 from tests.support import homes
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent

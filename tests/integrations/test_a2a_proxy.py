@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from peer.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
 from tests.support.peer_cli import ROOT, PeerCli
 from tests.support.polling import wait_until

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from peer.tasks.learning.feedback import ClosingReport, parse_closing_report
-from peer.tasks.submission import submit
-from peer.worker.attempt import format_attempt_id
-from peer.worker.loop import recover_task, run_slot
-from peer.worker.methods import make_task_runner
+from peer.extensions.tasks.learning.feedback import ClosingReport, parse_closing_report
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.worker.attempt import format_attempt_id
+from peer.extensions.tasks.worker.loop import recover_task, run_slot
+from peer.extensions.tasks.worker.methods import make_task_runner
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
 from tests.support.peer_cli import PeerCli, make_network

@@ -6,17 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.config.settings_editor import save_setting
-from peer.core.local_peer import LocalPeer
-from peer.core.task_paths import LOG, get_task_dir
-from peer.integrations.notifications import replies
-from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch import launcher
-from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.transfer import attempt_logs
-from peer.tasks.transfer.live_output import OutputSender
-from peer.tasks.transfer.publish import publish_records
-from peer.worker.loop import run_slot
+from peer.extensions.chat import replies
+from peer.extensions.tasks.dispatch import launcher
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.task_paths import LOG, get_task_dir
+from peer.extensions.tasks.transfer import attempt_logs
+from peer.extensions.tasks.transfer.live_output import OutputSender
+from peer.extensions.tasks.transfer.publish import publish_records
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.kernel.base.config.settings_editor import save_setting
+from peer.kernel.base.local_peer import LocalPeer
 from tests.support import homes
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.tasks.git_repositories import RepositoryPeer, repo, shop

@@ -15,12 +15,12 @@ from typing import Any
 
 import pytest
 
-from peer.agents.claude import monitor
-from peer.agents.claude.waker import ClaudeWaker
-from peer.integrations.agents.receiver import is_receiving
-from peer.sessions.registry import list_live_sessions
-from peer.storage import open_home_in
-from peer.storage.sessions.agent_sessions import AgentSession
+from peer.extensions.engines.programs.claude import monitor
+from peer.extensions.engines.programs.claude.waker import ClaudeWaker
+from peer.extensions.sessions.hooks.receiver import is_receiving
+from peer.extensions.sessions.runtime.registry import list_live_sessions
+from peer.extensions.sessions.storage.agent_sessions import AgentSession
+from peer.kernel.storage import open_home_in
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 
@@ -143,7 +143,9 @@ def test_scripted_run_is_not_a_session(monkeypatch: pytest.MonkeyPatch, entry_po
     """SESS-35."""
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", entry_point)
     arguments = ["claude"] if entry_point.startswith("sdk") else ["claude", "-p", "hello"]
-    monkeypatch.setattr("peer.agents.claude.waker.read_command_line", lambda pid: arguments)
+    monkeypatch.setattr(
+        "peer.extensions.engines.programs.claude.waker.read_command_line", lambda pid: arguments
+    )
     assert ClaudeWaker("").identify() is None
 
 
@@ -172,7 +174,9 @@ def test_mode_before_the_first_prompt_comes_from_the_command_line_and_settings(
     monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(tmp_path))
     monkeypatch.setenv("CLAUDE_PROJECT_DIR", str(tmp_path))
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", "cli")
-    monkeypatch.setattr("peer.agents.claude.waker.read_command_line", lambda pid: arguments)
+    monkeypatch.setattr(
+        "peer.extensions.engines.programs.claude.waker.read_command_line", lambda pid: arguments
+    )
     waker = ClaudeWaker("")
     state = waker.identify()
     assert state is not None

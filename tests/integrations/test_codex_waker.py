@@ -14,14 +14,14 @@ import click
 import pytest
 
 from peer import Peer
-from peer.agents.base.waker import ProgramState, WakeError, select_hook_waker
-from peer.agents.codex import threads
-from peer.agents.codex.daemon import describe_protocol_problem
-from peer.agents.codex.waker import CodexWaker
-from peer.cli.invocation import Invocation
-from peer.integrations.mcp.main import build_server
-from peer.integrations.mcp.middleware import WakerMiddleware
-from peer.sessions.registry import register_session
+from peer.extensions.engines.base.waker import ProgramState, WakeError, select_hook_waker
+from peer.extensions.engines.programs.codex import threads
+from peer.extensions.engines.programs.codex.daemon import describe_protocol_problem
+from peer.extensions.engines.programs.codex.waker import CodexWaker
+from peer.extensions.sessions.runtime.registry import register_session
+from peer.extensions.sessions.tools.middleware import WakerMiddleware
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.mcp.main import build_server
 from tests.support.agents.codex_daemon import FakeDaemon, FakeThread, serve_daemon
 from tests.support.agents.mcp_client import run_async
 from tests.support.peer_cli import make_network

@@ -13,18 +13,18 @@ from typing import Any
 
 import pytest
 
-from peer.agents.connect import config_io
-from peer.agents.connect.config_documents import ConfigFileError, parse_config
-from peer.agents.connect.config_files import (
+from peer.extensions.engines.connect import config_io
+from peer.extensions.engines.connect.config_documents import ConfigFileError, parse_config
+from peer.extensions.engines.connect.config_files import (
     ConfigEntry,
     ServerEntry,
     SkillFile,
     VariablesEntry,
 )
-from peer.agents.connect.config_io import ReadOnlyFileError
-from peer.integrations.agents import config_journal
-from peer.integrations.agents.config_journal import CommandError
-from peer.integrations.agents.config_transaction import (
+from peer.extensions.engines.connect.config_io import ReadOnlyFileError
+from peer.extensions.sessions.connect import config_journal
+from peer.extensions.sessions.connect.config_journal import CommandError
+from peer.extensions.sessions.connect.config_transaction import (
     Command,
     Transaction,
     has_interrupted_transaction,
@@ -63,8 +63,8 @@ for name, default in (("settings.json", {}), ("plugins/index.json", {"version": 
 # This script kills itself before the Nth operation that makes a change durable.
 KILLED_CONNECTION = """
 import os, sys
-from peer.agents.connect.config_files import ServerEntry, SkillFile
-from peer.integrations.agents.config_transaction import open_transaction
+from peer.extensions.engines.connect.config_files import ServerEntry, SkillFile
+from peer.extensions.sessions.connect.config_transaction import open_transaction
 home, folder, remaining = sys.argv[1], sys.argv[2], int(sys.argv[3])
 def count_down(descriptor):
     global remaining

@@ -13,7 +13,7 @@ import click
 import pytest
 
 from peer import Peer
-from peer.cli import cli as root_command
+from peer.interfaces.cli import cli as root_command
 from tests.docs.reference import walk_commands
 from tests.support.agents.config_files import read_files, write_file
 from tests.support.agents.sessions import SessionOpener, open_session

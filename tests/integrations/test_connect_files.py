@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.platform.programs import find_program
+from peer.kernel.platform.programs import find_program
 from tests.support.agents.config_files import read_files, write_file
 from tests.support.agents.fake_claude import install_fake_claude
 from tests.support.peer_cli import PeerCli, make_network

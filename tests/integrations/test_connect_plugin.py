@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from peer.agents.connect.connector import list_connectors
-from peer.cli.commands.hook import command as hook_command
+from peer.extensions.engines.connect.connector import list_connectors
+from peer.extensions.sessions.commands.hook import command as hook_command
 from tests.support.agents.config_files import (
     read_files,
     write_file,

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from peer.core.config.toml_editor import parse_toml
-from peer.sessions import BEFORE_TOOL_EVENTS
+from peer.extensions.sessions.runtime import BEFORE_TOOL_EVENTS
+from peer.kernel.base.config.toml_editor import parse_toml
 from tests.support import homes
 from tests.support.agents.config_files import read_files, write_file
 from tests.support.peer_cli import PeerCli, make_network
@@ -323,10 +323,10 @@ def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
 def test_hanging_halt_check_times_out_and_exits_with_an_error(cli: PeerCli) -> None:
     """AGENT-2: an agent program would run the tool after its own timeout."""
     program = (
-        "import threading, peer.cli, peer.cli.commands.hook as hook;"
+        "import threading, peer.cli, peer.extensions.sessions.commands.hook as hook;"
         "hook.HALT_CHECK_TIMEOUT_SECONDS = 0;"
         "hook.hooks.describe_halt = lambda peer: threading.Event().wait();"
-        "peer.cli.main(['hook', 'PreToolUse', '--as', 'core'])"
+        "peer.interfaces.cli.main(['hook', 'PreToolUse', '--as', 'core'])"
     )
     result = subprocess.run(
         [sys.executable, "-c", program], env=cli.environment, input=b"{}", timeout=60

@@ -14,12 +14,12 @@ from typing import Any
 
 import pytest
 
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.sessions.registry import SessionLock, register_session
-from peer.storage import state_keys
-from peer.storage.paths import select_identity
-from peer.tick.presence import publish_presence
-from peer.tick.receiving import fetch_presence
+from peer.extensions.sessions.runtime.exchange import publish_presence
+from peer.extensions.sessions.runtime.registry import SessionLock, register_session
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.paths import select_identity
+from peer.kernel.tick.receiving import fetch_presence
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import NAMES, PeerCli, make_network

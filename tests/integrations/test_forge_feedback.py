@@ -7,25 +7,25 @@ from dataclasses import replace
 
 import pytest
 
-from peer.forge.errors import OutageError, RefusedError
-from peer.forge.records import CheckState
-from peer.integrations.forge import feedback
-from peer.integrations.forge.context import PollContext
-from peer.integrations.forge.conversation import Conversation
-from peer.integrations.forge.feedback_rules import (
+from peer.extensions.forge.clients.errors import OutageError, RefusedError
+from peer.extensions.forge.clients.records import CheckState
+from peer.extensions.forge.polling import feedback
+from peer.extensions.forge.polling.context import PollContext
+from peer.extensions.forge.polling.conversation import Conversation
+from peer.extensions.forge.polling.feedback_rules import (
     MAX_ANSWERS,
     MAX_CI_WAIT_MS,
     MAX_ROUNDS,
     select_task,
 )
-from peer.storage.tasks.forge import ForgeIssue
-from peer.storage.tasks.options import TaskOrigin
-from peer.storage.tasks.pull_requests import PullRequestRow
-from peer.storage.tasks.rows import ResultMetadata, Task
-from peer.tasks.pull_requests import rounds
-from peer.tasks.submission import submit
-from peer.tasks.submission.commands import submit_command
-from peer.views.action_items import list_action_items
+from peer.extensions.forge.pull_requests import rounds
+from peer.extensions.forge.storage.forge import ForgeIssue
+from peer.extensions.forge.storage.pull_requests import PullRequestRow
+from peer.extensions.tasks.storage.options import TaskOrigin
+from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.commands import submit_command
+from peer.interfaces.views.action_items import list_action_items
 from soma_protocol.task_messages import ForgeOrigin
 from soma_protocol.task_records import TaskCode
 from tests.support import homes

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.agents.base.waker import ProgramState, select_hook_waker
-from peer.agents.gemini.waker import GeminiWaker
+from peer.extensions.engines.base.waker import ProgramState, select_hook_waker
+from peer.extensions.engines.programs.gemini.waker import GeminiWaker
 
 
 @pytest.fixture(autouse=True)
@@ -13,12 +13,16 @@ def run_in_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("CI", raising=False)
     monkeypatch.delenv("GITHUB_ACTIONS", raising=False)
     monkeypatch.setenv("GEMINI_SESSION_ID", "current")
-    monkeypatch.setattr("peer.agents.gemini.waker.uses_terminal", lambda pid: True)
+    monkeypatch.setattr(
+        "peer.extensions.engines.programs.gemini.waker.uses_terminal", lambda pid: True
+    )
 
 
 def start_waker(monkeypatch: pytest.MonkeyPatch, arguments: str) -> GeminiWaker:
     command_line = ["node", "--max-old-space-size=4096", "/usr/bin/gemini", *arguments.split()]
-    monkeypatch.setattr("peer.agents.gemini.waker.read_command_line", lambda pid: command_line)
+    monkeypatch.setattr(
+        "peer.extensions.engines.programs.gemini.waker.read_command_line", lambda pid: command_line
+    )
     return GeminiWaker("")
 
 
@@ -32,7 +36,9 @@ def test_run_without_a_user_is_no_session(monkeypatch: pytest.MonkeyPatch, argum
 
 def test_run_with_redirected_input_or_output_is_no_session(monkeypatch: pytest.MonkeyPatch) -> None:
     """SESS-44."""
-    monkeypatch.setattr("peer.agents.gemini.waker.uses_terminal", lambda pid: False)
+    monkeypatch.setattr(
+        "peer.extensions.engines.programs.gemini.waker.uses_terminal", lambda pid: False
+    )
     assert start_waker(monkeypatch, "Work").identify() is None
 
 

@@ -12,14 +12,14 @@ from typing import Any
 
 import pytest
 
-from peer.core.clock import sleep_ms
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.integrations.agents.hooks import EVENTS
-from peer.sessions.inbox import mark_shown
-from peer.sessions.registry import list_live_sessions, update_session
-from peer.sessions.waking import claim_wake
-from peer.storage.paths import select_identity
-from peer.storage.sessions.agent_sessions import AgentSession
+from peer.extensions.sessions.hooks.hooks import EVENTS
+from peer.extensions.sessions.runtime.inbox import mark_shown
+from peer.extensions.sessions.runtime.registry import list_live_sessions, update_session
+from peer.extensions.sessions.runtime.waking import claim_wake
+from peer.extensions.sessions.storage.agent_sessions import AgentSession
+from peer.kernel.base.clock import sleep_ms
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.storage.paths import select_identity
 from tests.support import homes
 from tests.support.agents.sessions import FakeAgent, SessionOpener, open_session
 from tests.support.peer_cli import PeerCli, make_network
@@ -315,16 +315,20 @@ def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: Pe
     }
     assert project_modules == {
         "peer",
-        "peer.core",
-        "peer.core.agent_access",
-        "peer.integrations",
-        "peer.integrations.agents",
-        "peer.integrations.agents.edit_tools",
-        "peer.integrations.agents.fast_hook",
-        "peer.integrations.agents.home_guard",
-        "peer.platform",
-        "peer.platform.terminal",
-        "peer.sessions",
+        "peer.kernel.base",
+        "peer.kernel.base.agent_access",
+        "peer.kernel",
+        "peer.kernel.manifest",
+        "peer.extensions",
+        "peer.extensions.engines",
+        "peer.extensions.sessions",
+        "peer.extensions.sessions.hooks",
+        "peer.extensions.engines.edit_tools",
+        "peer.extensions.sessions.hooks.fast_hook",
+        "peer.extensions.sessions.hooks.home_guard",
+        "peer.kernel.platform",
+        "peer.kernel.platform.terminal",
+        "peer.extensions.sessions.runtime",
     }
     assert not loaded & {"click", "typing", "json", "subprocess"}
 

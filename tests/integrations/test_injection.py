@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from peer import Peer, UsageError
-from peer.core.caller import UNREGISTERED, Caller
-from peer.integrations.agents.hooks import handle_hook
-from peer.integrations.mcp.server import share_insight
+from peer.extensions.sessions.hooks.hooks import handle_hook
+from peer.extensions.sessions.tools.server import share_insight
+from peer.kernel.base.caller import UNREGISTERED, Caller
 from tests.support.agents.sessions import make_repository
 from tests.support.peer_cli import PeerCli, make_network
 

@@ -11,9 +11,9 @@ import pytest
 from anyio import create_task_group, fail_after, move_on_after
 
 from peer import Peer
-from peer.core.untrusted import UNTRUSTED_NOTICE
-from peer.integrations.mcp import runner
-from peer.tasks.submission import submit
+from peer.extensions.tasks.submission import submit
+from peer.interfaces.mcp import runner
+from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from tests.support.agents.mcp_client import McpClient, connect_mcp, parse_sent_id, run_async
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 
@@ -352,7 +352,7 @@ def test_tool_call_after_upgrade_is_refused_with_restart_hint(
 ) -> None:
     async def scenario() -> None:
         async with connect_mcp(peer, "core") as core:
-            monkeypatch.setattr("peer.daemon.upgrade._STARTUP_STAMP", (0, 0))
+            monkeypatch.setattr("peer.service.daemon.upgrade._STARTUP_STAMP", (0, 0))
             assert "restart" in await core("send_message", fails=True, to="scout", text="hello")
 
     run_async(scenario)

@@ -9,12 +9,12 @@ import pytest
 from anyio import create_task_group, fail_after
 
 from peer import Peer, TaskOptions
-from peer.core.caller import UNREGISTERED, Caller
-from peer.sessions.waking import record_user_prompt
-from peer.tasks.dispatch.assign import dispatch_pending
-from peer.tasks.lifecycle import transitions
-from peer.tasks.lifecycle.updates import flush_outbox
-from peer.tasks.submission import submit
+from peer.extensions.sessions.runtime.waking import record_user_prompt
+from peer.extensions.tasks.dispatch.assign import dispatch_pending
+from peer.extensions.tasks.lifecycle import transitions
+from peer.extensions.tasks.lifecycle.updates import flush_outbox
+from peer.extensions.tasks.submission import submit
+from peer.kernel.base.caller import UNREGISTERED, Caller
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, connect_session, parse_sent_id, run_async
 from tests.support.peer_cli import PeerCli, make_network
@@ -30,8 +30,12 @@ LONG_WAIT_S = 30  # Less than the default wait, so a call that misses its result
 def peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
     """Return a network in which tasks stay queued until the test runs them."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("peer.tasks.dispatch.launcher.start_worker", lambda context: False)
-    monkeypatch.setattr("peer.tasks.policy.confinement.find_sandbox_problem", lambda context: None)
+    monkeypatch.setattr(
+        "peer.extensions.tasks.dispatch.launcher.start_worker", lambda context: False
+    )
+    monkeypatch.setattr(
+        "peer.extensions.tasks.policy.confinement.find_sandbox_problem", lambda context: None
+    )
     return make_network(tmp_path)
 
 

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from peer.core.untrusted import UNTRUSTED_NOTICE
-from peer.sessions.inbox import record_submitted_task
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle import transitions
-from peer.tasks.lifecycle.states import OPEN_STATES
-from peer.tasks.submission import submit
-from peer.worker.attempt import format_attempt_id
+from peer.extensions.sessions.runtime.inbox import record_submitted_task
+from peer.extensions.tasks.lifecycle import transitions
+from peer.extensions.tasks.lifecycle.states import OPEN_STATES
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.worker.attempt import format_attempt_id
+from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from soma_protocol import wire
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async

@@ -9,20 +9,20 @@ from pathlib import Path
 import pytest
 
 from peer import Peer, TaskOptions
-from peer.agents.connect.config_files import SkillFile
-from peer.agents.connect.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
-from peer.core import lock
-from peer.core.task_paths import LOG, get_task_dir
-from peer.integrations.agents.hooks import handle_hook
-from peer.integrations.mcp.mail_tools import MAX_PART_CHARS
-from peer.integrations.mcp.task_views import LOG_PAGE_BYTES, format_page
-from peer.sessions.instructions import SESSION_INSTRUCTIONS
-from peer.sessions.registry import list_live_sessions
-from peer.tasks.dispatch.assign import dispatch_pending
-from peer.tasks.lifecycle import transitions
-from peer.tasks.lifecycle.updates import flush_outbox
-from peer.tasks.policy.user_review import load_reviewed_commits
-from peer.views.briefing import MAX_TASKS
+from peer.extensions.engines.connect.config_files import SkillFile
+from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
+from peer.extensions.sessions.hooks.hooks import handle_hook
+from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
+from peer.extensions.sessions.runtime.registry import list_live_sessions
+from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS
+from peer.extensions.tasks.dispatch.assign import dispatch_pending
+from peer.extensions.tasks.lifecycle import transitions
+from peer.extensions.tasks.lifecycle.updates import flush_outbox
+from peer.extensions.tasks.policy.user_review import load_reviewed_commits
+from peer.extensions.tasks.task_paths import LOG, get_task_dir
+from peer.extensions.tasks.tools.task_views import LOG_PAGE_BYTES, format_page
+from peer.interfaces.views.briefing import MAX_TASKS
+from peer.kernel.base import lock
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_session, run_async
 from tests.support.peer_cli import PeerCli, make_network
@@ -41,12 +41,14 @@ PLAN = [
 
 @pytest.fixture(autouse=True)
 def keep_tasks_queued(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("peer.tasks.dispatch.launcher.start_worker", lambda peer: False)
+    monkeypatch.setattr("peer.extensions.tasks.dispatch.launcher.start_worker", lambda peer: False)
 
 
 @pytest.fixture
 def cli(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
-    monkeypatch.setattr("peer.tasks.policy.confinement.find_sandbox_problem", lambda peer: None)
+    monkeypatch.setattr(
+        "peer.extensions.tasks.policy.confinement.find_sandbox_problem", lambda peer: None
+    )
     return make_network(tmp_path)
 
 
@@ -112,7 +114,7 @@ def test_report_fetches_remote_results_or_says_that_it_could_not(
     cli: PeerCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """MCP-7, SESS-46: the user submitted the task, so the worker's session does not see it."""
-    monkeypatch.setattr("peer.api.tasks._RUNNING_TICK_WAIT_MS", 0)
+    monkeypatch.setattr("peer.extensions.tasks.api._RUNNING_TICK_WAIT_MS", 0)
     with Peer.open(home=str(cli.home), name="core") as user:
         task = user.do("echo copper", options=TaskOptions(on="scout"))
         flush_outbox(user.local, dispatch_pending(user.local))
@@ -202,7 +204,9 @@ def test_gemini_is_briefed_once_after_each_compression(
     async def scenario() -> None:
         async with connect_session(cli, "core", tmp_path) as session:
             [row] = list_live_sessions(session.peer.home)
-            monkeypatch.setattr("peer.integrations.agents.hooks._find_session", lambda *_: row)
+            monkeypatch.setattr(
+                "peer.extensions.sessions.hooks.hooks._find_session", lambda *_: row
+            )
             task = session.peer.do("Count.")
             assert "submit_plan" in str(handle_hook(session.peer, "SessionStart", payload).output)
             named = []

@@ -10,19 +10,19 @@ from typing import Any
 
 import pytest
 
-from peer.agents.selection.rate_limits import start_cooldown
-from peer.core.config import settings
-from peer.core.local_peer import LocalPeer
-from peer.core.notification_scan import is_scan_due
-from peer.integrations.notifications import targets
-from peer.integrations.notifications.sync import send_test_notification, sync_notifications
-from peer.sandbox.environment import allowed_environment
-from peer.storage.tasks.options import TaskOptions
-from peer.tasks.dispatch import launcher
-from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.submission import submit
-from peer.tick.runner import run_monitored_tick
-from peer.worker.loop import run_slot
+from peer.extensions.chat import targets
+from peer.extensions.chat.scan import is_scan_due
+from peer.extensions.chat.sync import send_test_notification, sync_notifications
+from peer.extensions.engines.sandbox.environment import allowed_environment
+from peer.extensions.engines.selection.rate_limits import start_cooldown
+from peer.extensions.tasks.dispatch import launcher
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.kernel.base.config import settings
+from peer.kernel.base.local_peer import LocalPeer
+from peer.service.ticks.runner import run_monitored_tick
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Escalation, Question
 from tests.support import homes

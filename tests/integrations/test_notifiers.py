@@ -6,16 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.config import settings
-from peer.sessions import registry
-from peer.storage.tasks.options import TaskOptions
-from peer.tasks.budgets.limits import list_spending_tasks
-from peer.tasks.policy import notifiers as policy
-from peer.tasks.submission import submit
-from peer.tasks.submission.chat_commands import submit_chat_command
-from peer.tasks.transfer import notifiers, submissions
-from peer.views.action_items import list_action_items
-from peer.views.notifiers import summarize_notifiers
+from peer.extensions.chat import notifier_exchange as notifiers
+from peer.extensions.chat.task_commands import submit_chat_command
+from peer.extensions.chat.views import summarize_notifiers
+from peer.extensions.sessions.runtime import registry
+from peer.extensions.tasks.budgets.limits import list_spending_tasks
+from peer.extensions.tasks.policy import notifiers as policy
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.transfer import submissions
+from peer.interfaces.views.action_items import list_action_items
+from peer.kernel.base.config import settings
 from soma_protocol.errors import HumanNeededError
 from tests.support import homes
 from tests.support.agents.sessions import SessionOpener, open_session

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from peer.agents.base.waker import ProgramState, WakeError
-from peer.agents.opencode.waker import OpencodeWaker
+from peer.extensions.engines.base.waker import ProgramState, WakeError
+from peer.extensions.engines.programs.opencode.waker import OpencodeWaker
 from tests.support.peer_cli import ROOT, PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 
@@ -91,7 +91,8 @@ def start_waker(
     for name, value in host.configure({})["mcp"]["peer"]["environment"].items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(
-        "peer.agents.opencode.waker.read_command_line", lambda pid: ["opencode", *arguments]
+        "peer.extensions.engines.programs.opencode.waker.read_command_line",
+        lambda pid: ["opencode", *arguments],
     )
     return OpencodeWaker("")
 

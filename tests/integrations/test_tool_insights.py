@@ -10,9 +10,9 @@ from unittest import mock
 import pytest
 
 from peer import Peer
-from peer.integrations.agents import fast_hook, tool_insights
-from peer.integrations.agents.tool_calls import read_outcome
-from peer.knowledge.selection.selector import select_insights
+from peer.extensions.engines.tool_calls import read_outcome
+from peer.extensions.memory.selection.selector import select_insights
+from peer.extensions.sessions.hooks import fast_hook, tool_insights
 from tests.support.peer_cli import make_network
 
 ERROR = "OperationalError: database is locked"
@@ -58,7 +58,9 @@ class Agent:
 
 @pytest.fixture
 def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Agent:
-    monkeypatch.setattr("peer.sessions.collisions.find_root_commit", lambda root: "")
+    monkeypatch.setattr(
+        "peer.extensions.sessions.runtime.collisions.find_root_commit", lambda root: ""
+    )
     return Agent(tmp_path)
 
 

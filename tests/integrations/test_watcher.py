@@ -8,18 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from peer.agents.base.waker import ProgramState, WakeError, WakeMechanism, Waker
-from peer.integrations.agents import watcher
-from peer.integrations.agents.watcher import (
+from peer.extensions.engines.base.waker import ProgramState, WakeError, WakeMechanism, Waker
+from peer.extensions.sessions.hooks import watcher
+from peer.extensions.sessions.hooks.watcher import (
     BROKEN_MECHANISM_RETRY_MS,
     MAX_SILENT_TURN_MS,
     SessionController,
     SessionWatcher,
 )
-from peer.locator import Locator
-from peer.sessions.registry import list_live_sessions, record_activity
-from peer.sessions.waking import END_OF_TURN, claim_wake, confirm_wakes
-from peer.storage.sessions.agent_sessions import AgentSession
+from peer.extensions.sessions.runtime.registry import list_live_sessions, record_activity
+from peer.extensions.sessions.runtime.waking import END_OF_TURN, claim_wake, confirm_wakes
+from peer.extensions.sessions.storage.agent_sessions import AgentSession
+from peer.interfaces.locator import Locator
 from tests.support import peer_cli
 from tests.support.network import make_trusting_network
 from tests.support.polling import wait_until

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from peer.stewards.invitations import parse_code
-from peer.tasks.policy.workers import is_worker
+from peer.extensions.tasks.policy.workers import is_worker
+from peer.trust.stewards.invitations import parse_code
 from tests.support.network import open_folder_peer
 from tests.support.peer_cli import PeerCli, make_network
 

@@ -11,7 +11,7 @@ from typing import Any
 import psutil
 import pytest
 
-from peer.turns.launcher import MAX_RUNNING_TURNS
+from peer.agents.turns.launcher import MAX_RUNNING_TURNS
 from tests.journeys.team import Account
 from tests.support.polling import wait_until
 

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from peer.core.caller import Caller
-from peer.knowledge.curation import activity, editing
-from peer.knowledge.curation.comparison import texts_conflict
-from peer.knowledge.feedback import send_feedback
-from peer.knowledge.learning.privacy import mask_home_directory
+from peer.extensions.memory.learning.privacy import mask_home_directory
+from peer.kernel.base.caller import Caller
+from peer.knowledge.insights.curation import activity, editing
+from peer.knowledge.insights.curation.comparison import texts_conflict
+from peer.knowledge.insights.feedback import send_feedback
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Insight, InsightSource, InsightTriggers, Retraction
 from soma_protocol.records import replace

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.knowledge import embedding
-from peer.knowledge.embedding import nearest
+from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding import nearest
 from soma_protocol.errors import SomaError
 
 # Every 24th of 384 values, as PyTorch computes them (sentence-transformers 6, normalised, one text

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.knowledge.beliefs import Beliefs
-from peer.storage import Home, create_home, open_home
-from peer.storage.knowledge import index as knowledge_index
-from peer.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
+from peer.kernel.storage import Home, create_home, open_home
+from peer.kernel.storage.knowledge import index as knowledge_index
+from peer.kernel.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
+from peer.knowledge.insights.beliefs import Beliefs
 from soma_protocol.messages import (
     Body,
     Dispute,

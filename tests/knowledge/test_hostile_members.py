@@ -6,20 +6,20 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.caller import UNREGISTERED, Caller
-from peer.knowledge.markdown.exporting import export_insights, read_exported_text
-from peer.knowledge.markdown.importing import import_path
+from peer.extensions.memory.markdown.exporting import export_insights, read_exported_text
+from peer.extensions.memory.markdown.importing import import_path
+from peer.extensions.memory.selection.selector import select_insights
+from peer.extensions.memory.selection.situation import Situation
+from peer.extensions.sessions.runtime.inbox import list_unread_messages
+from peer.extensions.tasks.learning.feedback import record_shown_insights
+from peer.extensions.tasks.submission import submit
+from peer.interfaces.views.briefing import build_briefing
+from peer.kernel.base.caller import UNREGISTERED, Caller
+from peer.knowledge.insights.relevance import Scope, find_relevant_insights
+from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.questions.history import is_equivalent
-from peer.knowledge.relevance import Scope, find_relevant_insights
-from peer.knowledge.selection.selector import select_insights
-from peer.knowledge.selection.situation import Situation
-from peer.knowledge.trust import filter_trustworthy
-from peer.sessions.inbox import list_unread_messages
-from peer.sessions.trust import find_trusted_ids
-from peer.tasks.learning.feedback import record_shown_insights
-from peer.tasks.submission import submit
-from peer.views.briefing import build_briefing
+from peer.trust.governance.message_trust import find_trusted_ids
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Body, Dispute, Insight, Question
 from tests.support import homes

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.core.caller import Caller
-from peer.knowledge.markdown.exporting import export_insights
-from peer.knowledge.markdown.importing import ImportResult, import_path
+from peer.extensions.memory.markdown.exporting import export_insights
+from peer.extensions.memory.markdown.importing import ImportResult, import_path
+from peer.kernel.base.caller import Caller
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Budget
 from tests.support import homes

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.local_peer import LocalPeer
-from peer.governance.secret_screening import screen_body
-from peer.knowledge.markdown.importing import ImportResult, import_path
-from peer.knowledge.markdown.rule_scope import derive_globs
-from peer.knowledge.markdown.sections import parse_document
-from peer.knowledge.selection.selector import select_insights
-from peer.knowledge.selection.situation import Situation, build_scope
-from peer.storage.knowledge.graph import KnowledgeNode
+from peer.extensions.memory.markdown.importing import ImportResult, import_path
+from peer.extensions.memory.markdown.rule_scope import derive_globs
+from peer.extensions.memory.markdown.sections import parse_document
+from peer.extensions.memory.selection.selector import select_insights
+from peer.extensions.memory.selection.situation import Situation, build_scope
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.trust.governance.secret_screening import screen_body
 from soma_protocol.errors import SecretError
 from soma_protocol.messages import Insight, InsightSource, InsightTriggers
 from tests.support import homes

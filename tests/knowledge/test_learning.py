@@ -10,16 +10,16 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.core.caller import UNREGISTERED, Caller
-from peer.core.config.settings_editor import save_setting
-from peer.core.local_peer import LocalPeer
-from peer.integrations.agents import fast_hook
-from peer.integrations.agents.hooks import handle_hook
-from peer.knowledge.learning import REQUEST_PREFIX
-from peer.knowledge.learning.failures import fingerprint_command, is_retry
-from peer.knowledge.learning.lessons import MAX_CUES_ASKED, is_correction
-from peer.storage.knowledge.graph import KnowledgeNode
-from peer.storage.paths import get_home_root
+from peer.extensions.memory.learning import REQUEST_PREFIX
+from peer.extensions.memory.learning.failures import fingerprint_command, is_retry
+from peer.extensions.memory.learning.lessons import MAX_CUES_ASKED, is_correction
+from peer.extensions.sessions.hooks import fast_hook
+from peer.extensions.sessions.hooks.hooks import handle_hook
+from peer.kernel.base.caller import UNREGISTERED, Caller
+from peer.kernel.base.config.settings_editor import save_setting
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.kernel.storage.paths import get_home_root
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 from tests.support import homes

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.knowledge.markdown.sections import (
+from peer.extensions.memory.markdown.sections import (
     MAX_CODE_CHARS,
     MAX_PART_CHARS,
     Section,

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks import memory
-from peer.core.untrusted import quote_untrusted
+from peer.kernel.base.untrusted import quote_untrusted
 
 DATA = memory.DEFAULT_DATA / "shop.toml"
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from peer.core.config import settings
-from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
-from peer.storage.tasks.options import TaskOptions
-from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.merging.retention import delete_old_tasks
-from peer.tasks.submission import submit
-from peer.worker.loop import run_slot
+from peer.extensions.code.merging.retention import delete_old_tasks
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.kernel.base.config import settings
+from peer.knowledge.insights.recall import KnowledgeSearch, Query, ignore_progress
 from soma_protocol.messages import Question
 from tests.support import homes
 from tests.support.network import make_insight, make_network

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.models import MAX_SUMMARY_CHARS
-from peer.knowledge.provenance import MAX_LISTED_ITEMS, Provenance
-from peer.storage import create_home
+from peer.kernel.storage import create_home
+from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.insights.models import MAX_SUMMARY_CHARS
+from peer.knowledge.insights.provenance import MAX_LISTED_ITEMS, Provenance
 from soma_protocol.messages import Body, Dispute, Endorsement, Insight, ItemHead, build_item
 from tests.support import homes
 from tests.support.network import SeededEntropy

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from peer.formatting.messages import format_search_hit
-from peer.governance.muting import set_muted
-from peer.knowledge.ranking import compute_relevance
-from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
-from peer.knowledge.trust import filter_trustworthy
-from peer.mail.send import send_items
+from peer.interfaces.formatting.messages import format_search_hit
+from peer.kernel.mail.send import send_items
+from peer.knowledge.insights.ranking import compute_relevance
+from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
+from peer.knowledge.insights.trust import filter_trustworthy
+from peer.trust.governance.muting import set_muted
 from soma_protocol.messages import Dispute, Endorsement, Insight
 from soma_protocol.page import ALL
 from tests.support.network import Network, make_trusting_network

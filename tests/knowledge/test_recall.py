@@ -8,13 +8,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.core.local_peer import LocalPeer
-from peer.knowledge import embedding
-from peer.knowledge import recall as recall_module
-from peer.knowledge.recall import KnowledgeSearch, Query, ignore_progress
-from peer.mail.cancel import cancel_message
-from peer.mail.erase import erase_item
-from peer.storage import Home, create_home
+from peer.extensions.memory import embedding
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.cancel import cancel_message
+from peer.kernel.mail.erase import erase_item
+from peer.kernel.storage import Home, create_home
+from peer.knowledge.insights import recall as recall_module
+from peer.knowledge.insights.recall import KnowledgeSearch, Query, ignore_progress
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import (

@@ -8,16 +8,16 @@ from typing import Any
 
 import pytest
 
-from peer.knowledge import gate
-from peer.knowledge.matching import Match
-from peer.knowledge.relevance import (
+from peer.kernel.mail.send import send_items
+from peer.knowledge.insights import gate
+from peer.knowledge.insights.matching import Match
+from peer.knowledge.insights.relevance import (
     RelevantInsight,
     Scope,
     extract_content_words,
     find_relevant_insights,
     list_best_supported_insights,
 )
-from peer.mail.send import send_items
 from soma_protocol.messages import Body, Dispute, Endorsement, Insight, Question, Retraction
 from soma_protocol.page import ALL
 from tests.support.network import Network, make_trusting_network
@@ -234,7 +234,7 @@ def test_content_words_ignore_inflection_order_and_stop_words() -> None:
 @pytest.mark.integration
 def test_relevance_module_imports_no_slow_package() -> None:
     code = (
-        "import sys, peer.knowledge.relevance;"
+        "import sys, peer.knowledge.insights.relevance;"
         "sys.exit(bool({'pydantic', 'click', 'numpy'} & set(sys.modules)))"
     )
     assert subprocess.run([sys.executable, "-c", code]).returncode == 0

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from peer.core.untrusted import UNTRUSTED_NOTICE
-from peer.knowledge import relevance
-from peer.knowledge.selection import candidates, selector
-from peer.knowledge.selection.situation import Selection
+from peer.extensions.memory.selection import candidates, selector
+from peer.extensions.memory.selection.situation import Selection
+from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
+from peer.knowledge.insights import relevance
 from soma_protocol.messages import Endorsement, Insight, InsightSource, InsightTriggers
 from tests.support.insights import network, note, publish, select
 from tests.support.network import Network

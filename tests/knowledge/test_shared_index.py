@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.knowledge import relevance
-from peer.knowledge.embedding import postgres
-from peer.knowledge.embedding.postgres import SharedIndex, SharedIndexError
-from peer.knowledge.recall import ignore_progress
-from peer.knowledge.semantic import SemanticIndex
-from peer.storage.knowledge.index import NodeFilter
+from peer.extensions.memory.embedding import postgres
+from peer.extensions.memory.embedding.postgres import SharedIndex, SharedIndexError
+from peer.extensions.memory.embedding.semantic import SemanticIndex
+from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.knowledge.insights import relevance
+from peer.knowledge.insights.recall import ignore_progress
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 from tests.support import network as in_memory

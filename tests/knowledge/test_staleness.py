@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from peer.api.peer import Peer
-from peer.core.caller import Caller
-from peer.knowledge.curation.staleness import FileHistory
+from peer.extensions.memory.staleness import FileHistory
+from peer.interfaces.api.peer import Peer
+from peer.kernel.base.caller import Caller
 from soma_protocol.messages import Insight, InsightTriggers
 from tests.support.insights import SHOP, network, note, publish, select
 from tests.support.network import Network

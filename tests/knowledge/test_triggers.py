@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.knowledge.triggers.derivation import MAX_TRIGGERS, derive_triggers
-from peer.knowledge.triggers.errors import find_error_pattern
-from peer.knowledge.triggers.paths import matches_glob, matches_pattern
-from peer.knowledge.triggers.probe import TriggerProbe, list_possible_keys
+from peer.extensions.memory.triggers.derivation import MAX_TRIGGERS, derive_triggers
+from peer.extensions.memory.triggers.errors import find_error_pattern
+from peer.extensions.memory.triggers.paths import matches_glob, matches_pattern
+from peer.extensions.memory.triggers.probe import TriggerProbe, list_possible_keys
 
 LOCKED = "sqlite3.OperationalError: database is locked"
 

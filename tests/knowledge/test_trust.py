@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from peer import Peer
-from peer.core.config import settings
-from peer.core.local_peer import LocalPeer
-from peer.governance.muting import set_muted
-from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.feedback import record_feedback
-from peer.knowledge.trust import filter_for_agent, filter_trustworthy
-from peer.views.reputation import describe_reputation, list_experts, list_reputations
+from peer.interfaces.views.reputation import describe_reputation, list_experts, list_reputations
+from peer.kernel.base.config import settings
+from peer.kernel.base.local_peer import LocalPeer
+from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.insights.feedback import record_feedback
+from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy
+from peer.trust.governance.muting import set_muted
 from soma_protocol.messages import Dispute, Endorsement
 from tests.support import homes
 from tests.support.links import make_linked_clusters, run_all_rounds

@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.core.local_peer import LocalPeer
-from peer.knowledge.visibility import filter_visible
-from peer.mail.erase import erase_item
-from peer.mail.replies import retract_item
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.erase import erase_item
+from peer.kernel.mail.replies import retract_item
+from peer.knowledge.insights.visibility import filter_visible
 from soma_protocol.governance.documents import Charter, Rule
 from soma_protocol.messages import (
     Announcement,

@@ -12,17 +12,17 @@ import tomlkit
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.agents.connect.config_documents import (
+from peer.extensions.engines.connect.config_documents import (
     is_same_value,
     parse_config,
     revert_change,
     update_config,
 )
-from peer.agents.connect.config_files import (
+from peer.extensions.engines.connect.config_files import (
     ConfigEntry,
     ServerEntry,
 )
-from peer.core.config.json_editor import JsonError, list_comments, parse_json, update_json
+from peer.kernel.base.config.json_editor import JsonError, list_comments, parse_json, update_json
 from tests.support.agents.config_entries import ElementsEntry, ValueEntry
 
 TEXTS = st.sampled_from(["a", "b", "é", "// c", "/* d", '"', "\\", ",]", "\n", "\ud800", ""])

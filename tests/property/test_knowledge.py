@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.graph import build_graph
-from peer.knowledge.provenance import Provenance
-from peer.storage import Home, create_home
+from peer.kernel.storage import Home, create_home
+from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.insights.graph import build_graph
+from peer.knowledge.insights.provenance import Provenance
 from soma_protocol import canonical
 from soma_protocol.knowledge import (
     Belief,

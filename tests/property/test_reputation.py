@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.reputation.scores import PROOF_WEIGHT, ReputationScorer
-from peer.storage import Home, create_home, state_keys
+from peer.kernel.storage import Home, create_home, state_keys
+from peer.knowledge.reputation.scores import PROOF_WEIGHT, ReputationScorer
 from soma_protocol import canonical
 from soma_protocol.expertise import Rating, compute_expertise
 from soma_protocol.messages import (

@@ -16,7 +16,7 @@ import pytest
 from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
-from peer.core.schedule import Slot, Timetable, check_cron
+from peer.kernel.base.schedule import Slot, Timetable, check_cron
 from soma_protocol.failure_detector import classify_phi, compute_phi
 from tests.support.strategies import scaled_examples
 

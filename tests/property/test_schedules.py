@@ -12,11 +12,11 @@ from itertools import islice
 import pytest
 from hypothesis import assume, given, settings
 
-from peer.scheduling import cron_fields, crontab, launchd, systemd, windows
-from peer.scheduling.host import Host
-from peer.scheduling.launchd import Launchd
-from peer.scheduling.plan import SchedulePlan, Scheduler
-from peer.scheduling.windows import TaskScheduler
+from peer.service.scheduling import cron_fields, crontab, launchd, systemd, windows
+from peer.service.scheduling.host import Host
+from peer.service.scheduling.launchd import Launchd
+from peer.service.scheduling.plan import SchedulePlan, Scheduler
+from peer.service.scheduling.windows import TaskScheduler
 from soma_protocol.errors import UsageError
 from tests.support import calendars, strategies
 from tests.support.calendars import DAYS, MinutesByDay

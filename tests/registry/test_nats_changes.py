@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from peer.core.shared_folder import open_share
+from peer.kernel.base.shared_folder import open_share
 from soma_protocol.errors import MissingError, ShareUnavailableError
 from soma_registry import nats_cache
 from soma_registry.interface import Share

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.shared_folder import WatchdogShare, watch_stream
-from peer.daemon.watcher import FolderScanner
-from peer.mail.send import send_items
+from peer.kernel.base.shared_folder import WatchdogShare, watch_stream
+from peer.kernel.mail.send import send_items
+from peer.service.daemon.watcher import FolderScanner
 from soma_protocol.messages import Alert
 from tests.support.daemon_loop import MINUTE_MS, LoopHarness
 from tests.support.network import send_note

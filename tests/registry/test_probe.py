@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from watchdog.observers import Observer
 
-from peer.health.doctor.drives import classify_drive, list_drive_weaknesses, select_watch_mode
+from peer.service.doctor.drives import classify_drive, list_drive_weaknesses, select_watch_mode
 from soma_protocol.errors import ShareDeniedError, ShareError
 from soma_registry import probe as probing
 from soma_registry.probe import PROBE_FOLDER, DriveCapabilities, probe_drive

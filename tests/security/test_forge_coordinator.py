@@ -7,14 +7,14 @@ from unittest import mock
 
 import pytest
 
-from peer.integrations.forge import publication
-from peer.storage.tasks.options import TaskOptions
-from peer.tasks.merging.errors import MergeError
-from peer.tasks.pull_requests.publish import publish_tasks
-from peer.tasks.pull_requests.rounds import return_task
-from peer.tasks.submission import submit
-from peer.tasks.submission.commands import apply_command
-from peer.views.forge import summarize_forges
+from peer.extensions.code.merging.errors import MergeError
+from peer.extensions.forge.polling import publication
+from peer.extensions.forge.pull_requests.publish import publish_tasks
+from peer.extensions.forge.pull_requests.rounds import return_task
+from peer.extensions.forge.views import summarize_forges
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.commands import apply_command
 from tests.support import homes
 from tests.support.forge.fake import FakeForge
 from tests.support.tasks.git_repositories import run_git, shop

@@ -7,26 +7,26 @@ from typing import Any
 import click
 import pytest
 
-from peer.core.local_peer import LocalPeer
-from peer.git.saved_work import clean_message
-from peer.integrations.mcp.task_tools import build_task_tools
-from peer.locator import Locator
-from peer.mail.send import build_insight, send_items
-from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.storage.tasks.rows import Task
-from peer.tasks.budgets import daily, limits
-from peer.tasks.dispatch.select_engine import EngineChoice, select_engine
-from peer.tasks.equipment.selection import may_use_personal_files
-from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.merging import gate
-from peer.tasks.policy import confinement, permissions
-from peer.tasks.replication import standby
-from peer.tasks.submission import submit
-from peer.tasks.submission.commands import submit_command
-from peer.tasks.tool_servers.offers import list_needed_keys
-from peer.tasks.workspace.checks import identify_permissions
-from peer.views.result_items import list_result_items
-from peer.worker.loop import run_slot
+from peer.extensions.code.merging import gate
+from peer.extensions.code.views.result_items import list_result_items
+from peer.extensions.code.workspace.checks import identify_permissions
+from peer.extensions.tasks.budgets import daily, limits
+from peer.extensions.tasks.dispatch.select_engine import EngineChoice, select_engine
+from peer.extensions.tasks.equipment.selection import may_use_personal_files
+from peer.extensions.tasks.git.saved_work import clean_message
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.policy import confinement, permissions
+from peer.extensions.tasks.replication import standby
+from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.commands import submit_command
+from peer.extensions.tasks.tool_servers.offers import list_needed_keys
+from peer.extensions.tasks.tools.task_tools import build_task_tools
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.interfaces.locator import Locator
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.send import build_insight, send_items
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace

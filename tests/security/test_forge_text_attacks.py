@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.forge.text import clean_incoming, screen_outgoing
-from peer.tasks.merging.self_running import classify_name
+from peer.extensions.code.merging.self_running import classify_name
+from peer.extensions.forge.clients.text import clean_incoming, screen_outgoing
 
 CI_FILES = """
     buildkite.yml appveyor.yaml .appveyor.yaml .build.yaml cloudbuild.json cloudbuild-pr.yaml

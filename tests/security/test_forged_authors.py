@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.knowledge.beliefs import Beliefs
-from peer.views.briefing import build_briefing
+from peer.interfaces.views.briefing import build_briefing
+from peer.knowledge.insights.beliefs import Beliefs
 from soma_protocol.messages import Alert, Dispute, Endorsement, Insight, Question, Retraction
 from soma_protocol.page import ALL
 from tests.support import homes

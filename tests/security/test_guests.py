@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from peer.api.peer import Peer
-from peer.core.caller import Caller
-from peer.delivery.progress import build_progress
-from peer.integrations.mcp.mail_tools import send_message
-from peer.mail.wake_report import predict_reason
-from peer.sessions.registry import update_session
-from peer.storage.tasks.options import TaskOptions
-from peer.tasks.submission.submit import add_task
+from peer.extensions.sessions.runtime.registry import update_session
+from peer.extensions.sessions.tools.mail_tools import send_message
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission.submit import add_task
+from peer.interfaces.api.peer import Peer
+from peer.kernel.base.caller import Caller
+from peer.kernel.delivery.progress import build_progress
+from peer.kernel.mail.wake_report import predict_reason
 from soma_protocol.messages import Question
 from tests.support import homes
 from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
@@ -29,7 +29,9 @@ __all__ = ["open_session"]
 @pytest.fixture
 def network(monkeypatch: pytest.MonkeyPatch) -> Network:
     """Return the squad of core and scout. The steward kay is a guest to both."""
-    monkeypatch.setattr("peer.sessions.registry.find_root_commit", lambda root: "")
+    monkeypatch.setattr(
+        "peer.extensions.sessions.runtime.registry.find_root_commit", lambda root: ""
+    )
     return make_squad_network("core", "scout")
 
 

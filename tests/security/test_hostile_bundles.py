@@ -9,20 +9,20 @@ from typing import Any
 
 import pytest
 
-from peer.agents.base.transcript import read_transcript
-from peer.core import archives
-from peer.git import bundles
-from peer.git.command import Git
-from peer.git.read_only import ChangeRefusedError
-from peer.platform import disks
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import ResultMetadata, Task
-from peer.tasks.lifecycle import transitions
-from peer.tasks.submission import submit
-from peer.tasks.transfer.artifacts import pack_artifacts, unpack_received
-from peer.tasks.transfer.commit_transfer import CommitsMissingError
-from peer.tasks.transfer.result_files import locate_working_directory
-from peer.worker.merge_queue import run_merge_queues
+from peer.extensions.code.queue.merge_queue import run_merge_queues
+from peer.extensions.engines.base.transcript import read_transcript
+from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks import archives
+from peer.extensions.tasks.git import bundles
+from peer.extensions.tasks.git.read_only import ChangeRefusedError
+from peer.extensions.tasks.lifecycle import transitions
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.transfer.artifacts import pack_artifacts, unpack_received
+from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
+from peer.extensions.tasks.transfer.result_files import locate_working_directory
+from peer.kernel.platform import disks
 from soma_protocol.errors import SomaError
 from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, read_objects, run_git, shop
@@ -302,7 +302,7 @@ def test_git_bundle_bomb_is_rejected_and_leaves_no_files(
     clone = commit_in_clone(shop.repo, *scripts)
     if bomb in ("file", "history"):
         limit = 10**6 * (1 + (bomb != "file"))
-        monkeypatch.setattr(f"peer.git.pack_size.MAX_{bomb.upper()}_BYTES", limit)
+        monkeypatch.setattr(f"peer.extensions.tasks.git.pack_size.MAX_{bomb.upper()}_BYTES", limit)
     elif bomb == "disk":
         usage = disks.DiskSpace(free_bytes=bundles.MIN_FREE_DISK_BYTES)
         monkeypatch.setattr(disks, "read_disk_space", lambda _: usage)

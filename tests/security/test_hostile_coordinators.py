@@ -6,22 +6,22 @@ from typing import Any
 
 import pytest
 
-from peer.core.local_peer import LocalPeer
-from peer.stewards.requests import list_approval_requests
-from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import NO_METADATA, Task
-from peer.tasks.budgets.limits import find_exhausted_budget
-from peer.tasks.lifecycle import merge_state
-from peer.tasks.merging import merge
-from peer.tasks.policy import confinement, permissions
-from peer.tasks.replication import takeover
-from peer.tasks.submission import commands, submit
-from peer.tasks.transfer import records
-from peer.tasks.workspace import repositories
-from peer.views.results import list_open_results
-from peer.views.tasks import summarize_task
-from peer.worker.methods import make_task_runner
+from peer.extensions.code.merging import merge
+from peer.extensions.code.views.results import list_open_results
+from peer.extensions.tasks.budgets.limits import find_exhausted_budget
+from peer.extensions.tasks.lifecycle import merge_state
+from peer.extensions.tasks.policy import confinement, permissions
+from peer.extensions.tasks.replication import takeover
+from peer.extensions.tasks.repository import repositories
+from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import NO_METADATA, Task
+from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.transfer import records
+from peer.extensions.tasks.views.tasks import summarize_task
+from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol import limits
 from soma_protocol.messages import Body
 from soma_protocol.records import replace

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from peer.gossip.alerts import MAX_DAILY_ALERTS_PER_AUTHOR
-from peer.knowledge.beliefs import Beliefs
-from peer.mail.send import send_items
+from peer.kernel.mail.send import send_items
+from peer.knowledge.gossip.alerts import MAX_DAILY_ALERTS_PER_AUTHOR
+from peer.knowledge.insights.beliefs import Beliefs
 from soma_protocol.messages import (
     Alert,
     Answer,

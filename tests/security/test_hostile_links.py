@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from peer.core.local_peer import LocalPeer
-from peer.delivery.store_pages import store_page
-from peer.governance.remote_members import get_remote_member
-from peer.stewards.halts import sign_halt
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.delivery.store_pages import store_page
+from peer.trust.governance.remote_members import get_remote_member
+from peer.trust.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, canonical, limits
 from soma_protocol.governance.documents import Delegation, KeyState, Revocation, Steward
 from soma_protocol.governance.remote_roster import build_roster_chain
@@ -147,7 +147,7 @@ def test_neighbouring_cluster_cannot_replace_or_endlessly_invent_distant_cluster
     second: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """LINK-18."""
-    monkeypatch.setattr("peer.governance.remote_members.MAX_REMOTE_CLUSTERS", 1)
+    monkeypatch.setattr("peer.trust.governance.remote_members.MAX_REMOTE_CLUSTERS", 1)
     lab, region = make_linked_clusters("lab", "eu")
     for seed, cluster in enumerate(("plant", second), 8):
         far = Network(("core",), cluster=cluster, seed=seed)

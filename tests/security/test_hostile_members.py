@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from peer.core.config import settings
-from peer.stewards.requests import list_approval_requests
-from peer.storage.tasks.options import TaskOptions
-from peer.tasks.dispatch import assign
-from peer.tasks.lifecycle.states import OPEN_STATES
-from peer.tasks.submission import submit
-from peer.tasks.workspace.repositories import name_queue
+from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.lifecycle.states import OPEN_STATES
+from peer.extensions.tasks.repository.repositories import name_queue
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission import submit
+from peer.kernel.base.config import settings
+from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol import limits
 from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskEvent

@@ -9,20 +9,20 @@ from typing import Any
 
 import pytest
 
-from peer.api.peer import Peer
-from peer.governance.refresh import refresh_documents
-from peer.storage.tasks.rows import ResultMetadata, Task
-from peer.tasks.lifecycle.evidence import derive_evidence
-from peer.tasks.merging import merge
-from peer.tasks.merging.errors import MergeError
-from peer.tasks.merging.gate import AcceptanceNeededError
-from peer.tasks.merging.refresh import refresh_queues
-from peer.tasks.replication.replica import _store_state
-from peer.tasks.submission import commands
-from peer.tasks.transfer import artifacts
-from peer.tasks.transfer.records import build_record
-from peer.web import merging
-from peer.worker.methods import reload_settings
+from peer.extensions.code.merging import merge
+from peer.extensions.code.merging.errors import MergeError
+from peer.extensions.code.merging.gate import AcceptanceNeededError
+from peer.extensions.code.merging.refresh import refresh_queues
+from peer.extensions.code.web import merging
+from peer.extensions.tasks.lifecycle.evidence import derive_evidence
+from peer.extensions.tasks.replication.replica import _store_state
+from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.submission import commands
+from peer.extensions.tasks.transfer import artifacts
+from peer.extensions.tasks.transfer.records import build_record
+from peer.extensions.tasks.worker.methods import reload_settings
+from peer.interfaces.api.peer import Peer
+from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.task_messages import CheckSummary
 from tests.support import homes
@@ -139,7 +139,7 @@ def test_machine_without_a_sandbox_relies_on_the_coordinator_only_for_the_same_f
     [task] = scout.take_tasks(check="true")
     scout.report(task, scout.commit("touch a"))
     monkeypatch.delenv("PEER_WORK_SANDBOX")
-    monkeypatch.setattr("peer.sandbox.probe.find_srt", lambda: None)
+    monkeypatch.setattr("peer.extensions.engines.sandbox.probe.find_srt", lambda: None)
     reload_settings(scout.shop.peer)
     scout.shop.commit_files({"b": ""})
     with pytest.raises(MergeError) as refusal:

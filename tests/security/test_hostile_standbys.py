@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.storage.tasks.rows import Task
-from peer.tasks.replication import promotion, standby
+from peer.extensions.tasks.replication import promotion, standby
+from peer.extensions.tasks.storage.rows import Task
 from soma_protocol.task_messages import TaskEvent
 from tests.support import homes
 from tests.support.links import queue_forged_item

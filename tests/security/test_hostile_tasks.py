@@ -7,19 +7,19 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.config import settings
-from peer.core.config.settings_editor import update_settings
-from peer.forge.tokens import StoredToken, store_token
-from peer.mail.attachments import AttachmentSource
-from peer.mail.send import send_items
-from peer.stewards.requests import list_approval_requests
-from peer.storage.tasks.options import TaskOptions
-from peer.tasks.dispatch import assign, claims, launcher
-from peer.tasks.lifecycle.states import OPEN_STATES
-from peer.tasks.submission import submit
-from peer.worker.attempt import format_attempt_id
-from peer.worker.loop import run_slot
-from peer.worker.methods import make_task_runner
+from peer.extensions.forge.clients.tokens import StoredToken, store_token
+from peer.extensions.tasks.dispatch import assign, claims, launcher
+from peer.extensions.tasks.lifecycle.states import OPEN_STATES
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.worker.attempt import format_attempt_id
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.kernel.base.config import settings
+from peer.kernel.base.config.settings_editor import update_settings
+from peer.kernel.mail.attachments import AttachmentSource
+from peer.kernel.mail.send import send_items
+from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import SharedOptions

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.config.settings_editor import update_settings
-from peer.core.http import HttpRequestError, post_json
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import ResultMetadata
-from peer.tasks.submission import submit
-from peer.worker.merge_queue import run_merge_queues
+from peer.extensions.code.queue.merge_queue import run_merge_queues
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import ResultMetadata
+from peer.extensions.tasks.submission import submit
+from peer.kernel.base.config.settings_editor import update_settings
+from peer.kernel.base.http import HttpRequestError, post_json
 from soma_protocol import wire
 from tests.support import homes
 from tests.support.peer_cli import make_network

@@ -9,24 +9,24 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.agents.base.transcript import TranscriptEntry, append_transcript
-from peer.agents.connect.server_definitions import parse_definition
-from peer.api.peer import Peer
-from peer.core.caller import Caller
-from peer.core.local_peer import LocalPeer
-from peer.integrations.mcp import task_access, task_tools
-from peer.integrations.mcp.gateway_process import ApprovedServer, GatewayProcess
-from peer.integrations.mcp.team_tools import TaskController
-from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.storage.tasks.pull_requests import PullRequestRow
-from peer.tasks.dispatch import claims
-from peer.tasks.lifecycle import reviews
-from peer.tasks.merging import gate
-from peer.tasks.policy import confinement
-from peer.tasks.submission import submit
-from peer.tasks.tool_servers import approvals
-from peer.worker.attempt import Attempt
-from peer.worker.prompt import build_opening_prompt
+from peer.extensions.code.merging import gate
+from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
+from peer.extensions.engines.connect.server_definitions import parse_definition
+from peer.extensions.engines.gateway import approvals
+from peer.extensions.engines.gateway.gateway_process import ApprovedServer, GatewayProcess
+from peer.extensions.forge.storage.pull_requests import PullRequestRow
+from peer.extensions.tasks.dispatch import claims
+from peer.extensions.tasks.lifecycle import reviews
+from peer.extensions.tasks.policy import confinement
+from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.tools import task_access, task_tools
+from peer.extensions.tasks.tools.team_tools import TaskController
+from peer.extensions.tasks.worker.attempt import Attempt
+from peer.extensions.tasks.worker.prompt import build_opening_prompt
+from peer.interfaces.api.peer import Peer
+from peer.kernel.base.caller import Caller
+from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
 from soma_protocol.task_messages import ForgeOrigin

@@ -7,23 +7,27 @@ from pathlib import Path
 
 import pytest
 
-from peer.knowledge import feedback
-from peer.knowledge.feedback import record_feedback
-from peer.knowledge.markdown.exporting import export_insights
-from peer.knowledge.markdown.importing import import_path
-from peer.knowledge.markdown.sections import MAX_PART_CHARS, parse_document, split_section
-from peer.knowledge.matching import MAX_INSIGHT_CHARS
+from peer.extensions.memory.markdown.exporting import export_insights
+from peer.extensions.memory.markdown.importing import import_path
+from peer.extensions.memory.markdown.sections import MAX_PART_CHARS, parse_document, split_section
+from peer.extensions.memory.selection.selector import select_insights
+from peer.extensions.memory.selection.situation import Situation
+from peer.extensions.tasks.learning.feedback import (
+    publish_verdicts,
+    record_shown_insights,
+    store_verdicts,
+)
+from peer.extensions.tasks.lifecycle.updates import MAX_LESSON_CHARS
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission import submit
+from peer.kernel.mail.send import send_items
+from peer.kernel.storage.knowledge import index as knowledge_index
+from peer.knowledge.insights import feedback
+from peer.knowledge.insights.feedback import record_feedback
+from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS
+from peer.knowledge.insights.relevance import RelevantInsight, Scope, find_relevant_insights
+from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.questions.asking import ask_question
-from peer.knowledge.relevance import RelevantInsight, Scope, find_relevant_insights
-from peer.knowledge.selection.selector import select_insights
-from peer.knowledge.selection.situation import Situation
-from peer.knowledge.trust import filter_trustworthy
-from peer.mail.send import send_items
-from peer.storage.knowledge import index as knowledge_index
-from peer.storage.tasks.options import TaskOptions
-from peer.tasks.learning.feedback import publish_verdicts, record_shown_insights, store_verdicts
-from peer.tasks.lifecycle.updates import MAX_LESSON_CHARS
-from peer.tasks.submission import submit
 from soma_protocol.messages import Answer, Body, Dispute, Insight, Question, Research
 from tests.support import homes
 from tests.support.harness.templates import reuse_network

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from peer.agents.connect.connector import load_connector
-from peer.agents.connect.environment import repair_forwarded_variables
-from peer.core import keys
-from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.secret_formats import find_secret
-from peer.integrations.agents.home_guard import touches_home
-from peer.storage import open_home_in
-from peer.web.auth import issue_a2a_token, issue_login_token
-from peer.worker.attempt import open_task_log
+from peer.extensions.engines.connect.connector import load_connector
+from peer.extensions.engines.connect.environment import repair_forwarded_variables
+from peer.extensions.sessions.hooks.home_guard import touches_home
+from peer.extensions.tasks.worker.attempt import open_task_log
+from peer.interfaces.web.auth import issue_a2a_token, issue_login_token
+from peer.kernel.base import keys
+from peer.kernel.base.clock import SystemClock, SystemEntropy
+from peer.kernel.base.secret_formats import find_secret
+from peer.kernel.storage import open_home_in
 from soma_protocol.errors import SecretError
 from tests.support.peer_cli import PeerCli, make_network
 

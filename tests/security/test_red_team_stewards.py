@@ -12,14 +12,14 @@ from typing import Any
 
 import pytest
 
-from peer.core import effective_documents
-from peer.core.effective_documents import load_effective_documents
-from peer.governance.authorization import get_authorization
-from peer.governance.withheld import find_unknown_heads, record_withheld
-from peer.stewards import catalog as catalog_module
-from peer.stewards.decisions import DecisionSubject, _quote_item, sign_decision
-from peer.stewards.delegation import delegate_roles, revoke_key
-from peer.voting.electorate import get_vetoes
+from peer.extensions.collective.voting.electorate import get_vetoes
+from peer.kernel.base import effective_documents
+from peer.kernel.base.effective_documents import load_effective_documents
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.withheld import find_unknown_heads, record_withheld
+from peer.trust.stewards import catalog as catalog_module
+from peer.trust.stewards.decisions import DecisionSubject, _quote_item, sign_decision
+from peer.trust.stewards.delegation import delegate_roles, revoke_key
 from soma_protocol import canonical, wire
 from soma_protocol.governance.documents import (
     HEAD,

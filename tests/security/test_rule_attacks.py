@@ -7,16 +7,16 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.formatting.messages import format_insight
-from peer.knowledge import checkout
-from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.learning.repairs import derive_new_trigger
-from peer.knowledge.markdown.references import list_candidates
-from peer.knowledge.provenance import Provenance
-from peer.knowledge.relevance import Scope
-from peer.knowledge.selection.situation import Selection
-from peer.knowledge.triggers import lookup, paths, probe
-from peer.knowledge.triggers.errors import find_error_line
+from peer.extensions.memory import checkout
+from peer.extensions.memory.learning.repairs import derive_new_trigger
+from peer.extensions.memory.markdown.references import list_candidates
+from peer.extensions.memory.selection.situation import Selection
+from peer.extensions.memory.triggers import lookup, paths, probe
+from peer.extensions.memory.triggers.errors import find_error_line
+from peer.interfaces.formatting.messages import format_insight
+from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.insights.provenance import Provenance
+from peer.knowledge.insights.relevance import Scope
 from soma_protocol.messages import Dispute, Endorsement, InsightSource, InsightTriggers
 from tests.support.insights import network, note, publish, select
 from tests.support.network import Network

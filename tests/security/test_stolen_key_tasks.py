@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.stewards.requests import list_approval_requests
-from peer.tasks.submission import submit
+from peer.extensions.tasks.submission import submit
+from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.governance.documents import KeyState
 from soma_registry import layout
 from tests.support.agents.sessions import SessionOpener, open_session

@@ -13,13 +13,21 @@ from typing import Any
 
 import pytest
 
-from peer.delivery.summaries import fetch_summaries, list_summaries, load_own_summary
-from peer.delivery.write_heartbeat import publish_heartbeat
-from peer.stewards.halts import sign_halt
-from peer.storage import state_keys
-from peer.views.clusters import ClusterStatus, build_cluster_report
-from peer.voting.proposals import ProposalStatus, list_agreed_values, list_proposals
-from peer.voting.regional import RegionalVotes
+from peer.extensions.collective.regions.report import ClusterStatus, build_cluster_report
+from peer.extensions.collective.summaries import (
+    fetch_summaries,
+    list_summaries,
+    load_own_summary,
+)
+from peer.extensions.collective.voting.proposals import (
+    ProposalStatus,
+    list_agreed_values,
+    list_proposals,
+)
+from peer.extensions.collective.voting.regional import RegionalVotes
+from peer.kernel.delivery.write_heartbeat import publish_heartbeat
+from peer.kernel.storage import state_keys
+from peer.trust.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, canonical, limits, voting, wire
 from soma_protocol.cache import enable_cache
 from soma_protocol.governance.documents import Charter, Rule, VotableKey

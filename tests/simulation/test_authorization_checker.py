@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from peer.kernel.storage import Home
 from peer.simulation.checkers.governance import AuthorizationChecker
 from peer.simulation.results import Violation
 from peer.simulation.world import InvariantViolation
-from peer.storage import Home
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import DocumentHead
 from soma_protocol.governance.trust import BODY_TYPES, StewardBody

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 import pytest
 
+from peer.kernel.storage import state_keys
 from peer.simulation import faults, run
 from peer.simulation.drive import Killed, walk_files
 from peer.simulation.faults import files, membership
@@ -19,7 +20,6 @@ from peer.simulation.plan import BATCH_FAULTS, Plan, Scenario
 from peer.simulation.rng import SeededRng
 from peer.simulation.scenario import parse_scenario
 from peer.simulation.world import World
-from peer.storage import state_keys
 from soma_protocol.errors import (
     MissingError,
     ShareDeniedError,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.reputation import linked
-from peer.reputation.scores import ReputationScorer
+from peer.knowledge.reputation import linked
+from peer.knowledge.reputation.scores import ReputationScorer
 from tests.support.gossip_week import GossipWeek
 
 pytestmark = pytest.mark.slow

@@ -1,7 +1,7 @@
 """Tests that squads finish each task exactly once under simulated faults.
 
-The invariants are in `peer.simulation.checkers.tasks`. `make sim` runs 100 seeds and `make
-test-slow` runs 10.
+The invariants are in `peer.extensions.tasks.simulation.checkers.tasks`. `make sim` runs 100 seeds
+and `make test-slow` runs 10.
 """
 
 from __future__ import annotations

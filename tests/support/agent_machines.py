@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from peer import Turn
-from peer.api.turn import run_turn_in_process
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.governance.trusted_peers import is_trusted_name
-from peer.storage.paths import select_identity
+from peer.interfaces.api.turn import run_turn_in_process
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.storage.paths import select_identity
+from peer.trust.governance.trusted_peers import is_trusted_name
 from tests.support.peer_cli import PeerCli
 
 
@@ -65,8 +65,10 @@ class Machine(PeerCli):
 
 def create_laptop(base: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     """Return the machine of the steward kay. No machine gets a job or starts a turn's process."""
-    monkeypatch.setattr("peer.scheduling.select.list_platform_schedulers", lambda host, folder: [])
-    monkeypatch.setattr("peer.turns.launcher.start_turn", lambda peer: None)
+    monkeypatch.setattr(
+        "peer.service.scheduling.select.list_platform_schedulers", lambda host, folder: []
+    )
+    monkeypatch.setattr("peer.agents.turns.launcher.start_turn", lambda peer: None)
     laptop = Machine(base / "laptop")
     laptop.base.mkdir()
     laptop(

@@ -7,13 +7,13 @@ from datetime import datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from peer.core.config.settings import ScheduleSettings, Settings
-from peer.daemon.due_ticks import TickSchedule
-from peer.daemon.loop import (
+from peer.kernel.base.config.settings import ScheduleSettings, Settings
+from peer.service.daemon.due_ticks import TickSchedule
+from peer.service.daemon.loop import (
     FALLBACK_SCAN_INTERVAL_MS,
     DaemonLoop,
 )
-from peer.daemon.watcher import ChangeNotifier, NullNotifier
+from peer.service.daemon.watcher import ChangeNotifier, NullNotifier
 from tests.support.network import FolderNetwork, Network
 
 BERLIN = "Europe/Berlin"

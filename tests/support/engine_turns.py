@@ -10,8 +10,8 @@ from typing import Any
 
 import psutil
 
-from peer.core import lock
-from peer.turns.launcher import TURN_LOCK
+from peer.agents.turns.launcher import TURN_LOCK
+from peer.kernel.base import lock
 from tests.support.peer_cli import PeerCli
 
 Json = dict[str, Any]
@@ -137,7 +137,7 @@ class EngineAgent:
         assert self.wait_for_turn(0)["outcome"] == "failed"
 
     def _find_runners(self, turn_id: int) -> list[psutil.Process]:
-        arguments = ["peer.runner", str(self.account.get_peer_dir(NAME)), str(turn_id)]
+        arguments = ["peer.agents.runner", str(self.account.get_peer_dir(NAME)), str(turn_id)]
         processes = psutil.process_iter(["cmdline"])
         return [
             process for process in processes if (process.info["cmdline"] or [])[-3:] == arguments

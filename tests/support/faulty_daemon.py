@@ -11,9 +11,9 @@ import sys
 import time
 from collections.abc import Callable
 
-from peer.core import shared_folder
-from peer.daemon import __main__, ipc
-from peer.tick.routing import HANDLERS
+from peer.kernel.base import shared_folder
+from peer.kernel.tick.routing import HANDLERS
+from peer.service.daemon import __main__, ipc
 from soma_registry.folder import FolderShare
 
 

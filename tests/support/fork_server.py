@@ -38,8 +38,8 @@ from pkgutil import walk_packages
 from types import SimpleNamespace
 from typing import IO, Any, NoReturn, cast
 
-from peer.core.version import PEER_COMMAND
-from peer.platform.process_trees import start_background_process
+from peer.kernel.base.version import PEER_COMMAND
+from peer.kernel.platform.process_trees import start_background_process
 from soma_protocol.cache import enable_cache
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -306,7 +306,7 @@ _WARM_UP_COMMANDS = """
 
 def _warm_up() -> None:
     """Run common commands once, so that forked processes inherit their lazily built objects."""
-    from peer.cli import main
+    from peer.interfaces.cli import main
 
     before = dict(os.environ)
     with tempfile.TemporaryDirectory() as base, open(os.devnull, "w") as devnull:
@@ -498,9 +498,9 @@ def _update_process_table(command: Sequence[str]) -> None:
 
 def _fork_children(server_path: str) -> None:
     """Make the commands of this server start their workers, turns and daemons through it."""
-    from peer.daemon import supervisor
-    from peer.platform import process_trees
-    from peer.tasks.dispatch import launcher
+    from peer.extensions.tasks.dispatch import launcher
+    from peer.kernel.platform import process_trees
+    from peer.service.daemon import supervisor
 
     get_environment()  # Record it before a request replaces it.
     for module in (launcher, process_trees):  # The launcher of turns imports it when it is needed.
@@ -522,7 +522,7 @@ def _exit_quickly(exit_request: SystemExit) -> None:
 
 def _cheapen_passphrases() -> None:
     """Lower the Argon2 cost for tests."""
-    from peer.core import keys
+    from peer.kernel.base import keys
 
     keys._ARGON2.update(CHEAP_ARGON2)
 

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from peer.core.caller import Caller
-from peer.knowledge.relevance import Scope
-from peer.knowledge.selection import selector
-from peer.knowledge.selection.situation import Selection, Situation
-from peer.mail.send import send_items
+from peer.extensions.memory.selection import selector
+from peer.extensions.memory.selection.situation import Selection, Situation
+from peer.kernel.base.caller import Caller
+from peer.kernel.mail.send import send_items
+from peer.knowledge.insights.relevance import Scope
 from soma_protocol.messages import Body, Insight
 from tests.support.harness.templates import reuse_network
 from tests.support.network import Network, make_network

@@ -7,10 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.core.tick_report import TickReport
-from peer.storage.paths import select_identity
-from peer.tick.phases import run_tick
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.storage.paths import select_identity
+from peer.kernel.tick.phases import run_tick
 from soma_protocol import canonical
 from tests.support import homes
 

@@ -8,10 +8,10 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import Any
 
-from peer.core.local_peer import LocalPeer
-from peer.mail.mailbox import Mailbox
-from peer.mail.message import Message
-from peer.mail.send import send_items
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.mailbox import Mailbox
+from peer.kernel.mail.message import Message
+from peer.kernel.mail.send import send_items
 from soma_protocol import canonical
 from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance.documents import Revocation

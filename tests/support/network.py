@@ -21,30 +21,30 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from peer.core import keys
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.core.shared_folder import open_share
-from peer.core.tick_report import TickReport
-from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
-from peer.governance.verify_documents import verify_network_marker
-from peer.mail.send import Sent, send_items
-from peer.membership.join import join_network
+from peer.kernel.base import keys
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.shared_folder import open_share
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.delivery.local_epochs import load_epoch_history, start_new_epoch
+from peer.kernel.mail.send import Sent, send_items
+from peer.kernel.storage import Home
+from peer.kernel.storage.database import Database
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.kernel.storage.paths import Identity, select_identity
+from peer.kernel.tick import routing
+from peer.kernel.tick.phases import run_tick
 from peer.simulation.drive import Killed
-from peer.stewards.admission import admit_peer
-from peer.stewards.catalog import DocumentCatalog, build_catalog
-from peer.stewards.create_network import create_network
-from peer.stewards.halts import sign_halt, sign_resume
-from peer.stewards.known_admissions import KnownAdmissions
-from peer.stewards.roster_keys import attach_cluster_key, derive_steward_keys
-from peer.stewards.signing import SigningSession
-from peer.stewards.store import FolderArchive
-from peer.stewards.texts import TextKeys
-from peer.storage import Home
-from peer.storage.database import Database
-from peer.storage.mail.messages import StoredMessage
-from peer.storage.paths import Identity, select_identity
-from peer.tick import routing
-from peer.tick.phases import run_tick
+from peer.trust.governance.verify_documents import verify_network_marker
+from peer.trust.membership.join import join_network
+from peer.trust.stewards.admission import admit_peer
+from peer.trust.stewards.catalog import DocumentCatalog, build_catalog
+from peer.trust.stewards.create_network import create_network
+from peer.trust.stewards.halts import sign_halt, sign_resume
+from peer.trust.stewards.known_admissions import KnownAdmissions
+from peer.trust.stewards.roster_keys import attach_cluster_key, derive_steward_keys
+from peer.trust.stewards.signing import SigningSession
+from peer.trust.stewards.store import FolderArchive
+from peer.trust.stewards.texts import TextKeys
 from soma_protocol import HOUR_MS, canonical, peer_documents
 from soma_protocol.effect import Effect
 from soma_protocol.errors import NotFoundError

@@ -20,19 +20,19 @@ from pathlib import Path
 from threading import current_thread, main_thread
 from typing import Any
 
-from peer.core import keys
-from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.local_peer import open_peer
-from peer.core.shared_folder import open_share
-from peer.core.version import PEER_COMMAND
-from peer.membership.join import join_network
-from peer.stewards.admission import admit_peer
-from peer.stewards.create_network import create_network
-from peer.stewards.signing import SigningSession
-from peer.stewards.steward_keys import back_up_steward
-from peer.stewards.store import FolderArchive
-from peer.storage.paths import select_identity
-from peer.tick.phases import run_tick
+from peer.kernel.base import keys
+from peer.kernel.base.clock import SystemClock, SystemEntropy
+from peer.kernel.base.local_peer import open_peer
+from peer.kernel.base.shared_folder import open_share
+from peer.kernel.base.version import PEER_COMMAND
+from peer.kernel.storage.paths import select_identity
+from peer.kernel.tick.phases import run_tick
+from peer.trust.membership.join import join_network
+from peer.trust.stewards.admission import admit_peer
+from peer.trust.stewards.create_network import create_network
+from peer.trust.stewards.signing import SigningSession
+from peer.trust.stewards.steward_keys import back_up_steward
+from peer.trust.stewards.store import FolderArchive
 from tests.support import fork_server
 from tests.support.harness import in_process
 from tests.support.harness.tiers import is_unit_test_running

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from peer.core.local_peer import LocalPeer
-from peer.governance.authorization import get_authorization
-from peer.governance.squads import find_squad_coordinator
-from peer.membership.pool_worker import check_lease
-from peer.membership.tickets import build_request
-from peer.stewards.pools import DEFAULT_LEASE_MS, WorkerToken, create_pool
-from peer.storage import state_keys
+from peer.extensions.pools.pool_worker import check_lease
+from peer.extensions.pools.signing import DEFAULT_LEASE_MS, WorkerToken, create_pool
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import find_squad_coordinator
+from peer.trust.membership.tickets import build_request
 from soma_protocol import DAY_MS
 from soma_protocol.governance.verify_tickets import derive_worker_name
 from soma_protocol.records import replace

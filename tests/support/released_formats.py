@@ -1,7 +1,7 @@
 """The formats of version 0.4.0, from which every later change needs a migration.
 
-`python -m tests.support.released_formats` wrote `tests/storage/released/` for that release. Running
-it again would hide a missing migration.
+`python -m tests.support.released_formats` wrote `tests/kernel/storage/released/` for that release.
+Running it again would hide a missing migration.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
-DATABASE_SCHEMA = ROOT / "tests" / "storage" / "released" / "schema.sql"
+DATABASE_SCHEMA = ROOT / "tests" / "kernel" / "storage" / "released" / "schema.sql"
 WIRE_HASHES = DATABASE_SCHEMA.with_name("wire.json")
 
 
@@ -40,7 +40,7 @@ def _inline_references(node: Any, definitions: dict[str, Any]) -> Any:
 
 def write_baseline() -> None:
     """Record the current formats as the released ones."""
-    schema = (ROOT / "peer" / "storage" / "schema.sql").read_text(encoding="utf-8")
+    schema = (ROOT / "peer" / "kernel" / "storage" / "schema.sql").read_text(encoding="utf-8")
     statements = " ".join(re.sub(r"--.*", "", schema).split()).replace("; ", ";\n")
     header = "-- The database of version 0.4.0. Do not edit it; add a migration."
     DATABASE_SCHEMA.write_text(f"{header}\n{statements}\n", encoding="utf-8")

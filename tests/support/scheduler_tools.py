@@ -11,8 +11,8 @@ import os
 import sys
 from pathlib import Path
 
-from peer.core.lock import SERVICE_LOCK
-from peer.scheduling.service import ON_DEMAND_FILE, disable_service
+from peer.kernel.base.lock import SERVICE_LOCK
+from peer.service.scheduling.service import ON_DEMAND_FILE, disable_service
 
 # These are shell scripts because a test calls them fifty times, and Python starts ten times slower.
 HEAD = """\

@@ -8,9 +8,9 @@ from typing import Any
 
 from starlette.testclient import TestClient
 
-from peer.api.peer import Peer
-from peer.locator import Locator
-from peer.web import auth, server
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.locator import Locator
+from peer.interfaces.web import auth, server
 from tests.support.peer_cli import PeerCli
 
 ADDRESS = "lab-test.localhost:8420"

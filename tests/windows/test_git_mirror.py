@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.clock import SystemClock
-from peer.core.git_remote.mirror import open_mirror
+from peer.kernel.base.clock import SystemClock
+from peer.kernel.base.git_remote.mirror import open_mirror
 from soma_registry.git.share import GitShare
 from tests.contract.git_rig import GitRig
 

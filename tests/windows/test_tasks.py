@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import lock
-from peer.platform.programs import require_program
-from tests.agents.model import ModelRequest, ModelResponse, serve_model
-from tests.agents.support import shell_call, task_tool_call
+from peer.kernel.base import lock
+from peer.kernel.platform.programs import require_program
+from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, serve_model
+from tests.extensions.engines.programs.support import shell_call, task_tool_call
 from tests.support.agents.fake_acp_agent import FakeAcpAgent
 from tests.support.portable_account import PortableAccount, open_account
 from tests.support.tasks.git_repositories import run_git

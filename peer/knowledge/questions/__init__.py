@@ -5,5 +5,6 @@
 - `history` derives a question's state from the stored items, and compares questions.
 - `routing` chooses the peer whose agent should research a question.
 
-`peer.turns` runs the agent, and `peer.tick.questions` follows up in every tick.
+`peer.agents.turns` runs the agent, and `peer.kernel.tick.questions` follows up in every
+tick.
 """

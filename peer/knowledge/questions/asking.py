@@ -8,10 +8,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.core.local_peer import LocalPeer
-from peer.knowledge import gate
-from peer.knowledge.beliefs import Beliefs
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.send import (
+    ItemOptions,
+    Sent,
+    add_local_topic,
+    build_message_body,
+    compose_item,
+    send_items,
+)
 from peer.knowledge.handlers import quote_insight
+from peer.knowledge.insights import gate
+from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.insights.scope import check_own_squad
+from peer.knowledge.insights.visibility import is_external
 from peer.knowledge.questions.history import (
     QuestionHistory,
     QuestionLog,
@@ -22,16 +32,6 @@ from peer.knowledge.questions.history import (
 )
 from peer.knowledge.questions.lookup import find_answering_insight, match_stored_insights
 from peer.knowledge.questions.routing import resolve_responders, select_first_responders
-from peer.knowledge.scope import check_own_squad
-from peer.knowledge.visibility import is_external
-from peer.mail.send import (
-    ItemOptions,
-    Sent,
-    add_local_topic,
-    build_message_body,
-    compose_item,
-    send_items,
-)
 from soma_protocol import limits
 from soma_protocol.messages import Answer, Item, Question
 from soma_protocol.page import ALL

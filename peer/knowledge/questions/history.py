@@ -18,16 +18,16 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from functools import cache, cached_property, lru_cache, partial
 
-from peer.core.local_peer import LocalPeer
-from peer.governance.authorization import get_authorization
-from peer.governance.remote_members import ForwardedAuthors
-from peer.governance.squads import list_own_squads
-from peer.governance.trusted_peers import is_trusted_name
-from peer.knowledge.relevance import extract_content_words
-from peer.knowledge.visibility import filter_by_squads
-from peer.reputation.scores import ReputationScorer
-from peer.storage.knowledge.graph import KnowledgeNode
-from peer.storage.mail.messages import StoredMessage
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.knowledge.insights.relevance import extract_content_words
+from peer.knowledge.insights.visibility import filter_by_squads
+from peer.knowledge.reputation.scores import ReputationScorer
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.remote_members import ForwardedAuthors
+from peer.trust.governance.squads import list_own_squads
+from peer.trust.governance.trusted_peers import is_trusted_name
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.messages import Answer, Insight, Item, Question, Research, load_stored_item
 from soma_protocol.page import ALL

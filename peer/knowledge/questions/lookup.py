@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 
-from peer.core.local_peer import LocalPeer
-from peer.governance.muting import list_muted
-from peer.governance.squads import list_own_squads, list_squads_of
-from peer.knowledge.matching import Match, Matcher
-from peer.knowledge.relevance import MAX_CANDIDATES, Scope, find_relevant_insights
-from peer.storage.knowledge.graph import KnowledgeNode
-from peer.storage.knowledge.index import NodeFilter
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.knowledge.insights.matching import Match, Matcher
+from peer.knowledge.insights.relevance import MAX_CANDIDATES, Scope, find_relevant_insights
+from peer.trust.governance.muting import list_muted
+from peer.trust.governance.squads import list_own_squads, list_squads_of
 from soma_protocol.handler import FoundInsight
 from soma_protocol.messages import Insight, Question
 from soma_protocol.words import split_query

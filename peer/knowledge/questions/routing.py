@@ -11,10 +11,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable
 
-from peer.core.local_peer import LocalPeer
-from peer.governance.authorization import get_authorization, list_live_members
-from peer.governance.squads import list_squads_of
-from peer.knowledge.beliefs import RECENT_DAYS, Beliefs
+from peer.extensions.tasks.dispatch.track_record import TrackRecord, rank_by_record
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.kernel.storage.neighbours import Neighbour
+from peer.knowledge.insights.beliefs import RECENT_DAYS, Beliefs
+from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.questions.history import (
     MAX_ASSIGNMENTS,
     QuestionHistory,
@@ -24,10 +26,8 @@ from peer.knowledge.questions.history import (
     is_trusted,
     list_researchers,
 )
-from peer.knowledge.track_record import TrackRecord, rank_by_record
-from peer.knowledge.visibility import filter_visible
-from peer.storage.knowledge.index import NodeFilter
-from peer.storage.neighbours import Neighbour
+from peer.trust.governance.authorization import get_authorization, list_live_members
+from peer.trust.governance.squads import list_squads_of
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.expertise import select_experts

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from peer.core.local_peer import LocalPeer
-from peer.reputation.scores import ReputationScorer
+from peer.kernel.base.local_peer import LocalPeer
+from peer.knowledge.reputation.scores import ReputationScorer
 from peer.simulation.agents.results import (
     SimulatedInsight,
     SimulatedMessage,

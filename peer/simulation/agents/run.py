@@ -21,11 +21,16 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 
-from peer.api.turn import Turn, TurnFunction, run_turn_in_process
-from peer.core.agent_config import AgentConfig
-from peer.core.caller import AGENT_MARKERS
-from peer.core.clock import seed_random_module
-from peer.mail.send import build_message_body, send_items
+from peer.agents.turns.directory import CHECKLIST_FILE
+from peer.agents.turns.lifecycle import may_begin_turn
+from peer.interfaces.api.turn import Turn, TurnFunction, run_turn_in_process
+from peer.kernel.base.agent_config import AgentConfig
+from peer.kernel.base.caller import AGENT_MARKERS
+from peer.kernel.base.clock import seed_random_module
+from peer.kernel.mail.send import build_message_body, send_items
+from peer.kernel.storage import state_keys
+from peer.kernel.tick.phases import run_tick
+from peer.kernel.tick.question_schedule import get_follow_up_ms
 from peer.simulation.agents.functions import (
     check_function,
     format_traceback,
@@ -50,11 +55,6 @@ from peer.simulation.agents.scenario import (
 from peer.simulation.agents.scenario_file import open_scenario
 from peer.simulation.rng import SeededRng
 from peer.simulation.run import speed_up_peers
-from peer.storage import state_keys
-from peer.tick.phases import run_tick
-from peer.tick.question_schedule import get_follow_up_ms
-from peer.turns.directory import CHECKLIST_FILE
-from peer.turns.lifecycle import may_begin_turn
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, LINK_ROLE_PREFIX
 from soma_protocol.page import ALL

@@ -12,9 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Literal
 
-from peer.api.turn import TurnFunction
-from peer.core.validation import parse_duration_ms, validate_goal_ids, validate_text
-from peer.turns.schedule import validate_schedule
+from peer.agents.turns.schedule import validate_schedule
+from peer.interfaces.api.turn import TurnFunction
+from peer.kernel.base.validation import parse_duration_ms, validate_goal_ids, validate_text
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
 

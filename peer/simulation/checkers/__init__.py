@@ -28,9 +28,6 @@ CHECKER_MODULES = (
     "governance",
     "privacy",
     "signatures",
-    "tasks",
-    "night",
-    "status",
 )
 
 
@@ -63,6 +60,8 @@ def load_checkers() -> dict[str, type[Checker]]:
     """Import all checker modules and return the checker classes, sorted by name."""
     for module in CHECKER_MODULES:
         import_module(f"{__name__}.{module}")
+    for module in ("tasks", "night", "status"):
+        import_module(f"peer.extensions.tasks.simulation.checkers.{module}")
     return dict(sorted((checker.name, checker) for checker in Checker.__subclasses__()))
 
 

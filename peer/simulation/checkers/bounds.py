@@ -7,6 +7,7 @@ from collections import Counter
 
 import orjson
 
+from peer.kernel.storage import state_keys
 from peer.simulation.checkers import Checker
 from peer.simulation.drive import count_files
 from peer.simulation.instance import Instance
@@ -18,7 +19,6 @@ from peer.simulation.parsing import (
     parse_receipt_path,
 )
 from peer.simulation.world import World
-from peer.storage import state_keys
 from soma_protocol import DAY_MS
 
 WINDOW_PAGES = 100

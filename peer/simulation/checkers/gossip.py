@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from peer.kernel.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import Message
 from peer.simulation.world import World
-from peer.storage import Home
 from soma_protocol import canonical, limits
 
 FORWARDED_KINDS = ("announcement", "answer", "insight")

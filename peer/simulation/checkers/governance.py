@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from peer.kernel.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import (
@@ -20,7 +21,6 @@ from peer.simulation.parsing import (
     parse_signed_message,
 )
 from peer.simulation.world import World
-from peer.storage import Home
 from soma_protocol.records import record
 
 

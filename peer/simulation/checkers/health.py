@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 
-from peer.core.agent_config import is_agent_home
+from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import HeartbeatRecord
 from peer.simulation.world import World
-from peer.storage import Home
 from soma_protocol import canonical
 from soma_protocol.health_issues import MAX_ALERTS
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import orjson
 
+from peer.kernel.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL, Message
@@ -21,7 +22,6 @@ from peer.simulation.parsing import (
     strip_cluster,
 )
 from peer.simulation.world import World
-from peer.storage import Home
 
 MAX_REPORTED_MESSAGES = 5
 

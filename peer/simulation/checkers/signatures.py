@@ -11,6 +11,7 @@ import orjson
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
+from peer.kernel.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL
@@ -29,7 +30,6 @@ from peer.simulation.parsing import (
     strip_cluster,
 )
 from peer.simulation.world import World
-from peer.storage import Home
 
 
 class ForgeryChecker(Checker):

@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from peer.core.encryption.keyring import get_writing_key
-from peer.delivery.write_heartbeat import build_heartbeat
-from peer.delivery.write_receipts import build_receipt
+from peer.kernel.base.encryption.keyring import get_writing_key
+from peer.kernel.delivery.write_heartbeat import build_heartbeat
+from peer.kernel.delivery.write_receipts import build_receipt
+from peer.kernel.storage import state_keys
 from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
 from peer.simulation.faults.files import get_visible_store, write_as_insider, write_node
 from peer.simulation.faults.forgeries import forge_item, forge_page
@@ -18,7 +19,6 @@ from peer.simulation.faults.membership import is_admitted
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from peer.storage import state_keys
 from soma_protocol import canonical, peer_documents, wire
 from soma_protocol.encrypted_fields import encrypt_heartbeat
 from soma_protocol.file_encryption import derive_decryption_key

@@ -11,7 +11,7 @@ from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.steward import STEWARD_NAME
 from peer.simulation.world import World
-from peer.stewards import create_network
+from peer.trust.stewards import create_network
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError, ShareError
 from soma_protocol.governance import verify

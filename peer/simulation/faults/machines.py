@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+from peer.kernel.storage import Home, state_keys
 from peer.simulation.drive import DRIVE_LAGS, DriveView, Killed, peek_node
 from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
 from peer.simulation.faults.files import draw_duration_ms, get_visible_store
@@ -11,7 +12,6 @@ from peer.simulation.instance import Backup, Instance, StepAction
 from peer.simulation.machine import ObservedDatabase
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from peer.storage import Home, state_keys
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.health_issues import HealthIssue

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from peer.kernel.storage import state_keys
 from peer.simulation.drive import peek_node
 from peer.simulation.faults import register_fault
 from peer.simulation.faults.drive import install_interceptor
@@ -37,7 +38,6 @@ from peer.simulation.faults.forgeries import (
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from peer.storage import state_keys
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Body, Insight, Note, Question

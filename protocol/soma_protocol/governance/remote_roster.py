@@ -3,7 +3,7 @@
 The chain works like a certificate chain. For each cluster on the route it holds the documents that
 prove that cluster's roster, starting with its first root. The expected root comes from the local
 roster, or else from the previous roster in the chain, so a bridge cannot invent a member.
-`peer.gossip` passes chains between clusters.
+`peer.knowledge.gossip` passes chains between clusters.
 """
 
 from __future__ import annotations

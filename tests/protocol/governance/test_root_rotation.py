@@ -10,7 +10,7 @@ Two differences are intentional: thresholds are refused (AUTH-16), and a signatu
 unauthorized key invalidates a document (AUTH-4), whereas TUF ignores that signature.
 
 The list maps TUF tests to ours, without the `test_` prefix. Cases marked * are also tested with
-real peers in `tests/governance/test_root_rotation.py`.
+real peers in `tests/trust/governance/test_root_rotation.py`.
 
     updater_key_rotations
       root_rotation, basic_init_and_refresh

@@ -10,7 +10,7 @@ BUGS = (
         "Treats the approval of one request as approval of all requests from that peer.",
         (
             Edit(
-                "peer.governance.authorization:Authorization.get_decision",
+                "peer.trust.governance.authorization:Authorization.get_decision",
                 "decisions = self.decisions.get(request_hash, ())",
                 "decisions = [entry for group in self.decisions.values() for entry in group]",
             ),
@@ -22,7 +22,7 @@ BUGS = (
         "Releases held items after any change, even if the charter still requires it.",
         (
             Edit(
-                "peer.governance.approval_requests:_apply_decision",
+                "peer.trust.governance.approval_requests:_apply_decision",
                 'evaluation.verdict != "approve"',
                 "True",
             ),
@@ -34,7 +34,7 @@ BUGS = (
         "Checks policy when an item is queued, but not again before it is sent.",
         (
             Edit(
-                "peer.governance.approval_requests:_reevaluate_queued_item",
+                "peer.trust.governance.approval_requests:_reevaluate_queued_item",
                 "if peer.home.approvals.is_approved(item.id):",
                 "if item.id:",
             ),
@@ -46,13 +46,13 @@ BUGS = (
         "Answers questions from an insight that a new charter withholds.",
         (
             Edit(
-                "peer.storage.governance.approvals:ApprovalStore.hold_item",
+                "peer.kernel.storage.governance.approvals:ApprovalStore.hold_item",
                 "remove_node(self._db, item_id)",
                 "pass",
             ),
             # The visibility check is a second defence, which would hide the first bug.
             Edit(
-                "peer.storage.mail.messages:MessageStore.find_withheld",
+                "peer.kernel.storage.mail.messages:MessageStore.find_withheld",
                 "        rows = ",
                 "        return set()\n        rows = ",
             ),

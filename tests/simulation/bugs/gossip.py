@@ -10,7 +10,7 @@ BUGS = (
         "Forwards items that another bridge has already forwarded.",
         (
             Edit(
-                "peer.gossip.selection:Selection._check_entries",
+                "peer.knowledge.gossip.selection:Selection._check_entries",
                 "get_many(missing_ids)",
                 "get_many(batch)",
             ),
@@ -22,7 +22,7 @@ BUGS = (
         "Keeps its cursor although the remote home was restored and reuses row ids.",
         (
             Edit(
-                "peer.gossip.forward:_queue_new_items",
+                "peer.knowledge.gossip.forward:_queue_new_items",
                 "if home.state.get(epoch_key) == epoch:",
                 "if epoch:",
             ),
@@ -32,7 +32,13 @@ BUGS = (
     Bug(
         "question-visit-not-counted",
         "Passes on all of a question's visits, so that it never stops.",
-        (Edit("peer.gossip.forward:_forward_queued_items", "route.visits - 1", "route.visits"),),
+        (
+            Edit(
+                "peer.knowledge.gossip.forward:_forward_queued_items",
+                "route.visits - 1",
+                "route.visits",
+            ),
+        ),
         scenario="linked-questions",
     ),
     Bug(
@@ -40,7 +46,7 @@ BUGS = (
         "Gives a message for another cluster to one bridge and never retries.",
         (
             Edit(
-                "peer.delivery.cross_cluster:_select_bridge_and_pages",
+                "peer.kernel.delivery.cross_cluster:_select_bridge_and_pages",
                 "attempts += 1\n        last_row_id = 0\n",
                 "attempts += 1\n",
             ),
@@ -52,7 +58,7 @@ BUGS = (
         "Accepts a receipt from another cluster regardless of who signed it.",
         (
             Edit(
-                "peer.delivery.cross_cluster:ingest_remote_mail",
+                "peer.kernel.delivery.cross_cluster:ingest_remote_mail",
                 "is_active = _verify_remote_key(",
                 "is_active = mail.encrypted.is_receipt or _verify_remote_key(",
             ),
@@ -64,7 +70,7 @@ BUGS = (
         "Processes a remote message again when another bridge delivers a duplicate.",
         (
             Edit(
-                "peer.delivery.store_pages:store_page",
+                "peer.kernel.delivery.store_pages:store_page",
                 "if stored.hash == page.hash:\n",
                 "if stored.hash == page.hash:\n"
                 "            if header.network != peer.identity.network:\n"

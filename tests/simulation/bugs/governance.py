@@ -10,7 +10,7 @@ BUGS = (
         "Checks for withheld orders before acting, but not for halts.",
         (
             Edit(
-                "peer.governance.authorization:Authorization.may_act",
+                "peer.trust.governance.authorization:Authorization.may_act",
                 "and not self.halts and",
                 "and",
             ),
@@ -21,7 +21,7 @@ BUGS = (
         "Lets `send` ignore halts.",
         (
             Edit(
-                "peer.mail.send:check_may_send",
+                "peer.kernel.mail.send:check_may_send",
                 "if authorization.halted:",
                 "if authorization.halted and not authorization.member:",
             ),
@@ -32,7 +32,7 @@ BUGS = (
         "Makes `send` create its folders before reading orders, so a failed write hides a halt.",
         (
             Edit(
-                "peer.mail.reachability:refresh_if_reachable",
+                "peer.kernel.mail.reachability:refresh_if_reachable",
                 "        refresh.refresh_documents(",
                 "        peer.share.make_folder(f'peers/{peer.name}/inbox')\n"
                 "        refresh.refresh_documents(",
@@ -70,14 +70,14 @@ BUGS = (
     Bug(
         "orders-read-once",
         "Reads orders only when the process starts.",
-        (Constant("peer.core.local_peer:POLL_THROTTLE_MS", 10**12),),
+        (Constant("peer.kernel.base.local_peer:POLL_THROTTLE_MS", 10**12),),
     ),
     Bug(
         "deleting-file-lifts-halt",
         "Ends a halt when its file is removed from the shared folder.",
         (
             Edit(
-                "peer.governance.refresh:read_shared_documents",
+                "peer.trust.governance.refresh:read_shared_documents",
                 "    problems: list[str] = []\n",
                 "    from soma_protocol.governance.documents import ORDER\n"
                 "    with peer.home.transaction():\n"
@@ -96,7 +96,7 @@ BUGS = (
         "Reports a withheld order but continues to act.",
         (
             Edit(
-                "peer.governance.authorization:_compute_authorization",
+                "peer.trust.governance.authorization:_compute_authorization",
                 "if is_binding_withheld_order(stored, peer.address, effective.trust)",
                 "if False",
             ),
@@ -107,12 +107,12 @@ BUGS = (
         "Archives a signed document before publishing it, and never republishes archived ones.",
         (
             Edit(
-                "peer.stewards.signing:SigningSession.publish",
+                "peer.trust.stewards.signing:SigningSession.publish",
                 "        self.publish_if_reachable(",
                 "        self.archive.store(document)\n        self.publish_if_reachable(",
             ),
             Edit(
-                "peer.stewards.signing:SigningSession.restore_missing",
+                "peer.trust.stewards.signing:SigningSession.restore_missing",
                 "        documents = self.load_catalog()",
                 "        return\n        documents = self.load_catalog()",
             ),
@@ -124,7 +124,7 @@ BUGS = (
         "Ignores the signed document heads in heartbeats.",
         (
             Edit(
-                "peer.governance.withheld:find_unknown_heads",
+                "peer.trust.governance.withheld:find_unknown_heads",
                 "return list(unknown.values())",
                 "return []",
             ),
@@ -135,7 +135,7 @@ BUGS = (
         "Trusts the document heads in a heartbeat because the heartbeat is signed.",
         (
             Edit(
-                "peer.governance.withheld:_verify_head",
+                "peer.trust.governance.withheld:_verify_head",
                 "    return verify_announced_head(",
                 "    from soma_protocol import wire\n"
                 "    from soma_protocol.governance.documents import DocumentHead\n"

@@ -45,7 +45,13 @@ BUGS = (
     Bug(
         "writer-ignores-revocation",
         "Keeps using the cluster key until a new one arrives.",
-        (Edit("peer.core.encryption.keyring:get_writing_key", "keyring.hold_reason", "False"),),
+        (
+            Edit(
+                "peer.kernel.base.encryption.keyring:get_writing_key",
+                "keyring.hold_reason",
+                "False",
+            ),
+        ),
         scenario="removals",
     ),
     Bug(
@@ -53,7 +59,7 @@ BUGS = (
         "Drops a removed member's box, but does not replace the key.",
         (
             Edit(
-                "peer.stewards.roster_keys:attach_cluster_key",
+                "peer.trust.stewards.roster_keys:attach_cluster_key",
                 "_can_keep_key(",
                 "(lambda *_: True)(",
             ),
@@ -65,7 +71,7 @@ BUGS = (
         "Encrypts direct files for a revoked key.",
         (
             Edit(
-                "peer.core.encryption.keyring:find_member_key",
+                "peer.kernel.base.encryption.keyring:find_member_key",
                 'entry.state == "active" and',
                 "True or",
             ),
@@ -75,7 +81,7 @@ BUGS = (
     Bug(
         "ticket-used-twice",
         "Admits every request that it has read while the ticket was open.",
-        (Edit("peer.membership.admitter:_record_admission", "if all(", "if False and all("),),
+        (Edit("peer.trust.membership.admitter:_record_admission", "if all(", "if False and all("),),
         scenario="racing-joins",
     ),
 )

@@ -8,14 +8,20 @@ BUGS = (
     Bug(
         "recipient-new-epoch-missed",
         "Reads the receipt of a peer in a new epoch only if messages for it are pending.",
-        (Edit("peer.delivery.pending:deliver_pending", "_recheck_receipts(peer, report)", "pass"),),
+        (
+            Edit(
+                "peer.kernel.delivery.pending:deliver_pending",
+                "_recheck_receipts(peer, report)",
+                "pass",
+            ),
+        ),
     ),
     Bug(
         "no-resend-after-home-loss",
         "Never resends acknowledged pages, even if their recipient has lost its home.",
         (
             Edit(
-                "peer.delivery.read_receipts:apply_receipt",
+                "peer.kernel.delivery.read_receipts:apply_receipt",
                 "bool(known_epochs) and receipt.reader_epoch not in known_epochs",
                 "not known_epochs",
             ),
@@ -27,7 +33,7 @@ BUGS = (
         "Forgets a neighbour's ended epochs, so old receipts and heartbeats count again.",
         (
             Edit(
-                "peer.delivery.remote_epochs:get_ended_epochs",
+                "peer.kernel.delivery.remote_epochs:get_ended_epochs",
                 "return tuple(",
                 "return () and tuple(",
             ),
@@ -39,7 +45,7 @@ BUGS = (
         "Withdraws the open pages of the old epoch without requeueing their items.",
         (
             Edit(
-                "peer.storage.mail.sent:SentStore.requeue_ended_epochs",
+                "peer.kernel.storage.mail.sent:SentStore.requeue_ended_epochs",
                 "SET state = 'waiting', epoch",
                 "SET state = 'paged', epoch",
             ),
@@ -50,7 +56,7 @@ BUGS = (
         "Requeues the old epoch's items and starts the new epoch in separate transactions.",
         (
             Edit(
-                "peer.delivery.local_epochs:start_new_epoch",
+                "peer.kernel.delivery.local_epochs:start_new_epoch",
                 "        epoch = home.state.begin_epoch(",
                 "            home.sent.requeue_ended_epochs([current])\n"
                 "    with home.transaction():\n"
@@ -64,7 +70,7 @@ BUGS = (
         "Ignores evidence of a clone, so a restored home continues to sign.",
         (
             Edit(
-                "peer.delivery.key_state:pause_for_clone",
+                "peer.kernel.delivery.key_state:pause_for_clone",
                 "    with peer.home.transaction():",
                 "    if evidence:\n        return\n    with peer.home.transaction():",
             ),
@@ -77,7 +83,7 @@ BUGS = (
         " a clone's.",
         (
             Edit(
-                "peer.delivery.key_state:detect_clone_in_heartbeat",
+                "peer.kernel.delivery.key_state:detect_clone_in_heartbeat",
                 "is_ahead = heartbeat.epoch == state.epoch and ",
                 "is_ahead = ",
             ),
@@ -88,7 +94,7 @@ BUGS = (
         "Announces the oldest page of its feed as the head instead of the newest.",
         (
             Edit(
-                "peer.storage.mail.sent:SentStore.get_feed_head",
+                "peer.kernel.storage.mail.sent:SentStore.get_feed_head",
                 "ORDER BY row_id DESC",
                 "ORDER BY row_id",
             ),
@@ -99,7 +105,7 @@ BUGS = (
         "Declares only the epochs that its own home knows as ended.",
         (
             Edit(
-                "peer.delivery.local_epochs:find_published_epochs",
+                "peer.kernel.delivery.local_epochs:find_published_epochs",
                 "claims = _collect_epoch_claims(share, identity)",
                 "claims = []",
             ),

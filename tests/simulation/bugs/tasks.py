@@ -10,7 +10,7 @@ BUGS = (
         "Never renews a lease, so it expires although the assignee sends heartbeats.",
         (
             Edit(
-                "peer.tasks.lifecycle.leases:update_ages",
+                "peer.extensions.tasks.lifecycle.leases:update_ages",
                 "0 if is_renewed else age_ms + step_ms",
                 "age_ms + step_ms",
             ),
@@ -22,7 +22,7 @@ BUGS = (
         "Never expires a lease.",
         (
             Edit(
-                "peer.tasks.lifecycle.lease_expiry:expire_leases",
+                "peer.extensions.tasks.lifecycle.lease_expiry:expire_leases",
                 "if age_ms <= lease_ms:",
                 "if age_ms >= 0:",
             ),
@@ -34,12 +34,12 @@ BUGS = (
         "Accepts the result of an earlier attempt.",
         (
             Edit(
-                "peer.tasks.replication.coordinator:apply_worker_event",
+                "peer.extensions.tasks.replication.coordinator:apply_worker_event",
                 '(task.state, task.assignee) == ("running", worker)',
                 'task.state == "running"',
             ),
             Edit(
-                "peer.tasks.replication.coordinator:apply_worker_event",
+                "peer.extensions.tasks.replication.coordinator:apply_worker_event",
                 "(task.term, task.attempt) == (event.term, event.attempt)",
                 "task.term == event.term",
             ),
@@ -51,7 +51,7 @@ BUGS = (
         "Continues a remote task although it cannot write heartbeats to renew the lease.",
         (
             Edit(
-                "peer.worker.attempt:Attempt._check_lease",
+                "peer.extensions.tasks.worker.attempt:Attempt._check_lease",
                 "4 * self._lease_age_ms > 3 * lease_ms > 0",
                 "False",
             ),
@@ -63,7 +63,7 @@ BUGS = (
         "Lets a worker send task results without checking for halts.",
         (
             Edit(
-                "peer.tasks.lifecycle.updates:flush_outbox",
+                "peer.extensions.tasks.lifecycle.updates:flush_outbox",
                 "recipients if get_authorization(peer).may_act else ()",
                 "recipients",
             ),
@@ -75,7 +75,7 @@ BUGS = (
         "Continues a task that its coordinator has cancelled.",
         (
             Edit(
-                "peer.tasks.replication.replica:store_record",
+                "peer.extensions.tasks.replication.replica:store_record",
                 "if not keeps_state:",
                 "if is_new_attempt or not (keeps_state or assignee.holds_attempt(peer, task)):",
             ),
@@ -87,7 +87,7 @@ BUGS = (
         "Counts the usage of an assignee's earlier attempts again with each later attempt.",
         (
             Edit(
-                "peer.tasks.transfer.usage:charge_worker",
+                "peer.extensions.tasks.transfer.usage:charge_worker",
                 "reported - known",
                 "reported",
             ),
@@ -99,7 +99,7 @@ BUGS = (
         "Finishes a remote task without notifying its coordinator.",
         (
             Edit(
-                "peer.tasks.lifecycle.transitions:end_assignment",
+                "peer.extensions.tasks.lifecycle.transitions:end_assignment",
                 "report_to_coordinator(",
                 'action == "result" or report_to_coordinator(',
             ),
@@ -111,7 +111,7 @@ BUGS = (
         "Stores a record of an earlier term or a former coordinator.",
         (
             Edit(
-                "peer.tasks.replication.replica:_find_update_problem",
+                "peer.extensions.tasks.replication.replica:_find_update_problem",
                 "(task.coordinator, task.term) != (author, record.term)",
                 "not task.coordinator",
             ),
@@ -123,7 +123,7 @@ BUGS = (
         "Keeps coordinating other peers' tasks after a restore.",
         (
             Edit(
-                "peer.tasks.replication.takeover:check_own_epoch",
+                "peer.extensions.tasks.replication.takeover:check_own_epoch",
                 "peer.home.tasks.list_coordinated_for_others()",
                 "()",
             ),
@@ -135,7 +135,7 @@ BUGS = (
         "Leaves a done task's commits behind when the task moves.",
         (
             Edit(
-                "peer.tasks.replication.takeover:derive_resume_state",
+                "peer.extensions.tasks.replication.takeover:derive_resume_state",
                 'task.state == "done" and task.code.landed and not task.code.merged',
                 "False",
             ),
@@ -147,7 +147,7 @@ BUGS = (
         "Starts an attempt without the commits of its predecessors.",
         (
             Edit(
-                "peer.tasks.lifecycle.merge_state:fix_base",
+                "peer.extensions.tasks.lifecycle.merge_state:fix_base",
                 ".state.tip",
                 ".state.root",
             ),
@@ -159,7 +159,7 @@ BUGS = (
         "Leaves the commits of a cancelled task on the integration branch.",
         (
             Edit(
-                "peer.tasks.lifecycle.transitions:apply_cancellation",
+                "peer.extensions.tasks.lifecycle.transitions:apply_cancellation",
                 "merge_state.withdraw_commits(peer, task)",
                 "pass",
             ),
@@ -171,7 +171,7 @@ BUGS = (
         "Does not tell the submitter that a task has landed.",
         (
             Edit(
-                "peer.tasks.transfer.publish:_send_record",
+                "peer.extensions.tasks.transfer.publish:_send_record",
                 "updates.send_update(",
                 'task.state == "done" or updates.send_update(',
             ),
@@ -183,7 +183,7 @@ BUGS = (
         "Shows the tasks of a silent machine as progressing.",
         (
             Edit(
-                "peer.tasks.progress.machines:find_absence",
+                "peer.extensions.tasks.progress.machines:find_absence",
                 "_find_silence(peer, neighbour) or _convert_fault",
                 "_convert_fault",
             ),
@@ -195,7 +195,7 @@ BUGS = (
         "Merges a task whose coordinator has not confirmed its cancellation yet.",
         (
             Edit(
-                "peer.tasks.lifecycle.states:is_ready",
+                "peer.extensions.tasks.lifecycle.states:is_ready",
                 '("reject", "cancel")',
                 '("reject",)',
             ),
@@ -207,7 +207,7 @@ BUGS = (
         "Assigns an attempt without its portion of the budget.",
         (
             Edit(
-                "peer.tasks.transfer.publish:_build_assignment",
+                "peer.extensions.tasks.transfer.publish:_build_assignment",
                 "micro_usd=micro_usd",
                 "micro_usd=0",
             ),

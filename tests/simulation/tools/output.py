@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from peer.cli.progress import Progress
-from peer.core.text import format_count
-from peer.formatting import output
+from peer.interfaces.cli.progress import Progress
+from peer.interfaces.formatting import output
+from peer.kernel.base.text import format_count
 from peer.simulation import checkers, faults, scenario
 from peer.simulation import run as simulation
 from peer.simulation.plan import Plan

@@ -7,7 +7,7 @@ just before COMMIT. A power cut rolls back to the last durable commit.
 
 The world checks the changes after every commit, and checks that all tasks finish once the faults
 stop. `python -m tests.simulation.tools.worker_world SEED` prints the events of one seed. Real
-agents are tested in `tests.agents`.
+agents are tested in `tests.extensions.engines.programs`.
 """
 
 from __future__ import annotations
@@ -23,22 +23,22 @@ from threading import Semaphore, Thread, current_thread
 from types import SimpleNamespace
 from unittest import mock
 
-from peer.core.local_peer import LocalPeer
+from peer.extensions.tasks.dispatch import launcher
+from peer.extensions.tasks.lifecycle import transitions
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.lifecycle.states import OPEN_STATES
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import NO_METADATA, Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.worker import loop
+from peer.extensions.tasks.worker.attempt import format_attempt_id
+from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import Home
+from peer.kernel.storage.database import Database
 from peer.simulation.drive import Killed
 from peer.simulation.machine import VirtualClock
 from peer.simulation.rng import SeededRng
-from peer.storage import Home
-from peer.storage.database import Database
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import NO_METADATA, Task
-from peer.tasks.dispatch import launcher
-from peer.tasks.lifecycle import transitions
-from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.lifecycle.states import OPEN_STATES
-from peer.tasks.submission import submit
-from peer.worker import loop
-from peer.worker.attempt import format_attempt_id
-from peer.worker.methods import make_task_runner
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
@@ -245,10 +245,12 @@ class World:
 
         with (
             mock.patch.object(loop, "sleep_ms", pause),
-            mock.patch("peer.worker.fault_handling.sleep_ms", pause),
+            mock.patch("peer.extensions.tasks.worker.fault_handling.sleep_ms", pause),
             mock.patch.object(loop, "kill_leftover_processes"),
-            mock.patch("peer.platform.sleep.SleepInhibitor.acquire"),
-            mock.patch("peer.tasks.dispatch.launcher.is_inhibitor_installed", return_value=False),
+            mock.patch("peer.kernel.platform.sleep.SleepInhibitor.acquire"),
+            mock.patch(
+                "peer.extensions.tasks.dispatch.launcher.is_inhibitor_installed", return_value=False
+            ),
             mock.patch.object(transitions, "MAX_INTERRUPTIONS", MAX_INTERRUPTIONS),
             mock.patch.object(launcher, "start_background_process", start),
         ):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from peer.agents.connect.config_documents import Json
-from peer.agents.connect.config_files import Placeholders, edit_object, remove_elements
+from peer.extensions.engines.connect.config_documents import Json
+from peer.extensions.engines.connect.config_files import Placeholders, edit_object, remove_elements
 
 
 @dataclass(frozen=True)

@@ -8,15 +8,19 @@ from typing import Any
 
 import pytest
 
-from peer.core.caller import Caller
-from peer.core.local_peer import LocalPeer
-from peer.mail.mailbox import Mailbox
-from peer.mail.message import Message
-from peer.mail.replies import send_reply
-from peer.mail.send import send_items
-from peer.sessions.inbox import list_unread_messages, mark_shown, mark_shown_as_read
-from peer.sessions.registry import SessionLock, register_session
-from peer.sessions.waking import claim_wake, confirm_wakes
+from peer.extensions.sessions.runtime.inbox import (
+    list_unread_messages,
+    mark_shown,
+    mark_shown_as_read,
+)
+from peer.extensions.sessions.runtime.registry import SessionLock, register_session
+from peer.extensions.sessions.runtime.waking import claim_wake, confirm_wakes
+from peer.kernel.base.caller import Caller
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.mailbox import Mailbox
+from peer.kernel.mail.message import Message
+from peer.kernel.mail.replies import send_reply
+from peer.kernel.mail.send import send_items
 from soma_protocol.messages import Note, Question
 from soma_protocol.records import replace
 from tests.support import homes

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.config import settings, settings_editor
-from peer.core.task_paths import LOG, get_task_dir
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
-from peer.tasks.submission import submit
-from peer.worker.loop import run_slot
-from peer.worker.methods import make_task_runner
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.task_paths import LOG, get_task_dir
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.kernel.base.config import settings, settings_editor
 from tests.support import homes
 from tests.support.network import FolderNetwork
 

@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from peer.forge.errors import NotFoundError, OutageError, RefusedError
-from peer.forge.interface import MAX_LOG_CHARS
-from peer.forge.records import (
+from peer.extensions.forge.clients.errors import NotFoundError, OutageError, RefusedError
+from peer.extensions.forge.clients.interface import MAX_LOG_CHARS
+from peer.extensions.forge.clients.records import (
     Check,
     CheckState,
     Comment,

@@ -6,15 +6,15 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from peer.core.effective_documents import (
+from peer.kernel.base.effective_documents import (
     load_effective_documents,
 )
-from peer.governance.authorization import get_authorization
-from peer.stewards.catalog import build_catalog
-from peer.stewards.reset import draft_reset, sign_reset
-from peer.stewards.roster_keys import attach_cluster_key
-from peer.stewards.signing import SigningSession
-from peer.storage.paths import Identity
+from peer.kernel.storage.paths import Identity
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.stewards.catalog import build_catalog
+from peer.trust.stewards.reset import draft_reset, sign_reset
+from peer.trust.stewards.roster_keys import attach_cluster_key
+from peer.trust.stewards.signing import SigningSession
 from soma_protocol import canonical
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (

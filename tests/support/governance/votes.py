@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.core.text import Row
-from peer.mail.send import Sent
-from peer.voting import proposals
-from peer.voting.publishing import cast_vote, publish_proposal
+from peer.extensions.collective.voting import proposals
+from peer.extensions.collective.voting.publishing import cast_vote, publish_proposal
+from peer.kernel.base.text import Row
+from peer.kernel.mail.send import Sent
 from soma_protocol import voting
 from soma_protocol.governance.documents import Decision
 from soma_protocol.governance.verify import StewardDocument

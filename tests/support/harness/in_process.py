@@ -20,8 +20,8 @@ from typing import IO, NoReturn
 import pytest
 
 from peer.__main__ import main
-from peer.core import keys, shared_folder
-from peer.scheduling.host import Host, ToolResult
+from peer.kernel.base import keys, shared_folder
+from peer.service.scheduling.host import Host, ToolResult
 from tests.support.fork_server import CHEAP_ARGON2
 
 

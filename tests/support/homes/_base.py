@@ -6,7 +6,7 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any, Protocol, TypeAlias, TypeVar
 
-from peer.storage import Home
+from peer.kernel.storage import Home
 
 
 class HasHome(Protocol):

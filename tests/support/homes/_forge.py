@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Unpack
 
-from peer.storage.tasks.forge import ForgeIssue, ForgeRepository
-from peer.storage.tasks.pull_requests import PullRequestChanges, PullRequestRow
+from peer.extensions.forge.storage.forge import ForgeIssue, ForgeRepository
+from peer.extensions.forge.storage.pull_requests import PullRequestChanges, PullRequestRow
 from tests.support.homes._base import HomeOwner, _get_home
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.storage.governance.approvals import ApprovalRecord
-from peer.storage.governance.documents import StoredDocument
-from peer.storage.knowledge.graph import KnowledgeNode, OpinionRecord
-from peer.storage.knowledge.index import NodeFilter
-from peer.storage.neighbours import Neighbour
+from peer.kernel.storage.governance.approvals import ApprovalRecord
+from peer.kernel.storage.governance.documents import StoredDocument
+from peer.kernel.storage.knowledge.graph import KnowledgeNode, OpinionRecord
+from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.kernel.storage.neighbours import Neighbour
 from soma_protocol.governance.documents import DocumentHead
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.knowledge import IncomingEdge

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from peer.storage import state_keys
-from peer.storage.mail.retention import AgeCutoff
-from peer.storage.problems import Problem, ProblemKind
-from peer.storage.sessions.agent_sessions import AgentSession
-from peer.storage.turns import TurnRecord
+from peer.extensions.sessions.storage.agent_sessions import AgentSession
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.mail.retention import AgeCutoff
+from peer.kernel.storage.problems import Problem, ProblemKind
+from peer.kernel.storage.turns import TurnRecord
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Severity
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_records, _read_rows

@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Unpack
 
-from peer.storage import statistics
-from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN, TaskOptions, TaskOrigin
-from peer.storage.tasks.rows import (
+from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.options import (
+    DEFAULT_TASK_OPTIONS,
+    USER_ORIGIN,
+    TaskOptions,
+    TaskOrigin,
+)
+from peer.extensions.tasks.storage.rows import (
     AgentRun,
     ResultMetadata,
     Task,
@@ -17,7 +21,8 @@ from peer.storage.tasks.rows import (
     TaskNote,
     encode_column,
 )
-from peer.storage.tasks.standby import StandbyEntry
+from peer.extensions.tasks.storage.standby import StandbyEntry
+from peer.kernel.storage import statistics
 from soma_protocol.records import replace
 from soma_protocol.tasks import Event, Outcome, State
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows

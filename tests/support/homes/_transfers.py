@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.core.local_peer import LocalPeer
-from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.rows import Task
+from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import replace
 from soma_protocol.tasks import State
 

@@ -8,23 +8,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from peer.core import keys
-from peer.core.clock import Clock, Entropy
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.core.shared_folder import open_share
-from peer.core.tick_report import TickReport
-from peer.governance.pinning import format_root_fingerprint
-from peer.mail.send import send_items
-from peer.membership.join import join_network
-from peer.stewards import halts
-from peer.stewards.admission import admit_peer
-from peer.stewards.charters import add_goal
-from peer.stewards.create_network import create_network
-from peer.stewards.invitations import create_invitation
-from peer.stewards.signing import SigningSession
-from peer.stewards.store import FolderArchive
-from peer.storage.paths import select_identity
-from peer.tick.phases import run_tick
+from peer.kernel.base import keys
+from peer.kernel.base.clock import Clock, Entropy
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.shared_folder import open_share
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.mail.send import send_items
+from peer.kernel.storage.paths import select_identity
+from peer.kernel.tick.phases import run_tick
+from peer.trust.governance.pinning import format_root_fingerprint
+from peer.trust.membership.join import join_network
+from peer.trust.stewards import halts
+from peer.trust.stewards.admission import admit_peer
+from peer.trust.stewards.charters import add_goal
+from peer.trust.stewards.create_network import create_network
+from peer.trust.stewards.invitations import create_invitation
+from peer.trust.stewards.signing import SigningSession
+from peer.trust.stewards.store import FolderArchive
 from soma_protocol import canonical
 from soma_protocol.messages import Body, ItemHead, Note, build_item
 from soma_protocol.page import PageHeader, build_page

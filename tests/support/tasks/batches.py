@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from peer.git.trees import Tree
-from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle import merge_state
-from peer.tasks.workspace.repositories import open_mirror
+from peer.extensions.tasks.git.trees import Tree
+from peer.extensions.tasks.lifecycle import merge_state
+from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.storage.rows import Task
 from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git
 

@@ -9,15 +9,15 @@ from pathlib import Path
 from socketserver import StreamRequestHandler, TCPServer
 from threading import Thread
 
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.git.user_repository import UserRepository
-from peer.storage.paths import select_identity
-from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.storage.tasks.rows import Task
-from peer.tasks.submission import submit
-from peer.tasks.workspace.checks import CheckResult, run_checks
-from peer.tasks.workspace.repositories import open_mirror
+from peer.extensions.code.workspace.checks import CheckResult, run_checks
+from peer.extensions.tasks.git.user_repository import UserRepository
+from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.storage.paths import select_identity
 from tests.support import homes
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.git_repositories import run_git

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.storage.paths import select_identity
-from peer.storage.tasks.rows import Task
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.storage.paths import select_identity
 from tests.support import homes
 from tests.support.peer_cli import PeerCli
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from peer.core.local_peer import LocalPeer
-from peer.storage.tasks.rows import Task
-from peer.tasks.submission.commands import submit_command
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission.commands import submit_command
+from peer.kernel.base.local_peer import LocalPeer
 from tests.support import homes
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.core.local_peer import LocalPeer
-from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle import transitions
-from peer.tasks.submission import submit
+from peer.extensions.tasks.lifecycle import transitions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.tasks import PLAN
 from tests.support import homes
 from tests.support.tasks.cli import claim_next_task

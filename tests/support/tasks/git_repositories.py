@@ -14,26 +14,26 @@ from typing import Any, NamedTuple, TypeVar
 
 import pytest
 
-from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import LocalPeer, open_peer
-from peer.core.task_paths import MIRRORS, get_task_dir
-from peer.git.read_only import ChangeRefusedError
-from peer.git.snapshot import Confine, run_unconfined
-from peer.platform.deletion import delete_tree
-from peer.storage.paths import select_identity
-from peer.storage.tasks.merge_queues import MergeQueue
-from peer.storage.tasks.options import TaskOptions, TaskOrigin
-from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle.merge_state import rebase_queue
-from peer.tasks.merging import gate, retention
-from peer.tasks.merging.merge import select_tasks
-from peer.tasks.submission import submit
-from peer.tasks.submission.commands import submit_command
-from peer.tasks.workspace.repositories import open_mirror, prepare_submission
-from peer.tasks.workspace.worktree import mark_unsaved, prepare_workspace, save_workspace
-from peer.worker.loop import run_slot
-from peer.worker.merge_queue import run_merge_queues
-from peer.worker.methods import make_task_runner
+from peer.extensions.code.git.snapshot import Confine, run_unconfined
+from peer.extensions.code.merging import gate, retention
+from peer.extensions.code.merging.merge import select_tasks
+from peer.extensions.code.queue.merge_queue import run_merge_queues
+from peer.extensions.code.workspace.worktree import mark_unsaved, prepare_workspace, save_workspace
+from peer.extensions.tasks.git.read_only import ChangeRefusedError
+from peer.extensions.tasks.lifecycle.merge_state import rebase_queue
+from peer.extensions.tasks.repository.repositories import open_mirror, prepare_submission
+from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.commands import submit_command
+from peer.extensions.tasks.task_paths import MIRRORS, get_task_dir
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.kernel.base.config.settings_editor import update_settings
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.platform.deletion import delete_tree
+from peer.kernel.storage.paths import select_identity
 from soma_protocol import wire
 from soma_protocol.records import replace
 from tests.support import homes

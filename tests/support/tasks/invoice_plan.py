@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 import tomlkit
 
-from peer.core.config.settings_editor import update_settings
-from peer.storage.tasks.rows import Task
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.config.settings_editor import update_settings
 from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git
 

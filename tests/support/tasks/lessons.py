@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.core.local_peer import LocalPeer
-from peer.knowledge.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
-from peer.storage.tasks.rows import ResultMetadata
-from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.worker.loop import run_slot
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.storage.rows import ResultMetadata
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.kernel.base.local_peer import LocalPeer
+from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 
 LESSON = "Damp valves stick unless they are greased."
 

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from peer.git.command import Git
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import ResultMetadata, Task
-from peer.tasks.lifecycle import merge_state
-from peer.tasks.submission import submit
-from peer.tasks.workspace.repositories import open_mirror
+from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.lifecycle import merge_state
+from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.submission import submit
 from soma_protocol.task_messages import CheckSummary
 from tests.support import homes
 from tests.support.tasks.cli import UNUSED_SLOT
@@ -20,7 +20,7 @@ from tests.support.tasks.git_repositories import shop as plain_shop
 
 __all__ = ["BRANCH", "add_task", "call", "land", "plain_shop", "shop"]
 
-BRANCH = "peer/core/main"
+BRANCH = "peer/kernel/base/main"
 
 
 @pytest.fixture

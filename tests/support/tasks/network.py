@@ -5,20 +5,20 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any
 
-from peer.core.config import settings
-from peer.core.local_peer import LocalPeer
-from peer.stewards.decisions import (
+from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.plan_file import read_plan
+from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.kernel.base.config import settings
+from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.stewards.decisions import (
     find_decision_subject,
     sign_decision,
 )
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch import assign
-from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.submission import submit
-from peer.tasks.submission.plan_file import read_plan
-from peer.tasks.submission.prepare import prepare_tasks
-from peer.worker.loop import run_slot
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.task_messages import (
     Assignment,

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from peer.core.config import settings
-from peer.core.local_peer import LocalPeer
-from peer.core.notification_scan import is_scan_due
-from peer.integrations.notifications.sync import sync_notifications
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
-from peer.tasks.lifecycle.outcome import AttemptOutcome
-from peer.tasks.submission import submit
-from peer.worker.loop import run_slot
+from peer.extensions.chat.scan import is_scan_due
+from peer.extensions.chat.sync import sync_notifications
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.kernel.base.config import settings
+from peer.kernel.base.local_peer import LocalPeer
 from tests.support import homes
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks.network import (

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from peer.core.local_peer import LocalPeer
-from peer.storage.tasks.rows import ResultMetadata, Task
-from peer.tasks.lifecycle.evidence import Evidence
+from peer.extensions.tasks.lifecycle.evidence import Evidence
+from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import replace
 from soma_protocol.task_messages import ChangeStat, CheckSummary
 from soma_protocol.task_records import TaskCode

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.core.config import settings
-from peer.core.local_peer import LocalPeer
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
-from peer.tasks.submission import submit
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.kernel.base.config import settings
+from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.governance.documents import Budget
 from tests.support import homes
 from tests.support.harness.templates import reuse_network

@@ -9,9 +9,9 @@ from typing import Any
 
 import psutil
 
-from peer.platform.processes import is_process_running
-from peer.terminal.tmux import TmuxSession
-from tests.agents.programs.terminal import TIMEOUT_S, Terminal, open_terminal
+from peer.extensions.tasks.terminal.tmux import TmuxSession
+from peer.kernel.platform.processes import is_process_running
+from tests.extensions.engines.programs.programs.terminal import TIMEOUT_S, Terminal, open_terminal
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 

@@ -10,20 +10,20 @@ from typing import Any
 
 import pytest
 
-from peer.core.config.settings_editor import update_settings
-from peer.core.local_peer import LocalPeer
-from peer.governance.approval_requests import compose_automatic
-from peer.mail.attachments import AttachmentSource, store_attachments
-from peer.storage.tasks.options import TaskOptions
-from peer.storage.tasks.rows import Task
-from peer.tasks.dispatch import assign
-from peer.tasks.lifecycle import updates
-from peer.tasks.submission import submit
-from peer.tasks.transfer import artifacts
-from peer.tick.phases import run_tick
-from peer.worker.loop import run_slot
-from peer.worker.merge_queue import run_merge_queues
-from peer.worker.methods import make_task_runner
+from peer.extensions.code.queue.merge_queue import run_merge_queues
+from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.lifecycle import updates
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.transfer import artifacts
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.kernel.base.config.settings_editor import update_settings
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.attachments import AttachmentSource, store_attachments
+from peer.kernel.tick.phases import run_tick
+from peer.trust.governance.approval_requests import compose_automatic
 from soma_protocol.messages import Attachment, Note
 from soma_protocol.records import replace
 from tests.support import homes
@@ -156,8 +156,10 @@ class RemoteSquad:
 @pytest.fixture
 def squad(shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch) -> Iterator[RemoteSquad]:
     monkeypatch.setattr("soma_protocol.tasks.RETRY_BACKOFF_MS", (0,))
-    monkeypatch.setattr("peer.tasks.lifecycle.merge_state.RETRY_DELAY_MS", 0)
-    monkeypatch.setattr("peer.tasks.dispatch.launcher._is_worker_needed", lambda _: False)
+    monkeypatch.setattr("peer.extensions.tasks.lifecycle.merge_state.RETRY_DELAY_MS", 0)
+    monkeypatch.setattr(
+        "peer.extensions.tasks.dispatch.launcher._is_worker_needed", lambda _: False
+    )
     run_git(shop.repo, "config", "user.name", "Me")
     run_git(shop.repo, "config", "user.email", "me@example.org")
     shop.cli("squad", "add", "dev", "core", "scout", "librarian")

@@ -1,0 +1,87 @@
+"""Entry point of a turn's process: `python -m peer.agents.runner FOLDER TURN`.
+
+FOLDER is the agent's identity directory. If the process dies, the next tick records the failure.
+After the turn it ticks the agents of its machine, so that a conversation between them does not wait
+for the scheduler. Nor does the repetition of a failed turn.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+
+from peer.agents.runner.command import run_command
+from peer.agents.runner.context import RunningTurn
+from peer.agents.turns import launcher
+from peer.agents.turns.result import TurnResult
+from peer.extensions.engines.base.accounts import use_user_environment
+from peer.kernel.base import lock
+from peer.kernel.base.caller import TURN_PROGRAM, Caller
+from peer.kernel.base.clock import sleep_ms
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.shared_folder import start_watchdog
+from peer.kernel.storage.paths import read_identity
+from peer.trust.governance.home_peers import open_host
+from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
+
+_LOCK_ATTEMPTS = 100  # Other commands hold the lock briefly to test it.
+_LOCK_RETRY_MS = 20
+_MAX_RETRY_WAIT_MS = 15_000
+
+
+def main(folder: str, turn_id: int) -> None:
+    """Run a turn that a tick has begun, unless it has been given up in the meantime."""
+    peer = open_peer(folder, read_identity(folder))
+    with open_host(peer) as host:
+        for _ in range(_LOCK_ATTEMPTS):
+            with lock.try_acquire(folder, launcher.TURN_LOCK) as acquired:
+                if acquired:
+                    if launcher.confirm_start(peer, turn_id):
+                        _end_turn(peer, turn_id, _run_turn(RunningTurn(peer, host, turn_id)))
+                    break
+            sleep_ms(_LOCK_RETRY_MS)
+        if peer.home.turns.has_task_causes():
+            from peer.extensions.tasks.dispatch.launcher import start_worker
+
+            start_worker(host)  # A worker that the turn had started would have ended with it.
+        from peer.service.ticks.agents import tick_agent, tick_unattended_agents
+
+        host.raw_share = peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
+        with suppress(SomaError):  # The next scheduled tick reports it.
+            tick_agent(peer)
+            tick_unattended_agents(host)
+            if not lock.is_held(host.folder, lock.DAEMON_LOCK) and _wait_for_retry(peer):
+                tick_agent(peer)
+
+
+def _wait_for_retry(peer: LocalPeer) -> bool:
+    """Sleep until a failed cause is due, and return whether there is one."""
+    now_ms = peer.clock.wall_ms()
+    pending = peer.home.turns.list_causes("pending")
+    delays_ms = [cause.due_at - now_ms for cause in pending if cause.failures]
+    delays_ms = [delay_ms for delay_ms in delays_ms if 0 < delay_ms <= _MAX_RETRY_WAIT_MS]
+    sleep_ms(min(delays_ms, default=0))
+    return bool(delays_ms)
+
+
+def _run_turn(turn: RunningTurn) -> TurnResult:
+    try:
+        with use_user_environment(turn.host, ""):
+            if not turn.config.engines:
+                return run_command(turn)
+            from peer.extensions.engines.turns.engine import run_engines
+
+            return run_engines(turn)
+    except (OSError, SomaError) as error:
+        return TurnResult(error=f"cannot start: {error}", is_unavailable=True)
+
+
+def _end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
+    from peer.agents.turns.lifecycle import end_turn
+
+    end_turn(replace(peer, caller=Caller(program=TURN_PROGRAM)), turn_id, result)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], int(sys.argv[2]))

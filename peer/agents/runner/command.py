@@ -1,0 +1,67 @@
+"""Run a turn as the user's own command or Python function, without a sandbox."""
+
+from __future__ import annotations
+
+import os
+import sysconfig
+from collections import deque
+
+from peer.agents.runner.context import RunningTurn
+from peer.agents.turns.result import TurnResult
+from peer.kernel.base.child_process import TaskProcess
+from peer.kernel.base.version import python_command
+from peer.kernel.platform.shell import build_shell_command
+
+EXIT_UNAVAILABLE = 75  # EX_TEMPFAIL in sysexits.h.
+MAX_OUTPUT_CHARS = 1_000_000
+
+
+def run_command(turn: RunningTurn) -> TurnResult:
+    """Run the agent's command or function with the briefing on stdin, and return its output.
+
+    Raises:
+        OSError: The process cannot be started.
+    """
+    config = turn.config
+    if config.function:
+        command = [*python_command("peer.agents.runner.function"), config.function]
+    else:
+        command = build_shell_command(config.command)
+    # The command must find `peer`, even if the user runs that by its path.
+    search_path = os.pathsep.join([os.environ.get("PATH", ""), sysconfig.get_path("scripts")])
+    environment = {**os.environ, **turn.variables, "PATH": search_path}
+    output: list[str] = []
+    output_chars = 0
+    last_error = deque[str](maxlen=1)
+
+    def add_output(line: str) -> None:
+        nonlocal output_chars
+        turn.write_log(line)
+        if output_chars < MAX_OUTPUT_CHARS:
+            output.append(line)
+            output_chars += len(line) + 1
+
+    def add_error(line: str) -> None:
+        turn.write_log(line)
+        last_error.extend(filter(None, [line.strip()]))
+
+    process = TaskProcess(
+        command,
+        config.directory,
+        environment,
+        None,
+        on_stderr=add_error,
+        peer_folder=turn.peer.folder,
+    )
+    try:
+        process.write(turn.read_briefing(), last=True)
+        interruption = turn.follow_output(process, add_output)
+    finally:
+        exit_code = process.stop()
+    if interruption is not None:
+        return interruption
+    text = "\n".join(output)
+    if exit_code == 0:
+        return TurnResult(text=text)
+    error = ": ".join([f"it exited with code {exit_code}", *last_error])
+    return TurnResult(text=text, error=error, is_unavailable=exit_code == EXIT_UNAVAILABLE)

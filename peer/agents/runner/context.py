@@ -1,0 +1,133 @@
+"""The state of a running turn, which all runners share."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+
+from peer.agents.turns import launcher
+from peer.agents.turns.limits import PAUSED_BY_USER
+from peer.agents.turns.result import TurnResult
+from peer.kernel.base.agent_config import is_agent_home, load_agent_config
+from peer.kernel.base.caller import PROGRAM_VARIABLE, TURN_PROGRAM, TURN_VARIABLE
+from peer.kernel.base.child_process import TaskProcess
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import format_exact_duration
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.paths import get_home_root, open_private
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.refresh import read_local_documents
+from soma_protocol.errors import SomaError
+
+POLL_INTERVAL_S = 0.5
+MAX_LOG_BYTES = 2_000_000
+_CHECK_INTERVAL_MS = 1_000
+_FIRST_TICK_MS = 2_000  # A longer turn announces that the agent is busy.
+_FETCH_INTERVAL_MS = 5_000
+
+
+class RunningTurn:
+    """A turn whose runner is about to start or is running.
+
+    Attributes:
+        peer: The agent.
+        host: The peer whose settings, logins and recorded environment the runner uses.
+        config: The agent's configuration when the turn began.
+        id: The turn's id.
+        folder: The turn's private directory.
+        inputs: The directory with the attachments of its messages.
+        variables: The environment variables with which `peer` acts as the agent.
+    """
+
+    def __init__(self, peer: LocalPeer, host: LocalPeer, turn_id: int) -> None:
+        assert peer.folder is not None
+        self.peer = peer
+        self.host = host
+        self.config = load_agent_config(peer.home)
+        self.id = turn_id
+        self.folder = launcher.get_turn_folder(peer.folder, turn_id)
+        self.inputs = os.path.join(self.folder, launcher.INPUTS_FOLDER)
+        self.variables = {
+            "PEER_HOME": get_home_root(peer.folder),
+            "PEER_NETWORK": peer.identity.share,
+            "PEER_AGENT": peer.address,
+            PROGRAM_VARIABLE: TURN_PROGRAM,
+            TURN_VARIABLE: os.path.join(self.folder, launcher.DATA_FILE),
+        }
+        self._started_ms = self._checked_ms = peer.clock.monotonic_ms()
+        self._next_fetch_ms = self._started_ms + _FIRST_TICK_MS
+        self._is_announced = False
+        self._log_bytes = 0
+
+    def read_briefing(self) -> str:
+        """Return the text of the briefing."""
+        with open(os.path.join(self.folder, launcher.BRIEFING_FILE), encoding="utf-8") as file:
+            return file.read()
+
+    def write_log(self, line: str) -> None:
+        """Append a line to the log that `peer agent log NAME TURN` shows, up to `MAX_LOG_BYTES`."""
+        if self._log_bytes > MAX_LOG_BYTES:
+            return
+        data = f"{line}\n".encode(errors="replace")
+        self._log_bytes += len(data)
+        if self._log_bytes > MAX_LOG_BYTES:
+            data = b"[the rest of this log is omitted]\n"
+        path = os.path.join(self.folder, launcher.LOG_FILE)
+        with suppress(OSError), open(open_private(path, os.O_WRONLY | os.O_APPEND), "ab") as file:
+            file.write(data)
+
+    def record_usage(self, engine: str, tokens: int, micro_usd: int) -> None:
+        """Store the turn's total usage so far, so that it counts even if this process is killed.
+
+        Args:
+            engine: The engine, followed by a space and the model if that is known.
+            tokens: The tokens of all engines that have run in this turn.
+            micro_usd: Their cost in millionths of a dollar.
+        """
+        with self.peer.home.transaction(durable=False):
+            self.peer.home.turns.update_turn(
+                self.id, engine=engine, tokens=tokens, micro_usd=micro_usd
+            )
+
+    def check_interrupt(self) -> TurnResult | None:
+        """Return a result if a timeout, a halt or a pause must end the turn (CAUSE-6), or None."""
+        peer = self.peer
+        now_ms = peer.clock.monotonic_ms()
+        if now_ms - self._started_ms > self.config.timeout_ms:
+            limit = format_exact_duration(self.config.timeout_ms)
+            return TurnResult(error=f"it took longer than its --timeout of {limit}")
+        if now_ms - self._checked_ms < _CHECK_INTERVAL_MS:
+            return None
+        self._checked_ms = now_ms
+        if not is_agent_home(peer.home) or peer.home.state.get(state_keys.AGENT_PAUSED_AT):
+            return TurnResult(error=PAUSED_BY_USER, is_stopped=True)
+        with suppress(SomaError):  # The turn continues during an outage of the shared folder.
+            read_local_documents(peer)
+            if now_ms >= self._next_fetch_ms:
+                self._next_fetch_ms = now_ms + _FETCH_INTERVAL_MS
+                self._contact_folder()
+        if not get_authorization(peer).may_act:
+            return TurnResult(error="a steward has halted or removed it", is_stopped=True)
+        return None
+
+    def _contact_folder(self) -> None:
+        from peer.kernel.delivery.between_ticks import fetch_orders
+        from peer.service.ticks.agents import tick_agent
+
+        if self._is_announced:
+            fetch_orders(self.peer)
+        else:
+            self._is_announced = True
+            tick_agent(self.peer.with_deadline(self.peer.clock.monotonic_ms() + _FETCH_INTERVAL_MS))
+
+    def follow_output(
+        self, process: TaskProcess, on_line: Callable[[str], None]
+    ) -> TurnResult | None:
+        """Pass a process's lines to a callback, and return a result if it must be stopped early."""
+        for line in process.read_lines(POLL_INTERVAL_S):
+            if line is not None:
+                on_line(line)
+            if (interruption := self.check_interrupt()) is not None:
+                return interruption
+        return None

@@ -1,0 +1,30 @@
+"""Call an agent's Python function: `python -m peer.agents.runner.function FILE:FUNCTION`.
+
+The function's return value is written to stdout. Anything that it prints goes to the log.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+
+from peer.agents.turns.briefing import decode_briefing
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.api.turn import Turn, load_function
+from peer.kernel.base.caller import TURN_VARIABLE
+
+
+def main(reference: str) -> None:
+    """Run the function that `FILE:FUNCTION` names on the turn in the environment."""
+    with open(os.environ[TURN_VARIABLE], "rb") as file:
+        briefing = decode_briefing(file.read())
+    with open(os.dup(1), "w", encoding="utf-8", errors="replace") as stdout:
+        os.dup2(2, 1)
+        with Peer.open() as peer:
+            turn = Turn(peer, briefing, sys.stdin.buffer.read().decode())
+            text = load_function(reference, os.getcwd())(turn)
+        stdout.write("" if text is None else str(text))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

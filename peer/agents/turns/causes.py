@@ -1,0 +1,325 @@
+"""Find the causes of turns, and drop those that have become stale.
+
+Only a trusted peer can cause a turn (CAUSE-1). Trust is checked when a cause is found, and again
+before it is given to a turn. Items are scanned once, in the order in which they were stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from hashlib import sha256
+
+from peer.agents.turns.directory import read_checklist
+from peer.agents.turns.limits import find_obstacle
+from peer.agents.turns.schedule import compute_next_turn_ms
+from peer.extensions.sessions.runtime.routing import load_readable_head
+from peer.extensions.tasks.turns.task_records import list_ended_tasks
+from peer.kernel.base.agent_config import load_agent_config
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.kernel.storage.turns import Cause, CauseKind
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.message_trust import find_trusted_ids
+from peer.trust.governance.trusted_peers import is_trusted_name
+from soma_protocol import DAY_MS, canonical
+from soma_protocol.errors import NotFoundError
+from soma_protocol.page import ALL
+
+MAX_CHAIN_TURNS = 10
+TEAM_ANSWER_TIMEOUT_MS = DAY_MS  # For a question to `all`, which has no recipient to watch.
+FYI_PRIORITY = 4  # A reply with this priority needs no answer, and so starts no turn.
+UNKNOWN = "UNKNOWN"  # The final text with which an agent passes on a question to the whole team.
+ITEM_KINDS = ("message", "alert", "proposal")  # The kinds of cause whose subject is an item.
+_SCAN_BATCH = 500
+
+
+def collect_causes(peer: LocalPeer) -> None:
+    """Store the causes that have arisen since the last call. Requires a transaction."""
+    _follow_clock(peer)
+    _collect_items(peer)
+    _collect_charter_change(peer)
+    _collect_schedule(peer)
+    for cause in list_ended_tasks(peer):
+        activate_cause(peer, cause)
+    for cause in peer.home.turns.list_causes("awaited"):
+        if cause.kind == "silence" and (reason := _explain_silence(peer, cause)):
+            activate_cause(peer, cause._replace(text=reason))
+        elif cause.kind == "result" and (result := _describe_result(peer, cause.subject)):
+            activate_cause(peer, cause._replace(text=result))
+
+
+def _follow_clock(peer: LocalPeer) -> None:
+    """Move the turns and delays back if the clock was set back, or the agent would wait for it."""
+    turn = peer.home.turns.get_last_turn()
+    shift_ms = (turn.ended_at or turn.started_at) - peer.clock.wall_ms() if turn else 0
+    if shift_ms > 0:
+        peer.home.turns.rewind(peer.clock.wall_ms(), shift_ms)
+        peer.home.state.delete(state_keys.AGENT_RETRY_AT)
+
+
+def activate_cause(peer: LocalPeer, cause: Cause) -> None:
+    """Make a cause pending, or hold it if its chain is too long (CAUSE-4). Needs a transaction."""
+    is_held = cause.depth >= MAX_CHAIN_TURNS
+    peer.home.turns.save_cause(cause._replace(state="held" if is_held else "pending"))
+
+
+def accept_question(peer: LocalPeer, question_id: str) -> bool:
+    """Make a published question that is routed to this agent a cause, once.
+
+    Returns:
+        Whether an answer may still follow. It does not while the agent is paused, nor after a turn
+        has ended without one.
+    """
+    if find_obstacle(peer):
+        return False
+    with peer.home.db.atomic():
+        cause = peer.home.turns.find_cause("message", question_id)
+        question = find_message(peer, question_id)
+        if cause is None and question is not None:
+            head = load_readable_head(question)
+            if head is not None and find_trusted_ids(peer, [question]):
+                depth = head.wake_depth or 0
+                cause = Cause("message", question_id, "pending", peer.clock.wall_ms(), depth=depth)
+                activate_cause(peer, cause)
+                cause = peer.home.turns.find_cause("message", question_id)
+    return cause is not None and cause.state in ("pending", "open")
+
+
+def give_up_question(peer: LocalPeer, question_id: str) -> None:
+    """Wake the agent once if no teammate is left to whom its published question can be routed."""
+    with peer.home.db.atomic():
+        _collect_items(peer)
+        awaited = peer.home.turns.find_cause("silence", question_id)
+        if awaited is not None and awaited.state == "awaited":
+            text = f"No agent can answer your question {question_id[:8]} for now."
+            activate_cause(peer, awaited._replace(text=text))
+
+
+def find_message(peer: LocalPeer, item_id: str) -> StoredMessage | None:
+    """Return a stored item that still has its content, or None."""
+    with suppress(NotFoundError):
+        message = peer.home.messages.get(item_id)
+        return message if message.has_content and message.understood else None
+    return None
+
+
+def list_replies(peer: LocalPeer, message: StoredMessage) -> list[StoredMessage]:
+    """Return the stored notes, questions and answers that reply to a message, oldest first."""
+    return [
+        reply
+        for reply in peer.home.messages.list_thread(message.thread)
+        if reply.kind in ("note", "question", "answer")
+        if (head := load_readable_head(reply)) is not None and head.re == message.id
+    ]
+
+
+def is_answered(peer: LocalPeer, question: StoredMessage) -> bool:
+    """Return whether the agent has sent an answer or a note in reply to a question."""
+    return any(
+        reply.author == peer.address and not reply.auto and reply.kind != "question"
+        for reply in list_replies(peer, question)
+    )
+
+
+def drop_stale_causes(peer: LocalPeer, causes: Iterable[Cause]) -> list[Cause]:
+    """Mark the causes that need no turn any more as handled, and return the others.
+
+    Requires a transaction.
+    """
+    current = []
+    for cause in causes:
+        if cause.kind in ITEM_KINDS and _is_stale(peer, find_message(peer, cause.subject)):
+            peer.home.turns.save_cause(cause._replace(state="handled"))
+        else:
+            current.append(cause)
+    return current
+
+
+def _is_stale(peer: LocalPeer, message: StoredMessage | None) -> bool:
+    if message is None or not find_trusted_ids(peer, [message]):
+        return True
+    if message.kind == "proposal":
+        from peer.extensions.collective.voting.proposals import list_proposals
+
+        return not any(
+            proposal.id == message.id and proposal.state == "open" and peer.name in proposal.missing
+            for proposal in list_proposals(peer)
+        )
+    if message.kind == "question" and message.audience == ALL:
+        from peer.knowledge.questions.history import is_assigned_here
+
+        if not is_assigned_here(peer, message.id):
+            return True
+    return message.kind == "question" and is_answered(peer, message)
+
+
+def _collect_items(peer: LocalPeer) -> None:
+    home = peer.home
+    cursor = home.state.get(state_keys.TURN_ITEM_CURSOR)
+    newest_row_id = statistics.get_last_item_row_id(home.db)
+    if newest_row_id == cursor:
+        return
+    row_ids = home.turns.list_item_row_ids(cursor)
+    for start in range(0, len(row_ids), _SCAN_BATCH):
+        messages = home.messages.get_by_row_ids(row_ids[start : start + _SCAN_BATCH])
+        trusted_ids = find_trusted_ids(peer, [entry for entry in messages if not entry.is_local])
+        for message in messages:
+            if message.is_local and message.kind == "question" and not message.auto:
+                _await_outcome(peer, "silence", message)
+            elif message.is_local and message.kind == "proposal":
+                _await_outcome(peer, "result", message)
+            elif message.id in trusted_ids:
+                _collect_item(peer, message)
+    home.state.put(state_keys.TURN_ITEM_CURSOR, newest_row_id)
+
+
+def _await_outcome(peer: LocalPeer, kind: CauseKind, message: StoredMessage) -> None:
+    if turn := peer.home.turns.get_last_turn():
+        cause = Cause(kind, message.id, "awaited", peer.clock.wall_ms())
+        peer.home.turns.add_cause(cause._replace(depth=turn.depth, parent_turn=turn.id))
+
+
+def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
+    """Store the cause, if any, that a trusted peer's item is."""
+    store = peer.home.turns
+    head = load_readable_head(message)
+    if head is None or _is_for_predecessor(peer, head.at):
+        return
+    cause = Cause("message", message.id, "passive", peer.clock.wall_ms())
+    cause = cause._replace(depth=head.wake_depth or 0)
+    if awaited := store.find_cause("silence", head.re or ""):
+        # An automatic answer does not carry the depth of its question.
+        depth = max(cause.depth, awaited.depth) if head.auto else cause.depth
+        activate_cause(peer, cause._replace(depth=depth, parent_turn=awaited.parent_turn))
+        store.save_cause(awaited._replace(state="handled"))
+    elif message.audience != ALL:
+        if head.auto or (head.re and head.priority == FYI_PRIORITY and message.kind != "question"):
+            store.add_cause(cause)
+        else:
+            activate_cause(peer, cause)
+    elif message.kind == "proposal":
+        activate_cause(peer, cause._replace(kind="proposal"))
+    elif head.at < peer.home.state.get(state_keys.AGENT_ADDED_AT):
+        return  # A new member receives everything that the others have ever published.
+    elif message.kind == "alert":
+        _collect_alert(peer, message, cause._replace(kind="alert"), head.re)
+    elif message.kind == "note" and not head.auto:
+        store.add_cause(cause)
+
+
+def _is_for_predecessor(peer: LocalPeer, sent_at_ms: int) -> bool:
+    """Return whether an item dates from a removed agent of this name. Its authors send it again."""
+    member = get_authorization(peer).member
+    is_earlier = sent_at_ms < peer.home.state.get(state_keys.AGENT_ADDED_AT)
+    return is_earlier and member is not None and member.reuse_count > 0
+
+
+def _collect_alert(
+    peer: LocalPeer, alert: StoredMessage, cause: Cause, first_id: str | None
+) -> None:
+    """Let a critical alert start a turn, unless it repeats an earlier critical one."""
+    thread = peer.home.messages.list_thread(first_id) if first_id else []
+    earlier = [other for other in thread if other.kind == "alert" and other.row_id < alert.row_id]
+    if _is_critical(alert) and not any(map(_is_critical, earlier)):
+        activate_cause(peer, cause)
+    elif not alert.auto:
+        peer.home.turns.add_cause(cause)
+
+
+def _is_critical(alert: StoredMessage) -> bool:
+    return bool((canonical.decode(alert.data).get("body") or {}).get("severity") == "critical")
+
+
+def _collect_charter_change(peer: LocalPeer) -> None:
+    policy = get_authorization(peer).policy
+    texts = [[[goal.id, goal.text] for goal in policy.goals], list(policy.values)]
+    digest = sha256(canonical.encode(texts)).hexdigest()[:16]
+    previous = peer.home.state.get(state_keys.TURN_CHARTER_DIGEST)
+    if digest == previous:
+        return
+    peer.home.state.put(state_keys.TURN_CHARTER_DIGEST, digest)
+    if previous is None:
+        return
+    _restart_schedule(peer, idle_turns=0)
+    store = peer.home.turns
+    if not any(cause.kind == "charter" and not cause.turn_id for cause in store.list_causes()):
+        text = "The goals or values have changed."
+        store.save_cause(Cause("charter", digest, "pending", peer.clock.wall_ms(), text))
+
+
+def _collect_schedule(peer: LocalPeer) -> None:
+    now_ms = peer.clock.wall_ms()
+    state = peer.home.state
+    # The time is also missing after the options have changed, and wrong after the clock has.
+    if not state.has(state_keys.NEXT_TURN_AT) or state.get(state_keys.SCHEDULED_AT) > now_ms:
+        _restart_schedule(peer, idle_turns=0)
+    if not 0 < state.get(state_keys.NEXT_TURN_AT) <= now_ms:
+        return
+    _restart_schedule(peer, idle_turns=state.get(state_keys.IDLE_TURNS))
+    has_work = get_authorization(peer).policy.goals or read_checklist(
+        load_agent_config(peer.home).directory
+    )
+    store = peer.home.turns
+    if has_work and not any(cause.kind == "schedule" for cause in store.list_causes("pending")):
+        store.add_cause(Cause("schedule", str(now_ms), "pending", now_ms, "Your schedule is due."))
+
+
+def adapt_schedule(peer: LocalPeer, *, is_idle: bool) -> None:
+    """Lengthen the interval after an idle scheduled turn, or restore it. Needs a transaction."""
+    idle_turns = peer.home.state.get(state_keys.IDLE_TURNS)
+    if is_idle and not read_checklist(load_agent_config(peer.home).directory):
+        _restart_schedule(peer, idle_turns=idle_turns + 1)
+    elif idle_turns:
+        _restart_schedule(peer, idle_turns=0)
+
+
+def _restart_schedule(peer: LocalPeer, *, idle_turns: int) -> None:
+    now_ms = peer.clock.wall_ms()
+    every = load_agent_config(peer.home).every
+    next_ms = compute_next_turn_ms(every, peer.settings.schedule.zone, now_ms, idle_turns)
+    peer.home.state.put_all(
+        {
+            state_keys.NEXT_TURN_AT: next_ms or 0,
+            state_keys.SCHEDULED_AT: now_ms,
+            state_keys.IDLE_TURNS: idle_turns,
+        }
+    )
+
+
+def _describe_result(peer: LocalPeer, proposal_id: str) -> str:
+    """Return the result of the agent's own proposal, or "" while it is held or open."""
+    from peer.extensions.collective.voting.proposals import list_proposals
+
+    message = find_message(peer, proposal_id)
+    if message is None or message.state == "dropped":
+        return f"Your proposal {proposal_id[:8]} was not put to a vote, or has been erased."
+    for proposal in list_proposals(peer, include_closed=True):
+        if proposal.id == proposal_id and proposal.state != "open":
+            return f"The vote on your proposal {proposal_id[:8]} has ended: {proposal.state}."
+    return ""
+
+
+def _explain_silence(peer: LocalPeer, awaited: Cause) -> str:
+    """Return why the agent should stop waiting for the answer to its question, or ""."""
+    question_id = awaited.subject
+    question = find_message(peer, question_id)
+    if question is None or question.audience == ALL:
+        is_overdue = peer.clock.wall_ms() - awaited.added_at >= TEAM_ANSWER_TIMEOUT_MS
+        return f"Nobody has answered your question {question_id[:8]}." if is_overdue else ""
+    name = peer.short_name(question.audience)
+    neighbour = peer.home.neighbours.all().get(name)
+    if not is_trusted_name(peer, name):
+        state = "is not a trusted member"
+    elif neighbour is None:
+        return ""
+    elif neighbour.lifecycle == "left":
+        state = "has left"
+    elif neighbour.state == "dead":
+        state = "is not responding"
+    elif neighbour.lifecycle == "paused" and (neighbour.agent or neighbour.state == "halted"):
+        state = "is paused"
+    else:
+        return ""
+    return f"{name} {state}, so your question {question_id[:8]} may stay unanswered."

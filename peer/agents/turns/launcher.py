@@ -1,0 +1,215 @@
+"""Do a tick's work for an agent, and start the process of a turn.
+
+The tick writes the briefing, so that the process has little to load. The process holds the turn
+lock, by which a later tick knows whether it has died. All agents of a home share a limit on running
+turns.
+
+Every tick of an agent imports this module, so the code for turns is loaded only when one is due.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from contextlib import suppress
+
+from peer.agents.turns.causes import collect_causes
+from peer.agents.turns.limits import build_agent_status, find_obstacle
+from peer.agents.turns.result import TurnResult
+from peer.extensions.tasks.turns.task_records import list_ended_tasks
+from peer.kernel.base import lock
+from peer.kernel.base.agent_config import find_host_folder, list_agent_folders, load_agent_config
+from peer.kernel.base.caller import AGENT_MARKERS, TURN_VARIABLE
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.safe_call import call_safely
+from peer.kernel.base.task_environment import TOOL_PROCESS_SUFFIX, is_called_by_agent
+from peer.kernel.base.version import python_command
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.kernel.storage.turns import TurnRecord
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import canonical, wire
+from soma_protocol.errors import HomeError
+
+MAX_RUNNING_TURNS = 4  # For each host.
+KEPT_TURN_FOLDERS = 20
+START_TIMEOUT_MS = 12_000  # The time that a new process has to take the turn lock.
+TURN_LOCK = "turn.lock"
+KILLED = "its process was killed"
+# The files in a turn's directory.
+DATA_FILE = "turn.json"
+BRIEFING_FILE = "briefing.md"
+LOG_FILE = "log.txt"
+INPUTS_FOLDER = "attachments"
+_TURNS_FOLDER = "turns"
+_START_LOCK = "turns.lock"  # In the host's directory.
+_STARTING_FILE = "turn.starting"  # It stands in for the turn lock until the process holds that.
+_started: list[subprocess.Popen[bytes]] = []  # A daemon must reap its children.
+
+
+def get_turn_folder(folder: str, turn_id: int) -> str:
+    """Return the private directory of a turn, given the identity directory of its agent."""
+    return os.path.join(folder, _TURNS_FOLDER, str(turn_id))
+
+
+def update_agent(peer: LocalPeer) -> None:
+    """End a turn whose process has died, collect causes, and record the state for the heartbeat."""
+    end_dead_turn(peer)
+    with peer.home.transaction(durable=False):
+        if get_authorization(peer).may_act:
+            collect_causes(peer)
+        status = canonical.encode(wire.dump(build_agent_status(peer)))
+        peer.home.state.put(state_keys.AGENT_STATUS, status)
+
+
+def is_idle(peer: LocalPeer) -> bool:
+    """Return whether an agent has announced that it is idle, and nothing is due or awaited."""
+    state = peer.home.state
+    now_ms = peer.clock.wall_ms()
+    return (
+        canonical.decode(state.get(state_keys.AGENT_STATUS) or b"{}").get("state") == "idle"
+        and not state.get(state_keys.AGENT_PAUSED_AT)
+        and not 0 < state.get(state_keys.NEXT_TURN_AT) <= now_ms
+        and os.path.isdir(load_agent_config(peer.home).directory)
+        and all(
+            cause.state == "pending" and cause.due_at > now_ms and not cause.failures
+            for cause in peer.home.turns.list_causes("awaited", "pending")
+        )
+    )
+
+
+def is_tick_needed(peer: LocalPeer) -> bool:
+    """Return whether time or the end of a task has given an agent's tick something to do."""
+    if not get_authorization(peer).may_act:
+        return False
+    is_scheduled = 0 < peer.home.state.get(state_keys.NEXT_TURN_AT) <= peer.clock.wall_ms()
+    if is_scheduled or list_ended_tasks(peer):
+        return True
+    return find_dead_turn(peer) is not None or _is_turn_due(peer)
+
+
+def _is_turn_due(peer: LocalPeer) -> bool:
+    store = peer.home.turns
+    now_ms = peer.clock.wall_ms()
+    return (
+        any(cause.due_at <= now_ms for cause in store.list_causes("pending"))
+        and store.get_running_turn() is None
+        and not find_obstacle(peer)
+        and _count_running_turns(peer) < MAX_RUNNING_TURNS
+    )
+
+
+def find_dead_turn(peer: LocalPeer) -> TurnRecord | None:
+    """Return the running turn if its process has died or has never started, or else None."""
+    turn = peer.home.turns.get_running_turn()
+    if turn is None or peer.folder is None or lock.is_held(peer.folder, TURN_LOCK):
+        return None
+    is_starting = 0 <= peer.clock.wall_ms() - turn.started_at < START_TIMEOUT_MS
+    return turn if turn.is_started or not is_starting else None
+
+
+def end_dead_turn(peer: LocalPeer) -> None:
+    """Record the failure of a turn whose process has died, and kill what it has left running."""
+    if (turn := find_dead_turn(peer)) is None:
+        return
+    from peer.agents.turns.lifecycle import end_turn
+    from peer.extensions.engines.turns.protection import restore_directory
+    from peer.kernel.base.child_process import kill_leftover_processes
+
+    assert peer.folder is not None
+    # The lock keeps a late process from starting the turn while it is being ended.
+    with lock.try_acquire(peer.folder, TURN_LOCK) as acquired:
+        if acquired:
+            data_path = os.path.join(get_turn_folder(peer.folder, turn.id), DATA_FILE)
+            for name in (data_path, data_path + TOOL_PROCESS_SUFFIX):
+                kill_leftover_processes(peer.folder, name, TURN_VARIABLE)
+            with suppress(OSError):  # The next turn of an engine tries again, and reports it.
+                restore_directory(peer.folder)
+            end_turn(peer, turn.id, TurnResult(error=KILLED, is_killed=True))
+
+
+def _count_running_turns(peer: LocalPeer) -> int:
+    count = 0
+    for folder in list_agent_folders(find_host_folder(peer.folder)):
+        try:
+            started_ms = os.stat(os.path.join(folder, _STARTING_FILE)).st_mtime_ns // 1_000_000
+        except OSError:
+            started_ms = 0
+        is_starting = abs(peer.clock.wall_ms() - started_ms) < START_TIMEOUT_MS
+        count += is_starting or lock.is_held(folder, TURN_LOCK)
+    return count
+
+
+def confirm_start(peer: LocalPeer, turn_id: int) -> bool:
+    """Record that a turn's process holds the turn lock. Return False if the turn has ended."""
+    assert peer.folder is not None
+    with peer.home.transaction(durable=False):
+        turn = peer.home.turns.get_running_turn()
+        if turn is None or turn.id != turn_id or turn.is_started:
+            return False
+        peer.home.turns.update_turn(turn_id, is_started=True)
+    os.utime(os.path.join(peer.folder, _STARTING_FILE), (0, 0))
+    return True
+
+
+def start_turn(peer: LocalPeer) -> None:
+    """Start the process of a turn if one is due. It outlives this process."""
+    _started[:] = [process for process in _started if process.poll() is None]
+    host_folder = find_host_folder(peer.folder)
+    if host_folder is None or peer.folder is None or not _is_turn_due(peer):
+        return
+    from peer.agents.turns.lifecycle import begin_turn, end_turn
+
+    with lock.wait_for_lock(host_folder, _START_LOCK, lambda: None):
+        turn = begin_turn(peer) if _count_running_turns(peer) < MAX_RUNNING_TURNS else None
+        if turn is None:
+            return
+        write_private(os.path.join(peer.folder, _STARTING_FILE), b"")
+    try:  # No message may stop the tick that serves all agents of the machine.
+        error = call_safely(_launch, peer, turn)
+    except HomeError as home_error:
+        error = home_error
+    if error is not None:
+        is_outage = isinstance(error, OSError | HomeError)
+        end_turn(
+            peer, turn.id, TurnResult(error=f"cannot start: {error}", is_unavailable=is_outage)
+        )
+
+
+def _launch(peer: LocalPeer, turn: TurnRecord) -> None:
+    assert peer.folder is not None
+    _write_briefing(peer, turn, get_turn_folder(peer.folder, turn.id))
+    _started.append(_start_process(peer, turn))
+
+
+def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
+    from peer.agents.turns.briefing import build_briefing
+    from peer.agents.turns.prompt import fit_briefing, format_briefing
+
+    parent = os.path.dirname(folder)
+    make_private_folder(parent)
+    for name in os.listdir(parent):
+        if name.isdecimal() and not turn.id - KEPT_TURN_FOLDERS < int(name) < turn.id:
+            shutil.rmtree(os.path.join(parent, name), ignore_errors=True)
+    make_private_folder(os.path.join(folder, INPUTS_FOLDER))
+    briefing = fit_briefing(peer, build_briefing(peer, turn, os.path.join(folder, INPUTS_FOLDER)))
+    write_private(os.path.join(folder, DATA_FILE), briefing.encode())
+    write_private(os.path.join(folder, BRIEFING_FILE), format_briefing(peer, briefing).encode())
+
+
+def _start_process(peer: LocalPeer, turn: TurnRecord) -> subprocess.Popen[bytes]:
+    from peer.extensions.engines.base.accounts import remove_agent_values
+    from peer.kernel.base.config.settings import effective_environment
+    from peer.kernel.platform.process_trees import start_background_process
+    from peer.trust.governance.home_peers import open_host
+
+    assert peer.folder is not None
+    environment = dict(effective_environment(os.environ))
+    if is_called_by_agent():  # A turn belongs to the user, whichever command has ticked.
+        with open_host(peer) as host:
+            environment = remove_agent_values(host, environment)
+    for name in AGENT_MARKERS:
+        environment.pop(name, None)
+    command = [*python_command("peer.agents.runner"), peer.folder, str(turn.id)]
+    return start_background_process(command, peer.folder, environment)

@@ -1,0 +1,164 @@
+"""Decide whether anything keeps an agent from its next turn, and describe its state."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+
+from peer.extensions.tasks.budgets import cluster
+from peer.extensions.tasks.turns.task_records import compute_task_cost
+from peer.kernel.base.agent_config import load_agent_config
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import format_usd, one_line
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.turns import Cause
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import DAY_MS, limits
+from soma_protocol.errors import NotFoundError
+from soma_protocol.page import ALL
+from soma_protocol.peer_documents import AgentStatus
+
+PAUSED_BY_USER = "its user has paused it"
+
+
+def compute_daily_cost(peer: LocalPeer) -> int:
+    """Return the cost of the agent's turns and tasks in 24 hours, in millionths of a dollar."""
+    since_ms = peer.clock.wall_ms() - DAY_MS
+    turns = peer.home.turns.list_turns_since(since_ms)
+    return sum(turn.micro_usd for turn in turns) + compute_task_cost(peer, since_ms)
+
+
+def compute_remaining_budget(peer: LocalPeer) -> int:
+    """Return how much the agent may still spend today, in millionths of a dollar."""
+    remaining = load_agent_config(peer.home).budget_micro_usd - compute_daily_cost(peer)
+    shared = [*_list_charter_remainders(peer, "money"), *cluster.list_remaining_micro_usd(peer)]
+    return max(min([remaining, *shared]), 0)
+
+
+def _list_charter_remainders(peer: LocalPeer, resource: str) -> list[int]:
+    """Return the unspent part of each of the charter's budgets of `tokens` or `money` per peer."""
+    now_ms = peer.clock.wall_ms()
+    return [
+        budget.amount - cluster.sum_own_usage(peer, now_ms - budget.window_ms)[resource == "money"]
+        for budget in get_authorization(peer).policy.get_budgets(resource)
+    ]
+
+
+def _find_exhausted_charter_budget(peer: LocalPeer) -> str:
+    """Return which of the charter's budgets is used up, or ""."""
+    for resource in ("money", "tokens"):
+        if min(_list_charter_remainders(peer, resource), default=1) <= 0:
+            return f"the charter's budget of {resource} is exhausted"
+    return cluster.find_exhausted_reason(peer)
+
+
+def count_remaining_turns(peer: LocalPeer) -> int:
+    """Return how many more turns the agent may take today."""
+    turns = peer.home.turns.list_turns_since(peer.clock.wall_ms() - DAY_MS)
+    counted = sum(not turn.is_postponed for turn in turns)
+    return max(load_agent_config(peer.home).max_turns - counted, 0)
+
+
+def find_obstacle(peer: LocalPeer) -> str:
+    """Return why the agent may not begin a turn now, with the fix, or "" (CAUSE-5).
+
+    A halt is not considered, because it stops the whole tick.
+    """
+    state = peer.home.state
+    config = load_agent_config(peer.home)
+    if state.get(state_keys.AGENT_PAUSED_AT):
+        return PAUSED_BY_USER
+    if not os.path.isdir(config.directory):
+        return f"its directory {config.directory} is missing; it continues when that is back"
+    if state.get(state_keys.AGENT_RETRY_AT) > peer.clock.wall_ms():
+        return _describe_outage(peer)
+    if reason := _find_exhausted_charter_budget(peer):
+        return f"{reason}; wait, or have a steward raise it in the charter"
+    if not compute_remaining_budget(peer):
+        budget = format_usd(config.budget_micro_usd / 1e6)
+        return (
+            f"it has spent its {budget} within 24 hours; wait, or raise that with "
+            f"`peer agent add {peer.name} --budget DOLLARS`"
+        )
+    if not count_remaining_turns(peer):
+        return (
+            f"it has taken {config.max_turns} turns within 24 hours; wait, or raise that with "
+            f"`peer agent add {peer.name} --max-turns N`"
+        )
+    return ""
+
+
+def _describe_outage(peer: LocalPeer) -> str:
+    """Return why the runner was unavailable, or "" if it has worked since."""
+    reason = peer.home.state.get(state_keys.AGENT_OUTAGE)
+    return f"{reason}; it tries again by itself" if reason else ""
+
+
+def _is_open_task(cause: Cause) -> bool:
+    return (cause.kind, cause.state) == ("task", "awaited")
+
+
+def _describe_work(peer: LocalPeer, causes: Sequence[Cause]) -> str:
+    """Describe the agent's work without quoting any text, since all members read it (TEAM-1)."""
+    turn = peer.home.turns.get_running_turn()
+    phrases = []
+    for cause in causes:
+        is_running = turn is not None and cause.turn_id == turn.id
+        if _is_open_task(cause):
+            phrases.append("waiting for its task")
+        elif cause.kind == "schedule" and is_running:
+            phrases.append("doing its scheduled work")
+        elif cause.kind == "message" and (is_running or cause.state == "open"):
+            with suppress(NotFoundError):
+                message = peer.home.messages.get(cause.subject)
+                phrases.append(f"handling a message from {peer.short_name(message.author)}")
+        elif (cause.kind, cause.state) == ("silence", "awaited"):
+            with suppress(NotFoundError):
+                audience = peer.home.messages.get(cause.subject).audience
+                name = "the team" if audience == ALL else peer.short_name(audience)
+                phrases.append(f"waiting for an answer from {name}")
+    return ", ".join(dict.fromkeys(phrases))
+
+
+def build_agent_status(peer: LocalPeer) -> AgentStatus:
+    """Return the state of the local agent, as its heartbeat announces it."""
+    store = peer.home.turns
+    turn = store.get_last_turn()
+    is_running = turn is not None and turn.outcome == "running"
+    # A retry does not end an outage, or the state would alternate for as long as that lasts.
+    reason = ("" if is_running else find_obstacle(peer)) or _describe_outage(peer)
+    state = "busy" if is_running else "idle"
+    config = load_agent_config(peer.home)
+    causes = store.list_causes()
+    return AgentStatus(
+        role=config.role,
+        state="paused" if reason else state,
+        reason=one_line(reason, limits.line_chars_max) or None,
+        work=one_line(_describe_work(peer, causes), limits.line_chars_max) or None,
+        task=next((cause.subject for cause in causes[::-1] if _is_open_task(cause)), None),
+        last_turn_at=None if turn is None else turn.started_at,
+        last_turn_cost=0 if turn is None else turn.micro_usd,
+        daily_cost=compute_daily_cost(peer),
+        failed_causes=len(store.list_causes("failed")),
+        held_causes=len(store.list_causes("held")),
+        exports_insights=config.exports_insights,
+        reads_linked_insights=config.reads_linked_insights,
+    )
+
+
+def pause_agent(peer: LocalPeer) -> None:
+    """Keep the agent from taking turns. A running one is stopped, and repeated later."""
+    with peer.home.transaction():
+        peer.home.state.put(state_keys.AGENT_PAUSED_AT, peer.clock.wall_ms())
+
+
+def resume_agent(peer: LocalPeer) -> int:
+    """End a pause and a backoff, and retry the failed and held causes. Return their number."""
+    store = peer.home.turns
+    with peer.home.transaction():
+        peer.home.state.put_all({state_keys.AGENT_PAUSED_AT: None, state_keys.AGENT_RETRY_AT: None})
+        causes = store.list_causes("failed", "held")
+        for cause in causes:
+            store.save_cause(cause._replace(state="pending", depth=0, failures=0, due_at=0))
+    return len(causes)

@@ -1,0 +1,113 @@
+"""Describe an agent's teammates, so that it can delegate work and notice overlap.
+
+A row is built from a teammate's heartbeat and from the items that the agent has received, so it
+needs no effort of the teammate, and holds no text of a message to another peer (TEAM-1).
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter, defaultdict
+
+from peer.extensions.tasks.dispatch.team_work import list_active_work
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row, one_line
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.insights.visibility import build_owner_beliefs
+from peer.knowledge.reputation.scores import ReputationScorer
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.trusted_peers import (
+    is_asked_for_untrusted_peer,
+    is_owner,
+    is_trusted_name,
+)
+from soma_protocol.governance.documents import LINK_ROLE_PREFIX
+from soma_protocol.knowledge import extract_topics
+from soma_protocol.relay import LOCAL_TOPIC
+
+MAX_TEAMMATES = 20
+MAX_TOPICS = 3
+NO_TOPIC = "general"
+_LINE_CHARS = 120
+_SCANNED_ITEMS = 200
+_COUNTS = ("insights", "answers", "helped", "wrong")
+
+
+def list_team(peer: LocalPeer) -> tuple[list[Row], int]:
+    """Return the rows of `TurnBriefing.team`, the agents first, and the number left out."""
+    neighbours = peer.home.neighbours.all()
+    authorization = get_authorization(peer)
+    bridges = {
+        member.name
+        for member in (authorization.roster.members if authorization.roster else ())
+        if member.roles and all(role.startswith(LINK_ROLE_PREFIX) for role in member.roles)
+    }
+    names = [
+        name
+        for name in sorted(authorization.active_members - bridges - {peer.name})
+        if is_trusted_name(peer, name)
+    ]
+    names.sort(key=lambda name: not (name in neighbours and neighbours[name].agent))
+    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
+    scorer = ReputationScorer(peer.home, peer.address)
+    task_titles = {work.id: work.text for work in list_active_work(peer)}
+    rows = []
+    for name in names[:MAX_TEAMMATES]:
+        address = peer.full_address(name)
+        neighbour = neighbours.get(name)
+        status = json.loads(neighbour.agent) if neighbour and neighbour.agent else {}
+        state = neighbour.state if neighbour else "unknown"
+        is_alive = state in ("alive", "late")
+        work = [node.text for node in beliefs.list_active_announcements(address)[:1]]
+        if is_alive:
+            work += [task_titles.get(status.get("task", ""), ""), status.get("work", "")]
+        role = "your owner" if is_owner(peer, name) else ""
+        rows.append(
+            {
+                "name": name,
+                "is_agent": bool(status),
+                "role": one_line(status.get("role", role), _LINE_CHARS),
+                "state": status.get("state", state) if is_alive else state,
+                "work": "; ".join(one_line(text, _LINE_CHARS) for text in work if text),
+                "reputation": round(scorer.get_reputation(address).expectation, 2),
+                "record": _build_record(peer, beliefs, scorer, address),
+            }
+        )
+    return rows, len(names) - len(rows)
+
+
+def _build_record(
+    peer: LocalPeer, beliefs: Beliefs, scorer: ReputationScorer, address: str
+) -> list[Row]:
+    """Count a teammate's insights, answers and their ratings on its strongest topics."""
+    knowledge = peer.home.knowledge
+    nodes = beliefs.select_visible(
+        knowledge.list_by_author(address, ("insight", "answer"), _SCANNED_ITEMS)
+    )
+    if not nodes:
+        return []
+    topics_by_id = {node.id: _list_topics(peer, node) for node in nodes}
+    counts: dict[str, Counter[str]] = defaultdict(Counter)
+    for node in nodes:
+        for topic in topics_by_id[node.id]:
+            counts[topic]["insights" if node.kind == "insight" else "answers"] += 1
+    opinions = scorer.filter_credible(knowledge.list_opinions_on(list(topics_by_id)))
+    for opinion in {(entry.target, entry.witness): entry for entry in opinions}.values():
+        for topic in topics_by_id[opinion.target]:
+            counts[topic]["helped" if opinion.is_positive else "wrong"] += 1
+    topics = sorted(counts, key=lambda topic: (-counts[topic].total(), topic))[:MAX_TOPICS]
+    return [{"topic": topic} | {name: counts[topic][name] for name in _COUNTS} for topic in topics]
+
+
+def _list_topics(peer: LocalPeer, node: KnowledgeNode) -> list[str]:
+    """Return an insight's topics, or for an answer those of a teammate's question."""
+    topics = extract_topics(node.item)
+    question = peer.home.knowledge.get(node.item.head.re or "") if node.kind == "answer" else None
+    if (
+        question is not None
+        and is_trusted_name(peer, peer.short_name(question.author))
+        and not is_asked_for_untrusted_peer(peer, question.id)
+    ):
+        topics = extract_topics(question.item)
+    return [topic for topic in topics if topic != LOCAL_TOPIC] or [NO_TOPIC]

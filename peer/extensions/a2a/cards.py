@@ -1,0 +1,62 @@
+"""Build the agent cards that describe members to A2A clients.
+
+The public card needs no token, so it has only the name and the URL that the reader already knows.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from peer.extensions.a2a.ledger import Kind
+from peer.interfaces.api.peer import Peer
+from peer.kernel.base.text import Row
+
+PROTOCOL_VERSION = "1.0"
+_MAX_TOPICS = 10
+_SKILLS: dict[Kind, tuple[str, str]] = {
+    "message": ("Answer a message", "Puts the text into the inbox, and returns the reply."),
+    "task": ("Do a task", "Has an agent do the work in a sandbox, and returns its result."),
+}
+
+
+def build_public_card(name: str, url: str, default_kind: Kind) -> Row:
+    """Build the card that any client may read.
+
+    Args:
+        name: The member to describe.
+        url: The public URL of that member's endpoint.
+        default_kind: The effect of a request to that URL that selects no skill.
+    """
+    skills = []
+    for kind in sorted(_SKILLS, key=lambda kind: kind != default_kind):
+        title, description = _SKILLS[kind]
+        usage = f'Select it with the metadata {{"skill": "{kind}"}}.'
+        if kind == default_kind:
+            usage = "This is the default."
+        skills.append(
+            {"id": kind, "name": title, "description": f"{description} {usage}", "tags": [kind]}
+        )
+    return {
+        "name": name,
+        "description": f"{name} answers messages and does tasks.",
+        "version": "1",  # The version of this interface; that of the program is not disclosed.
+        "supportedInterfaces": [
+            {"url": url, "protocolBinding": "JSONRPC", "protocolVersion": PROTOCOL_VERSION}
+        ],
+        "capabilities": {"streaming": False, "pushNotifications": False, "extendedAgentCard": True},
+        "defaultInputModes": ["text/plain"],
+        "defaultOutputModes": ["text/plain", "application/octet-stream"],
+        "securitySchemes": {"bearer": {"httpAuthSecurityScheme": {"scheme": "Bearer"}}},
+        "securityRequirements": [{"schemes": {"bearer": {}}}],
+        "skills": skills,
+    }
+
+
+def extend_card(peer: Peer, card: Row) -> Row:
+    """Return a card for a client with a token, tagged with the member's most published topics."""
+    published = peer.feed(card["name"], limit=200)
+    counts = Counter(topic for item in published for topic in item.details.get("topics", ()))
+    topics = [topic for topic, _ in counts.most_common(_MAX_TOPICS)]
+    return card | {
+        "skills": [skill | {"tags": topics or skill["tags"]} for skill in card["skills"]]
+    }

@@ -1,0 +1,26 @@
+"""Notify the user, outside the terminal, of things that need them.
+
+Modules:
+    content      The text of a notification.
+    task_events  The notifications that currently apply.
+    stalls       Those about tasks that cannot progress.
+    turns        The choice of the one machine that sends a notification.
+    delivery     Sending each notification once per channel, with retries.
+    targets      The services and webhooks in the setting `notify.urls`.
+    telegram     The Telegram bot, which also receives commands.
+    replies      The commands on tasks that a notifier also accepts.
+    sync         The scan that a worker runs, and the test notification.
+    doctor       The checks of `peer doctor`.
+
+Only workers and `peer config test-notification` send, so a slow service never delays a tick.
+`peer.extensions.chat.scan` tells a tick when to start a worker.
+"""
+
+from peer.kernel.manifest import Manifest
+
+
+class Extension(Manifest):
+    """The manifest of this extension."""
+
+    requires = ("tasks",)
+    commands = {"config test-notification": "command:command"}

@@ -1,0 +1,145 @@
+"""Handle the bot's commands for a machine: start a task, list the tasks and send messages.
+
+Machines that sleep cannot agree on which of them applies a message, so its text decides. A command
+that names one of the user's machines belongs to that machine, and any other to the bot's consumer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from peer.extensions.chat.task_commands import is_acting_notifier
+from peer.extensions.tasks.lifecycle.evidence import qualify_state
+from peer.extensions.tasks.lifecycle.states import OPEN_STATES
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.submission.request import NewTask
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.text import one_line
+from peer.kernel.mail.replies import send_reply
+from peer.kernel.mail.send import Sent, build_message_body, send_items
+from peer.kernel.mail.wake_report import explain_sent
+from peer.service.ticks.agents import tick_unattended_agents
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import list_own_machines
+from soma_protocol import DAY_MS
+from soma_protocol.errors import NotFoundError, ShareError
+
+LABEL = "telegram"
+_MAX_LISTED_TASKS = 20
+
+
+def find_named_machine(peer: LocalPeer, text: str) -> str:
+    """Return the name of the user's machine to which a chat message is addressed, or ""."""
+    match text.split(maxsplit=2):
+        case ["/send", target, _] if "/" in target:
+            name = target.partition("/")[0]
+        case ["/tasks", target]:
+            name = target
+        case _:
+            return ""
+    return name if name in (peer.name, *list_own_machines(peer)) else ""
+
+
+def start_plain_task(peer: LocalPeer, text: str, key: str) -> str:
+    """Add a local task without a repository once for each key, and return the reply."""
+    request = NewTask(text, options=TaskOptions(labels=(LABEL,), private=True))
+    prepared = prepare_tasks(peer, request, "chat", key=key)
+    [task], _, warnings = submit.submit_tasks(peer, prepared)
+    state = "is waiting for a steward's approval" if task.awaiting_approval else "is queued"
+    return "\n".join([f"task {task.id[:8]} {state}", *warnings])
+
+
+def list_chat_tasks(peer: LocalPeer) -> list[Task]:
+    """Return the user's unfinished tasks, and then those that ended in the last 24 hours."""
+    store = peer.home.tasks
+    since_ms = peer.clock.wall_ms() - DAY_MS
+    ended = [task for task in store.list_recent(since_ms) if task.state == "done"]
+    ended += [task for task in store.list_by_state(("failed",)) if task.since_ms >= since_ms]
+    ended.sort(key=lambda task: task.since_ms, reverse=True)
+    return [
+        task
+        for task in (*store.list_by_state(OPEN_STATES), *ended)
+        if (task.is_own or is_acting_notifier(peer, task)) and not task.origin.review_of
+    ]
+
+
+def format_task_list(peer: LocalPeer) -> str:
+    """Return the reply to `/tasks`."""
+    tasks = list_chat_tasks(peer)
+    if not tasks:
+        return f"{peer.name} has no open or recent tasks"
+    lines = [
+        f"{task.id[:8]} {qualify_state(task)}: {one_line(mask_secrets(task.text), 60)}"
+        for task in tasks[:_MAX_LISTED_TASKS]
+    ]
+    if omitted := len(tasks) - len(lines):
+        lines.append(f"and {omitted} more")
+    return "\n".join([f"Tasks known to {peer.name}:", *lines])
+
+
+def send_to_session(peer: LocalPeer, session: str, text: str, mark_used: Callable[[], None]) -> str:
+    """Send an ordinary message, which cannot answer a permission dialog, and return the reply.
+
+    Args:
+        peer: The local peer.
+        session: `MACHINE/SESSION`, or the name of a local session.
+        text: The message.
+        mark_used: Called in the transaction that stores the message.
+
+    Raises:
+        SomaError: The session is unknown, or the message is refused.
+    """
+    address = session if "/" in session else f"{peer.name}/{session}"
+    sent = send_items(peer, [address], [build_message_body("note", text)], in_transaction=mark_used)
+    return _describe_sent(address, sent)
+
+
+def ask_agent(peer: LocalPeer, name: str, text: str, mark_used: Callable[[], None]) -> str:
+    """Send a question to an agent, and return the reply. The answer arrives as unread mail.
+
+    Args:
+        peer: The local peer.
+        name: The agent's name, in any case.
+        text: The question.
+        mark_used: Called in the transaction that stores the question.
+
+    Raises:
+        SomaError: The agent is unknown, or the question is refused.
+    """
+    agents = get_authorization(peer).list_agents()
+    name = name.lower()
+    if name not in agents:
+        advice = f"choose from {', '.join(agents)}" if agents else "add one with `peer agent add`"
+        raise NotFoundError(f"there is no agent named {one_line(name, 40)}; {advice}")
+    body = build_message_body("question", text)
+    return _prompt_agents(peer, send_items(peer, [name], [body], in_transaction=mark_used))
+
+
+def reply_to_message(peer: LocalPeer, prefix: str, text: str, mark_used: Callable[[], None]) -> str:
+    """Reply to the message with an ID prefix, like `ask_agent` if an agent has written it."""
+    sent = send_reply(peer, prefix, text, in_transaction=mark_used)
+    if any(map(get_authorization(peer).get_host, sent.to)):
+        return _prompt_agents(peer, sent)
+    return "the reply is waiting for a steward's approval" if sent.state == "held" else "sent"
+
+
+def _prompt_agents(peer: LocalPeer, sent: Sent) -> str:
+    """Start a local recipient's turn without waiting for the next tick, and describe the state."""
+    with suppress(ShareError):  # The message is queued then.
+        tick_unattended_agents(peer)
+    obstacles = [entry.describe() for entry in explain_sent(peer, sent)]
+    return "\n".join([_describe_sent(", ".join(sent.to), sent), *obstacles])
+
+
+def _describe_sent(address: str, sent: Sent) -> str:
+    outcomes = {
+        "delivered": f"sent to {address}",
+        "queued": f"the message to {address} is queued",
+        "held": "the message is waiting for a steward's approval",
+    }
+    return "\n".join([outcomes[sent.state], *sent.warnings])

@@ -1,0 +1,101 @@
+"""Build the notifications about stalled tasks from the verdicts of `assess_progress`.
+
+A dead coordinator cannot report itself. Its workers and standbys do, and so do the user's other
+machines if its last `NotifierState` said that it had tasks without a standby.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from peer.extensions.chat.content import Notification, build_item_notification
+from peer.extensions.chat.notifier_exchange import load_states
+from peer.extensions.tasks.lifecycle.leases import MIN_LEASE_MS
+from peer.extensions.tasks.policy.notifiers import is_own_machine, is_steward, may_notify
+from peer.extensions.tasks.progress import machines
+from peer.extensions.tasks.progress.assess import assess_progress, assess_standby_entry
+from peer.extensions.tasks.replication import standby
+from peer.extensions.tasks.views.progress import list_pending_tasks, list_progress_items
+from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.governance.squads import list_own_machines
+
+
+def list_stall_items(peer: LocalPeer, others: Sequence[ActionItem]) -> list[ActionItem]:
+    """Return one urgent item for each cause of a stall. `others` are the local action items."""
+    tasks = [task for task in list_pending_tasks(peer) if may_notify(peer, task)]
+    items = [*_list_dead_coordinators(peer), *(item for item in others if item.kind == "stalled")]
+    # The targets of another machine do not get the local items that would explain a stall.
+    if any(task.is_foreign for task in tasks):
+        items += list_progress_items(peer, tasks)
+    return [*{item.subject: item for item in items if item.severity == "critical"}.values()]
+
+
+def lacks_standby(peer: LocalPeer) -> bool:
+    """Return whether another machine's tasks would stall if this one failed."""
+    return any(
+        task.is_foreign
+        and may_notify(peer, task)
+        and not machines.list_present(peer, task.standbys)
+        for task in list_pending_tasks(peer)
+    )
+
+
+def _list_dead_coordinators(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield the silent coordinators of tasks that are neither submitted nor coordinated here."""
+    addresses = {
+        address
+        for address, state in load_states(peer).items()
+        if state.lacks_standby and is_own_machine(peer, address)
+    }
+    # The submitter has better information.
+    addresses -= {task.coordinator for task in peer.home.tasks.list_own_replicas()}
+    addresses |= {
+        task.coordinator
+        for task in peer.home.tasks.list_by_state(("waiting", "open", "running", "merging"))
+        if task.is_foreign and task.is_replica and may_notify(peer, task)
+        if assess_progress(peer, task).code == "silent"
+    }
+    for entry in peer.home.standby.list_active():
+        progress = assess_standby_entry(peer, entry)
+        if progress is None or progress.state != "stalled":
+            continue
+        if may_notify(peer, standby.combine_messages(peer, entry).task):
+            addresses.add(peer.full_address(progress.machine))
+    for name in map(peer.short_name, sorted(addresses)):
+        absence = machines.find_absence(peer, name)
+        if absence and (absence.state, absence.code) == ("stalled", "silent"):
+            text = f"{absence.reason}; it had unfinished tasks, and no standby has taken over"
+            yield make_action_item(peer, "stalled", f"silent:{name}", text, absence.remedy)
+
+
+def build_stall_notification(peer: LocalPeer, item: ActionItem) -> Notification:
+    """Return a notification whose key stays the same while the duration and the tasks change."""
+    code, _, name = item.subject.partition(":")
+    tasks = [*map(peer.home.tasks.get, item.tasks)]
+    senders = [task.coordinator or peer.address for task in tasks if task.options.is_remote]
+    key = f"stalled:{item.subject}"
+    neighbour = peer.home.neighbours.all().get(name) if code == "silent" else None
+    if neighbour is not None:
+        key += f":{neighbour.epoch}:{neighbour.seq}"
+        senders = [address for address in senders if address != peer.full_address(name)]
+        senders += _list_witnesses(peer)
+    return Notification(
+        key,
+        build_item_notification(peer, item).text,
+        senders=tuple(dict.fromkeys(senders)),
+        can_return=neighbour is None,
+        delay_ms=MIN_LEASE_MS if code == "outage" else 0,
+    )
+
+
+def _list_witnesses(peer: LocalPeer) -> list[str]:
+    """Return the machines that may be running and share targets, a steward's laptop last."""
+    addresses = {peer.address, *load_states(peer), *map(peer.full_address, list_own_machines(peer))}
+    running = [
+        address
+        for address in addresses
+        if not (absence := machines.find_absence(peer, peer.short_name(address)))
+        or (absence.state, absence.code) != ("stalled", "silent")
+    ]
+    return sorted(running, key=lambda address: (is_steward(peer, address), address))

@@ -1,0 +1,421 @@
+"""A Telegram bot through which the user talks to agents, submits tasks and receives results.
+
+Only the private chat in the setting `telegram.chat` is accepted. Plain text is handled like
+`peer do`, and is idempotent however often it is fetched. Any message of the user that is not used,
+such as a forwarded one, gets a reply that says so. Nothing can be approved here, because that needs
+a steward's key.
+
+Telegram is polled whenever a worker starts, and therefore at every tick. Only one machine consumes
+the updates of a bot. A notifier reads them without confirming any, and applies only the commands on
+its tasks and those that name it. All other messages wait at Telegram, so no machine can forge one
+for another.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from peer.extensions.chat import machine_commands, replies
+from peer.extensions.chat.content import (
+    RESULT_AGE_LIMIT_MS,
+    Notification,
+    quote_text,
+)
+from peer.extensions.chat.delivery import Channel, SendError
+from peer.extensions.chat.machine_commands import LABEL
+from peer.extensions.chat.notifier_exchange import identify_target, is_valid_token
+from peer.extensions.tasks.views.report import build_report
+from peer.kernel.base.clock import sleep_ms
+from peer.kernel.base.http import HttpRequestError, post_json
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.text import one_line
+from peer.kernel.mail.mailbox import Mailbox
+from peer.kernel.storage import state_keys
+from peer.trust.governance.squads import list_own_machines
+from soma_protocol import HOUR_MS, canonical
+from soma_protocol.errors import SomaError
+from soma_protocol.notifiers import TelegramBot
+from soma_protocol.task_messages import MAX_CHAT_MESSAGES
+
+CHAT_CHANNEL = "telegram-chat"  # The subject of a problem with reading the chat.
+_MAX_MESSAGE_CHARS = 2_000  # Telegram allows 4,096, but counts some characters twice.
+# Clients split a text at this many UTF-16 code units, or at a break in the second half of them.
+_SPLIT_UNITS = 4_096
+_MAX_PART_GAP_S = 5
+_PART_WAIT_MS = 2_000
+_HOLD_MS = HOUR_MS  # The time for which a command is left for another of the user's machines.
+_REMEDY = "check telegram.token and telegram.chat with `peer config show`"
+# The command that a reply to the bot stands for. Only a tag at the very start of a message counts,
+# because untrusted text may follow it.
+_REPLY_TAG = re.compile(r"\[(/answer|/reply) (\w{8}) TEXT\]")
+_COMMAND = re.compile(
+    r"/(ask|answer|reply|tell|cancel|return|tail|tasks|do|send|show|report)(\s|$)"
+)
+_HELP = """Send any text to run it as a task.
+/ask AGENT TEXT writes to an agent; reply to its answer to continue
+/tasks lists open and recent tasks
+/tail ID shows a task's latest output
+/report summarizes the last 24 hours
+/show ID shows a task
+/answer ID TEXT answers a task's question
+/tell ID TEXT sends a note to a task's agent
+/return ID TEXT sends a result back to its agent
+/cancel ID cancels a task
+/send MACHINE/SESSION TEXT writes to an open session
+/reply ID TEXT replies to a message
+Approvals must be signed on the machine that has your steward key."""
+
+
+class _Input(NamedTuple):
+    """One update, or several that form a text which Telegram split.
+
+    Attributes:
+        first_id: The ID of the first update.
+        last_id: The ID of the last update.
+        text: The user's text, or "" if there is nothing to handle.
+        refusal: The reply to a message of the user that cannot be used.
+        date_s: The Unix time of the last part, in seconds.
+        last_part_units: The length of the last part, in UTF-16 code units.
+        command: The command that the text completes, if it is a reply to the bot.
+    """
+
+    first_id: int
+    last_id: int
+    text: str = ""
+    refusal: str = ""
+    date_s: int = 0
+    last_part_units: int = 0
+    command: str = ""
+
+    @property
+    def may_continue(self) -> bool:
+        """Whether the last part is long enough to have been cut off."""
+        return self.last_part_units >= _SPLIT_UNITS // 2
+
+
+def process_chats(peer: LocalPeer, readers: Iterable[tuple[TelegramBot, bool]]) -> None:
+    """Handle the user's new messages, and report a failure as a problem.
+
+    Args:
+        peer: The local peer.
+        readers: Each bot, and whether this machine consumes its updates.
+    """
+    problem = ""
+    for bot, is_consumer in readers:
+        try:
+            (_consume_updates if is_consumer else _inspect_updates)(peer, bot)
+            replies.send_tails(peer, identify_target(bot), partial(_send_text, bot))
+        except SendError as error:
+            problem = f"cannot use Telegram: {error}"
+    now_ms = peer.clock.wall_ms()
+    with peer.home.transaction(durable=False):
+        if problem:
+            peer.home.problems.open_or_update(
+                "notification", "warn", problem, _REMEDY, now_ms, CHAT_CHANNEL
+            )
+        else:
+            peer.home.problems.resolve("notification", now_ms, CHAT_CHANNEL)
+
+
+def _consume_updates(peer: LocalPeer, bot: TelegramBot) -> None:
+    state = peer.home.state
+    now_ms = peer.clock.wall_ms()
+    next_id = state.get(state_keys.TELEGRAM_NEXT_UPDATE)
+    held = canonical.decode(state.get(state_keys.TELEGRAM_HELD_UPDATES) or b"[]")
+    held = [[update_id, at_ms] for update_id, at_ms in held if abs(now_ms - at_ms) < _HOLD_MS]
+    offset = held[0][0] if held else next_id
+    if held:  # This machine may have taken the task over since.
+        _inspect_updates(peer, bot, offset, {update_id for update_id, _ in held})
+    for entry in _fetch_whole_inputs(bot, offset):
+        if held and offset <= entry.last_id < next_id:
+            continue
+        mark_used = partial(_advance_cursor, peer, entry)
+        if answer := _describe_other_recipient(peer, entry):
+            held.append([entry.first_id, now_ms])
+        elif _identify_message(bot, entry) not in _list_seen_ids(peer, bot):
+            answer = entry.refusal or (entry.text and _handle_input(peer, bot, entry, mark_used))
+        with peer.home.transaction():
+            mark_used()
+            state.put(state_keys.TELEGRAM_HELD_UPDATES, canonical.encode(held))
+        _send_text(bot, answer)
+    if not held and (offset := state.get(state_keys.TELEGRAM_NEXT_UPDATE)) != next_id:
+        # Otherwise a notifier could apply a command that was refused here to a later question.
+        _call_bot_api(bot, "getUpdates", offset=offset, limit=1)
+
+
+def _advance_cursor(peer: LocalPeer, entry: _Input) -> None:
+    peer.home.state.put(state_keys.TELEGRAM_NEXT_UPDATE, entry.last_id + 1)
+
+
+def _describe_other_recipient(peer: LocalPeer, entry: _Input) -> str:
+    """Return the consumer's reply to a message that it leaves for another machine, or ""."""
+    text = entry.command + entry.text
+    machine = machine_commands.find_named_machine(peer, text)
+    if command := replies.parse_command(text):
+        task = replies.find_task(peer, command)
+        if task is None and list_own_machines(peer):
+            return f"{peer.name} does not coordinate that task; the machine that does will reply"
+        if task is not None and replies.needs_submitter(task, command):
+            machine = peer.short_name(task.submitter)
+    if machine in ("", peer.name):
+        return ""
+    return f"{_summarize_command(text)} is for {machine}; without its reply, it expires in an hour"
+
+
+def _summarize_command(text: str) -> str:
+    return one_line(" ".join(text.split()[:2]), 60)
+
+
+def _inspect_updates(
+    peer: LocalPeer, bot: TelegramBot, offset: int = 0, update_ids: set[int] | None = None
+) -> None:
+    """Apply the commands that are this machine's, and leave all updates in place."""
+    seen_ids = _list_seen_ids(peer, bot)
+    for entry in _fetch_whole_inputs(bot, offset):
+        message_id = _identify_message(bot, entry)
+        if message_id in seen_ids or (update_ids and entry.first_id not in update_ids):
+            continue
+        text = entry.command + entry.text
+        mark_used = partial(_mark_seen, peer, bot, message_id)
+        if wait := _describe_wait(peer, entry):
+            notice_id = f"{message_id}:waits"  # The message itself stays usable.
+            if update_ids or notice_id in seen_ids:  # A consumer replies when it holds an update.
+                continue
+            answer = wait
+            mark_used = partial(_mark_seen, peer, bot, notice_id)
+        elif _is_for_notifier(peer, text):
+            answer = _handle_input(peer, bot, entry, mark_used)
+        else:
+            continue
+        with peer.home.transaction():
+            mark_used()
+        _send_text(bot, answer)
+
+
+def _describe_wait(peer: LocalPeer, entry: _Input) -> str:
+    """Return a notifier's reply to a command that the user may expect it to apply, or ""."""
+    command = replies.parse_command(entry.command + entry.text)
+    task = replies.find_task(peer, command) if command else None
+    if command and task and replies.needs_submitter(task, command):
+        name = peer.short_name(task.submitter)
+        return f"only {name} can return task {task.id[:8]}; it replies when it has done so"
+    return ""
+
+
+def _is_for_notifier(peer: LocalPeer, text: str) -> bool:
+    """Return whether the local peer handles a message although it does not consume it."""
+    if command := replies.parse_command(text):
+        task = replies.find_task(peer, command)
+        return task is not None and (
+            command.action == "return" or task.coordinator not in task.origin.notifiers
+        )
+    if text.split() == ["/tasks"]:
+        return any(task.is_coordinated_here for task in machine_commands.list_chat_tasks(peer))
+    return machine_commands.find_named_machine(peer, text) == peer.name
+
+
+def _list_seen_ids(peer: LocalPeer, bot: TelegramBot) -> list[str]:
+    key = state_keys.TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
+    return (peer.home.state.get(key) or "").split()
+
+
+def _mark_seen(peer: LocalPeer, bot: TelegramBot, message_id: str) -> None:
+    seen_ids = list(dict.fromkeys([*_list_seen_ids(peer, bot), message_id]))
+    key = state_keys.TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
+    peer.home.state.put(key, " ".join(seen_ids[-MAX_CHAT_MESSAGES:]))
+
+
+def _identify_message(bot: TelegramBot, entry: _Input) -> str:
+    return hashlib.sha256(f"{identify_target(bot)} {entry.first_id}".encode()).hexdigest()[:12]
+
+
+def _fetch_whole_inputs(bot: TelegramBot, offset: int) -> list[_Input]:
+    """Fetch inputs until the last one is complete; the rest of a long text may be on its way."""
+    awaited_text = ""
+    while True:
+        inputs = _fetch_inputs(bot, offset)
+        if not inputs or not inputs[-1].may_continue or inputs[-1].text == awaited_text:
+            return inputs
+        awaited_text = inputs[-1].text
+        sleep_ms(_PART_WAIT_MS)
+
+
+def _fetch_inputs(bot: TelegramBot, offset: int) -> list[_Input]:
+    """Fetch updates, and join the parts of each text. Telegram deletes those before `offset`."""
+    updates = _call_bot_api(bot, "getUpdates", offset=offset).get("result")
+    if not isinstance(updates, list):
+        raise SendError("the server at telegram.url did not answer like Telegram")
+    inputs: list[_Input] = []
+    for update in updates:
+        if not isinstance(update, dict) or not isinstance(update.get("update_id"), int):
+            continue
+        entry = _parse_update(bot, update)
+        if inputs and inputs[-1].may_continue and _is_continuation(inputs[-1], entry):
+            inputs[-1] = _append_part(inputs[-1], entry)
+        else:
+            inputs.append(entry)
+    return inputs
+
+
+def _is_continuation(previous: _Input, entry: _Input) -> bool:
+    """Return whether an update is the next part of a text, or a stranger's between two parts."""
+    if entry.text:
+        return entry.date_s - previous.date_s <= _MAX_PART_GAP_S
+    return not entry.refusal
+
+
+def _append_part(previous: _Input, entry: _Input) -> _Input:
+    if not entry.text:
+        return previous._replace(last_id=entry.last_id)
+    # A client that splits at a break drops the break.
+    separator = "" if previous.last_part_units >= _SPLIT_UNITS else "\n"
+    text = previous.text + separator + entry.text
+    return entry._replace(first_id=previous.first_id, text=text, command=previous.command)
+
+
+def _parse_update(bot: TelegramBot, update: dict[str, Any]) -> _Input:
+    """Return the user's text or the reason to refuse it. A stranger's update has neither."""
+    entry = _Input(update["update_id"], update["update_id"])
+    message = update.get("message") or update.get("edited_message") or {}
+    match message:
+        case {"chat": {"id": int(chat)}} if str(chat) == bot.chat:
+            pass
+        case _:
+            return entry
+    match message:
+        case _ if "edited_message" in update:
+            return entry._replace(
+                refusal="Nothing was done: edits are ignored. Send a new message."
+            )
+        case {"forward_origin": _}:
+            return entry._replace(
+                refusal="Nothing was done: forwarded messages are not run. Type the task yourself."
+            )
+        case {"text": str(text)} if text.strip():
+            date_s = message.get("date")
+            return entry._replace(
+                text=text,
+                command=_get_reply_command(message, text),
+                date_s=date_s if isinstance(date_s, int) else 0,
+                last_part_units=len(text.encode("utf-16-le", "replace")) // 2,
+            )
+    return entry._replace(refusal="Nothing was done: only text can be used, without attachments.")
+
+
+def _get_reply_command(message: dict[str, Any], text: str) -> str:
+    """Return the command to put before a reply to a question or a message, otherwise ""."""
+    match message:
+        case {"reply_to_message": {"from": {"is_bot": True}, "text": str(original)}}:
+            if (tag := _REPLY_TAG.match(original)) and not _COMMAND.match(text):
+                return f"{tag[1]} {tag[2]} "
+    return ""
+
+
+def _handle_input(
+    peer: LocalPeer, bot: TelegramBot, entry: _Input, mark_used: Callable[[], None]
+) -> str:
+    """Apply a message and return the reply. `mark_used` joins the transaction that sends mail."""
+    text = entry.command + entry.text
+    message_id = _identify_message(bot, entry)
+    if command := replies.parse_command(text):
+        return replies.run_command(peer, command, message_id, identify_target(bot))
+    return _handle_text(peer, text, f"{LABEL}:{message_id}", mark_used)
+
+
+def _handle_text(peer: LocalPeer, text: str, key: str, mark_used: Callable[[], None]) -> str:
+    """Run a bot command or add a task with an idempotency key, and return the reply."""
+    try:
+        match text.split(maxsplit=2):
+            case ["/tasks"] | ["/tasks", peer.name]:
+                answer = machine_commands.format_task_list(peer)
+            case ["/send", session, note]:
+                answer = machine_commands.send_to_session(peer, session, note, mark_used)
+            case ["/ask", name, question]:
+                answer = machine_commands.ask_agent(peer, name, question, mark_used)
+            case ["/reply", message_id, reply_text]:
+                answer = machine_commands.reply_to_message(peer, message_id, reply_text, mark_used)
+            case ["/report"]:
+                answer = "\n".join(build_report(peer, 24).lines())
+            case ["/show", task_id]:
+                answer = replies.format_task(peer, peer.home.tasks.get(task_id))
+            case [word, *_] if word.startswith("/"):
+                answer = _HELP
+            case _:
+                answer = machine_commands.start_plain_task(peer, text, key)
+    except SomaError as error:
+        return str(error)
+    return answer
+
+
+def build_channel(bot: TelegramBot, source: str = "") -> Channel:
+    """Return the channel for the bot in the settings of this peer, or of the one named `source`."""
+    name = f"Telegram of {source}" if source else "Telegram"
+    remedy = f"{_REMEDY} on {source}" if source else _REMEDY
+    return Channel(name, identify_target(bot), partial(_send_notification, bot), remedy)
+
+
+def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> list[Notification]:
+    """Return the notifications of all channels, plus the chat's results and unread messages."""
+    # Open questions and agents' notes are sent below, as messages that can be replied to.
+    notifications = [
+        entry for entry in common if not entry.key.startswith(("question:", "agent_message:"))
+    ]
+    recent = peer.home.tasks.list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
+    notifications += [
+        Notification(task.id, replies.format_task(peer, task))
+        for task in reversed(recent)
+        if task.state == "done" and task.is_own and LABEL in task.options.labels
+    ]
+    rows = peer.home.messages.list_inbox(include_read=False, limit=1_000)
+    for message in Mailbox(peer.home, peer.identity).to_messages(rows):
+        # These are already listed as pending actions.
+        is_critical = message.details.get("severity") == "critical" and message.trust != "own"
+        if message.kind not in ("request", "escalation") and not is_critical:
+            body = quote_text(mask_secrets(message.text))
+            header = f"[/reply {message.id[:8]} TEXT] Message from {message.sender_label}"
+            notifications.append(Notification(message.id, header + body))
+    return notifications
+
+
+def _send_notification(bot: TelegramBot, notification: Notification) -> None:
+    text = notification.text
+    if notification.asking_task:
+        text = f"[/answer {notification.asking_task} TEXT] {text}"
+    elif notification.alert_id:
+        text = f"[/reply {notification.alert_id} TEXT] {text}"
+    _send_text(bot, text)
+
+
+def _send_text(bot: TelegramBot, text: str) -> None:
+    """Send a text to the chat, split at line breaks into as many messages as necessary."""
+    no_preview = {"is_disabled": True}  # Telegram must not fetch links.
+    while text := text.strip():
+        part = (
+            text
+            if len(text) <= _MAX_MESSAGE_CHARS
+            else text[:_MAX_MESSAGE_CHARS].rsplit("\n", 1)[0]
+        )
+        _call_bot_api(
+            bot, "sendMessage", chat_id=bot.chat, text=part, link_preview_options=no_preview
+        )
+        text = text[len(part) :]
+
+
+def _call_bot_api(bot: TelegramBot, method: str, **parameters: Any) -> dict[str, Any]:
+    """Call a method of the Bot API. Raise `SendError` if the settings or the request fail."""
+    if not re.fullmatch(r"[1-9][0-9]*", bot.chat):  # Groups have negative IDs.
+        raise SendError("telegram.chat must be the numeric ID of a private chat")
+    token = bot.token
+    if not token:
+        raise SendError("telegram.token names no variable or readable file with a token")
+    if not is_valid_token(token):
+        raise SendError("the variable or file in telegram.token must hold only the bot's token")
+    try:
+        return post_json(f"{bot.url.rstrip('/')}/bot{token}/{method}", parameters, {})
+    except HttpRequestError as error:
+        raise SendError(str(error)) from error

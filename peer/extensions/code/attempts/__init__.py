@@ -1,0 +1,1 @@
+"""The steps of an attempt that works in a repository."""

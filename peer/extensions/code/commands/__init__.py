@@ -1,0 +1,1 @@
+"""The commands that prepare a repository, and review and merge results."""

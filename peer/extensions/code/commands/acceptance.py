@@ -1,0 +1,116 @@
+"""Show the findings of the gate, and ask the user about them or print the accepting command."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+import click
+
+from peer.extensions.code.merging.gate import encode_path, list_findings
+from peer.extensions.code.merging.merge import list_mergeable_tasks, list_unaffected_tasks
+from peer.extensions.code.views.diff import (
+    format_accept_command,
+    format_findings,
+    format_patches,
+    format_task_command,
+)
+from peer.extensions.forge.pull_requests.selection import select_pull_requests
+from peer.extensions.tasks.git.path_text import format_paths
+from peer.extensions.tasks.lifecycle.evidence import list_changed_tests
+from peer.extensions.tasks.policy.acceptance import Finding, record_shown
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.formatting import output
+from peer.kernel.base.caller import get_agent_name
+from peer.kernel.base.text import one_line
+from peer.kernel.platform.shell import quote_argument
+from peer.kernel.platform.terminal import is_terminal
+from soma_protocol.errors import SomaError
+
+_MAX_PREVIEW_LINES = 40
+_MAX_PREVIEW_CHARS = 4_000
+
+
+def ask_about_findings(
+    peer: Peer, ids: Sequence[str], into: str = "", *, pull_request: bool = False
+) -> None:
+    """At a terminal, ask about each finding that would hold back a merge of some tasks.
+
+    The first refusal ends the questions. The tasks before it stay accepted. Nothing is asked about
+    a branch that the merge refuses anyway, such as for an outdated diff or a conflict.
+    """
+    if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)) or get_agent_name(peer.caller):
+        return
+    peer.refresh_merges()
+    if pull_request:
+        selections, _ = select_pull_requests(peer.local, ids)
+        tasks = [task for _, members in selections for task in members if task.state == "done"]
+    else:
+        tasks = list_mergeable_tasks(peer.local, ids, into)
+    for task in tasks:
+        findings = []
+        with suppress(SomaError):  # The merge reports the error.
+            findings = list_findings(peer.local, [task])
+        if not (shown := [finding for finding in findings if not finding.is_accepted]):
+            continue
+        title = output.sanitize_line(one_line(task.text, 70))
+        click.echo(output.bold(f"{task.id[:8]}  {title}"), err=True)
+        if not all(_confirm_finding(peer, finding) for finding in shown):
+            return
+        paths = [encode_path(finding.path) for finding in shown if finding.path]
+        peer.accept_results([task.id], paths, shown=[finding.digest for finding in shown])
+
+
+def _confirm_finding(peer: Peer, finding: Finding) -> bool:
+    if not finding.path:
+        detail = " (no check has run on this result)" if finding.reason == "unchecked" else ""
+        if paths := list_changed_tests(peer.home.tasks.get(finding.task)):
+            names = output.sanitize_line(format_paths(paths))
+            output.print_line(f"Changed tests or their setup: {names}", err=True)
+        return click.confirm(f"Evidence: {finding.description}{detail}. Accept?", err=True)
+    lines = list(format_patches(peer.task_diff(finding.task, path=finding.path)))
+    if len(lines) > _MAX_PREVIEW_LINES or sum(map(len, lines)) > _MAX_PREVIEW_CHARS:
+        command = format_task_command("diff", [finding.task], [finding.path])
+        lines = [lines[0], "the change is long; read it with:", command]
+    click.echo("\n".join(lines).rstrip(), err=True)
+    return click.confirm(f"This file {finding.description}. Accept?", err=True)
+
+
+def print_refusal(peer: Peer, findings: Sequence[Finding]) -> None:
+    """Print findings and the command that accepts exactly these, on stderr."""
+    record_shown(peer.local, {finding.task for finding in findings}, findings)
+    for line in (*format_findings(findings), *format_accept_command(findings)):
+        click.echo(line, err=True)
+
+
+def suggest_alternatives(
+    peer: Peer, ids: Sequence[str], findings: Sequence[Finding], into: str = ""
+) -> None:
+    """Print the alternatives to accepting: reject or cancel a task, or merge only the others."""
+    held = {finding.task for finding in findings}
+    if held:
+        short_id = findings[0].task[:8] if len(held) == 1 else "ID"
+        output.print_line(
+            f"or return a result to its agent with `peer task reject {short_id} WHY`,"
+            f" or discard it with `peer task cancel {short_id}`",
+            err=True,
+        )
+    if others := list_unaffected_tasks(peer.local, ids, held, into):
+        command = format_task_command("merge", [task.id for task in others])
+        # Without the same options, such as --pr, the command would do something else.
+        command = " ".join([command, *_list_given_options()])
+        click.echo(f"to merge only the other tasks:\n{command}", err=True)
+
+
+def _list_given_options() -> Iterator[str]:
+    """Yield the options of the running command, quoted for a shell."""
+    context = click.get_current_context()
+    for option in context.command.params:
+        if not isinstance(option, click.Option):
+            continue
+        value = context.params.get(option.name or "")
+        if value is False:
+            yield from option.secondary_opts[:1]
+        elif value:
+            yield option.opts[0] if option.is_flag else f"{option.opts[0]} {quote_argument(value)}"

@@ -1,0 +1,1 @@
+"""Git operations on checkouts and on the results of tasks."""

@@ -1,0 +1,243 @@
+"""Show and edit the messages with which tasks are merged, and complete them for a merge (MORN-20).
+
+Each landed commit carries its agent's proposal. Another peer may have written that commit, so its
+message is cleaned again here. An edit replaces it, and never leaves the submitter. Edits are stored
+by the commit's position in its task, so they outlast a failed merge and a rebase.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+
+from peer.extensions.code.merging.errors import MergeError
+from peer.extensions.code.merging.message_hook import HookRejectedError, run_message_hook
+from peer.extensions.code.merging.unmerged import TaskCommit, UserBranch
+from peer.extensions.tasks.git import saved_work
+from peer.extensions.tasks.git.message_text import (
+    MAX_MESSAGE_BYTES,
+    TRAILER,
+    Message,
+    parse_message,
+)
+from peer.extensions.tasks.git.user_repository import UserRepository
+from peer.extensions.tasks.lifecycle.merge_records import recall_landing
+from peer.extensions.tasks.policy.user_review import list_shown_commits
+from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.transfer.artifacts import unpack_received
+from peer.kernel.base.caller import require_user
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import JsonModel
+from peer.kernel.storage import state_keys
+from soma_protocol.errors import SecretError, UsageError
+from soma_protocol.records import record
+
+
+@record
+class CommitMessage(JsonModel):
+    """The message of one commit of a task, before any sign-off and `commit-msg` hook.
+
+    Attributes:
+        task: The task's ID.
+        index: The commit's position in the task, from 0. Most tasks have only one commit.
+        text: The message without the trailer `Peer-Task`. Escape it before displaying it.
+        is_edited: Whether the user has replaced the proposal.
+    """
+
+    task: str
+    index: int
+    text: str
+    is_edited: bool
+
+
+@record(kw_only=True)
+class MessageOptions:
+    """The user's choices for the messages of a merge.
+
+    Attributes:
+        editor: Receives the repository and each message, and returns the edited text.
+        signoff: Whether to add `Signed-off-by`. None follows git's `format.signOff`.
+        verify: Whether to run the `commit-msg` hook.
+    """
+
+    editor: Callable[[UserRepository, CommitMessage], str] | None = None
+    signoff: bool | None = None
+    verify: bool = True
+
+
+DEFAULT_MESSAGE_OPTIONS = MessageOptions()
+
+
+def list_commit_messages(peer: LocalPeer, task: Task) -> list[CommitMessage]:
+    """Return the messages of an own task's commits, unless it is merged or changes nothing.
+
+    Raises:
+        SomaError: The commits have not arrived.
+    """
+    if task.code.queue is None or task.is_foreign or task.is_merged:
+        return []
+    task = recall_landing(unpack_received(peer, task))
+    has_result = task.state == "review" and task.result_metadata.changed
+    commits = list_shown_commits(task) if has_result else task.code.landed
+    return [_load_message(peer, task, index) for index in range(len(commits))]
+
+
+def edit_commit_message(peer: LocalPeer, task: Task, text: str, index: int = 0) -> CommitMessage:
+    """Replace the message with which one of a task's commits will be merged.
+
+    Raises:
+        HumanNeededError: The caller is an agent.
+        SecretError: The text contains a secret.
+        UsageError: The task has no such commit, or the text is empty or too long.
+    """
+    require_user(peer.caller, "edit commit messages")
+    if not 0 <= index < len(list_commit_messages(peer, task)):
+        raise UsageError(
+            f"task {task.id[:8]} has no such commit to merge", f"see `peer task show {task.id[:8]}`"
+        )
+    text = _validate_message(peer, text, f"the commit message of task {task.id[:8]}").format()
+    with peer.home.transaction():
+        edits = _load_edits(peer)
+        edits.setdefault(task.id, {})[str(index)] = text
+        peer.home.state.put(state_keys.EDITED_MESSAGES, json.dumps(edits))
+    return CommitMessage(task.id, index, text, True)
+
+
+def is_reworded(branch: UserBranch, task: Task, reviewed: Sequence[str]) -> bool:
+    """Return whether a task's messages have gained a line since the user reviewed some commits.
+
+    Work that was reviewed before it landed has no message in its commit, and is not compared.
+    """
+    if not reviewed:
+        return False
+    before, after = (
+        branch.mirror.git.run("log", "--no-walk", "--format=%B", *commits, "--").split("\n")
+        for commits in (reviewed, task.code.landed)
+    )
+    had_landed = before.count(f"{TRAILER}: {task.id}") >= len(reviewed)
+    return had_landed and not set(after) <= set(before)
+
+
+def create_user_commits(
+    peer: LocalPeer,
+    branch: UserBranch,
+    commits: Sequence[TaskCommit],
+    options: MessageOptions,
+    log: Callable[[str], None],
+) -> str:
+    """Recreate replayed commits in the user's repository, on no branch, and return the last.
+
+    The arguments and errors are those of `complete_messages`.
+    """
+    texts = complete_messages(peer, branch, commits, options, log)
+    branch.repository.git.fetch(branch.mirror.path, commits[-1].commit)
+    changes = [(f"{step.commit}^{{tree}}", text) for step, text in zip(commits, texts, strict=True)]
+    return branch.repository.create_user_commits(branch.head, changes)
+
+
+def complete_messages(
+    peer: LocalPeer,
+    branch: UserBranch,
+    commits: Sequence[TaskCommit],
+    options: MessageOptions,
+    log: Callable[[str], None],
+    screen: Callable[[Task, str], str] = lambda task, text: text,
+) -> list[str]:
+    """Return the final messages of replayed commits, after the user's editor and hook.
+
+    Args:
+        peer: The local peer.
+        branch: The user's branch.
+        commits: The result of its `replay_commits`.
+        options: The user's choices.
+        log: Receives progress messages.
+        screen: Rewrites each message that the user has not edited.
+
+    Raises:
+        SomaError: The user or the hook refused a message, or the hook cannot run.
+    """
+    repository = branch.repository
+    signoff = options.signoff
+    if signoff is None:
+        signoff = repository.user_git.read_setting("format.signOff", "bool") == "true"
+    trailers = ["Signed-off-by: {} <{}>".format(*repository.read_identity())] if signoff else []
+    texts = []
+    for task, _, commit in commits:
+        message = _load_message(peer, task, task.code.landed.index(branch.originals[commit]))
+        if options.editor is not None:
+            log("")  # The editor needs the terminal.
+            message = _save_editor_text(peer, task, message, options.editor(repository, message))
+        text = message.text if message.is_edited else screen(task, message.text)
+        texts.append(parse_message(text).add_trailers(trailers).format(task.id))
+    if options.verify:
+        tasks = [step.task for step in commits]
+        rewritten = zip(tasks, run_message_hook(peer, branch, tasks, texts, log), strict=True)
+        texts = [_accept_hook_text(peer, task, text) for task, text in rewritten]
+    return [f"{text}\n" for text in texts]
+
+
+def _load_message(peer: LocalPeer, task: Task, index: int) -> CommitMessage:
+    if edited := _load_edits(peer).get(task.id, {}).get(str(index)):
+        return CommitMessage(task.id, index, edited, True)
+    queue = peer.home.merge_queues.get(task.code.queue)
+    mirror = open_mirror(peer, queue)
+    if index < len(task.code.landed):
+        message = saved_work.read_message(peer, mirror, task, task.code.landed[index])
+    else:
+        message = saved_work.propose_message(peer, mirror, task, queue.state.tip)
+    return CommitMessage(task.id, index, message.format(), False)
+
+
+def _save_editor_text(
+    peer: LocalPeer, task: Task, message: CommitMessage, text: str
+) -> CommitMessage:
+    if not parse_message(text).prose:
+        raise MergeError(
+            f"the commit message of task {task.id[:8]} is empty, so the branch is unchanged"
+        )
+    if text.strip() == message.text:
+        return message
+    try:
+        return edit_commit_message(peer, task, text, message.index)
+    except SecretError as error:
+        masked = saved_work.mask_message(peer, text)
+        edit_commit_message(peer, task, masked, message.index)
+        raise SecretError(
+            f"{error.problem}, so the branch is unchanged",
+            "your text is saved without it, so merge again with --edit",
+        ) from error
+
+
+def _accept_hook_text(peer: LocalPeer, task: Task, text: str) -> str:
+    label = f"after the commit-msg hook, the message of task {task.id[:8]}"
+    try:
+        return _validate_message(peer, text, label).format(task.id)
+    except UsageError as error:
+        raise HookRejectedError(
+            f"{error.problem}, so the branch is unchanged",
+            "correct the hook, or merge again with --no-verify to skip it",
+        ) from error
+
+
+def _validate_message(peer: LocalPeer, text: str, label: str) -> Message:
+    """Parse a message from the user or a hook. `label` names it in an error."""
+    if len(text.encode(errors="replace")) > MAX_MESSAGE_BYTES:
+        raise UsageError(f"{label} is too long", f"use at most {MAX_MESSAGE_BYTES:,} bytes")
+    message = parse_message(text)
+    if not message.prose:
+        raise UsageError(f"{label} is empty", "it needs at least a subject")
+    if secret := saved_work.find_message_secret(peer, message.format()):
+        raise SecretError(f"{label} contains {secret}", "remove it")
+    return message
+
+
+def _load_edits(peer: LocalPeer) -> dict[str, dict[str, str]]:
+    """Return the edited messages of unmerged tasks, by task ID and index."""
+    store = peer.home.tasks
+    edits = json.loads(peer.home.state.get(state_keys.EDITED_MESSAGES) or "{}")
+    return {
+        task_id: texts
+        for task_id, texts in edits.items()
+        if store.exists(task_id) and not store.get(task_id).is_merged
+    }

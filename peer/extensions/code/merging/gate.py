@@ -1,0 +1,357 @@
+"""Hold back code that the user has to accept before it leaves the peer's private repository.
+
+Every way out calls `require_acceptance`: a merge, a pull request, a change of the working tree, a
+fetch and the branch `peer/COORDINATOR/TARGET` (GATE-1). It has four kinds of findings:
+
+- evidence other than `checked`, or any evidence for a stranger's issue,
+- files that run by themselves (`self_running`),
+- files whose change a diff cannot show faithfully (`hidden_content`),
+- files that gain a secret, if they would be pushed without a command of the user.
+
+Files are inspected in git objects on this machine, commit by commit, because a file that a later
+commit removes is still in the history. An error of git ends the command, so nothing passes unread.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from hashlib import file_digest
+from urllib.parse import quote
+
+from peer.extensions.code.git.patches import FilePatch, escape_bytes, read_patches
+from peer.extensions.code.merging.hidden_content import classify_content, list_colliding_paths
+from peer.extensions.code.merging.ranges import Range, list_ranges
+from peer.extensions.code.merging.self_running import Triggers, classify_attachment
+from peer.extensions.code.merging.unmerged import TaskCommit, recall_commit
+from peer.extensions.code.verification.detected_check import list_check_changing_paths
+from peer.extensions.tasks.dispatch.assign import sync_tasks
+from peer.extensions.tasks.git.path_text import format_paths
+from peer.extensions.tasks.git.saved_work import find_message_secret
+from peer.extensions.tasks.git.user_repository import UserRepository
+from peer.extensions.tasks.lifecycle.evidence import derive_evidence, describe_evidence
+from peer.extensions.tasks.lifecycle.merge_records import recall_landing
+from peer.extensions.tasks.policy import acceptance
+from peer.extensions.tasks.policy.acceptance import FileReason, Finding, compute_digest
+from peer.extensions.tasks.policy.user_review import list_shown_commits
+from peer.extensions.tasks.repository.locations import locate_repository
+from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission.commands import stage_command
+from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
+from peer.extensions.tasks.transfer.artifacts import unpack_received
+from peer.kernel.base.caller import require_user
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import format_count
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.records import replace
+
+_DESCRIPTIONS: dict[FileReason, str] = {
+    "hook": "runs as a git hook",
+    "ci": "controls CI, which has the repository's secrets",
+    "environment": "runs when you enter or open the project",
+    "editor": "can make your editor run commands",
+    "agent": "configures or instructs your agents",
+    "install": "controls what package tools run",
+    "configuration": "configures git, another tool or later tasks",
+    "script": "is named by a hook or a setting",
+    "secret": "appears to contain a secret, which a push would publish",
+    "binary": "is binary or larger than 16 MiB",
+    "too_large": "has a change that is too large for the diff",
+    "long_line": "has a line that is too long to read",
+    "symbolic_link": "is a symbolic link",
+    "submodule": "is a submodule",
+    "invalid_encoding": "has text that is not UTF-8",
+    "hidden_characters": "has invisible or control characters",
+    "misleading_name": "has misleading characters in its name",
+    "name_collision": "collides with another name on macOS or Windows",
+    "attributes": "can hide or alter the diffs of other files",
+}
+
+
+class AcceptanceNeededError(HumanNeededError):
+    """Code was held back, because the user has not accepted `findings`."""
+
+    def __init__(self, findings: Sequence[Finding]) -> None:
+        ids = list(dict.fromkeys(finding.task[:8] for finding in findings))
+        subject = f"task {ids[0]} needs" if len(ids) == 1 else f"{len(ids)} tasks need"
+        command = f"peer task diff {ids[0]}" if len(ids) == 1 else "peer task diff"
+        super().__init__(f"{subject} your acceptance", f"see `{command}`")
+        self.findings = tuple(findings)
+
+
+def encode_path(path: str) -> str:
+    """Return a name for `--path` that can be printed and pasted, percent-encoded if necessary."""
+    # Shells disagree about quotes and backslashes, even within single quotes.
+    is_plain = path.isprintable() and re.fullmatch(r"[\w ./@+,=:()\[\]-]*", path)
+    return path if is_plain else quote(path)
+
+
+def require_acceptance(
+    peer: LocalPeer,
+    tasks: Sequence[Task],
+    derived: Sequence[TaskCommit] = (),
+    *,
+    is_side_branch: bool = False,
+    repository: UserRepository | None = None,
+) -> None:
+    """Return only if the code of some tasks may leave.
+
+    Args:
+        peer: The local peer.
+        tasks: The rows that name the commits.
+        derived: Any commits that leave in place of those, such as their replays.
+        is_side_branch: Whether the code only becomes a branch for the user to examine, which weak
+            evidence does not prevent.
+        repository: The user's repository of all these tasks, if the caller has it open.
+
+    Raises:
+        AcceptanceNeededError: The user has not accepted a finding.
+        HumanNeededError: A derived commit has a finding that its task does not have.
+    """
+    findings = list_findings(peer, tasks, repository)
+    if unaccepted := [
+        finding
+        for finding in findings
+        if not finding.is_accepted
+        if finding.path or not (is_side_branch or finding.reason == "no_change")
+    ]:
+        raise AcceptanceNeededError(unaccepted)
+    # A replay follows the user's renames, and meets files that the task has never seen.
+    inspector = _Inspector(peer, derived[0].task, repository) if derived else None
+    for task, parent, commit in derived:
+        assert inspector is not None
+        accepted = {finding.path for finding in findings if finding.task == task.id}
+        if paths := inspector.classify_files([(parent, commit)]).keys() - accepted:
+            raise HumanNeededError(
+                f"on top of other changes, task {task.id[:8]} needs your acceptance of "
+                f"{format_paths(paths)}",
+                f"merge any other tasks, run `peer task rebase {task.id[:8]}` and review it again",
+            )
+
+
+def list_findings(
+    peer: LocalPeer, tasks: Sequence[Task], repository: UserRepository | None = None
+) -> list[Finding]:
+    """Inspect the commits that some rows name, and return all findings, accepted or not.
+
+    Raises:
+        SomaError: A commit has not arrived or cannot be read.
+    """
+    findings = []
+    for task in tasks:
+        files: list[Finding] = []
+        content = ""
+        if list_shown_commits(task) or task.result_metadata.files:
+            unpack_received(peer, task)
+        if list_shown_commits(task):
+            files, content = _Inspector(peer, task, repository).inspect_task()
+        current = [*_inspect_evidence(task, content), *files, *_inspect_result_files(peer, task)]
+        findings += acceptance.record_findings(peer, task, current)
+    return findings
+
+
+def list_gated_files(peer: LocalPeer, step: TaskCommit) -> list[Finding]:
+    """Return the findings of a commit that no task names, such as one from before a rebase."""
+    ranges = [(step.parent, step.commit)]
+    return _Inspector(peer, step.task).inspect_files(ranges, ranges)
+
+
+def accept_results(
+    peer: LocalPeer,
+    tasks: Sequence[Task],
+    paths: Collection[str] = (),
+    shown: Collection[str] | None = None,
+) -> list[Finding]:
+    """Accept the evidence of some tasks and the named files, and end any wait for a review.
+
+    Args:
+        peer: The local peer.
+        tasks: The tasks.
+        paths: Paths of findings, as they are or as `encode_path` returns them.
+        shown: The digests of the findings that the caller has shown. By default, those of the
+            user's latest diff or refused merge, if there was one.
+
+    Returns:
+        All findings of the tasks, including those that are still not accepted.
+
+    Raises:
+        HumanNeededError: The caller is an agent, or a result has changed since it was shown.
+        UsageError: A path has no finding, or a task has nothing to accept.
+    """
+    require_user(peer.caller, "accept a result")
+    tasks = [recall_landing(task) for task in tasks]
+    findings = list_findings(peer, tasks)
+    names = {spell(item.path): item.path for spell in (str, encode_path) for item in findings}
+    if unknown := set(paths) - names.keys():
+        raise UsageError(
+            f"no acceptance is needed for {format_paths(unknown)}",
+            f"name each file as `peer task diff {tasks[0].id[:8]} --stat` does",
+        )
+    selected = {"", *(names[path] for path in paths)}
+    with peer.home.transaction():
+        for task in tasks:
+            chosen = [item for item in findings if item.task == task.id and item.path in selected]
+            _accept_result(peer, task, chosen, shown)
+    # The caller reports the remaining findings, but that does not replace an earlier view.
+    unseen = {task.id for task in tasks if acceptance.load_shown_digests(peer, task) is None}
+    acceptance.record_shown(peer, unseen & {item.task for item in findings if item.path}, findings)
+    sync_tasks(peer, [task for task in tasks if not task.is_finished])
+    return [replace(item, is_accepted=True) if item.path in selected else item for item in findings]
+
+
+def _accept_result(
+    peer: LocalPeer, task: Task, findings: Sequence[Finding], shown: Collection[str] | None
+) -> None:
+    digests = {finding.digest for finding in findings if not finding.is_accepted}
+    if shown is None:
+        shown = acceptance.load_shown_digests(peer, task)
+    is_replaced = list_shown_commits(peer.home.tasks.get(task.id)) != list_shown_commits(task)
+    if is_replaced or (shown is not None and not digests.issubset(shown)):
+        raise HumanNeededError(
+            f"task {task.id[:8]} has changed since you saw it, so nothing was accepted",
+            f"review it with `peer task diff {task.id[:8]}`",
+        )
+    is_undecided = task.state in ("review", "reviewing") or task.is_stopped_short
+    is_undecided = is_undecided and task.is_own and task.pending_action != "accept"
+    has_result = task.is_own and task.state == "done" and derive_evidence(task) is not None
+    if is_undecided or not (has_result or any(finding.path for finding in findings)):
+        stage_command(peer, task, "accept")  # This raises the error for any other state.
+    if task.is_stopped_short and not task.result_metadata.changed:
+        digests.add(acceptance.digest_empty_result(task, "no_change"))
+    acceptance.record_acceptance(peer, task, digests)
+
+
+def _inspect_evidence(task: Task, content: str) -> Iterator[Finding]:
+    evidence = derive_evidence(task)
+    if task.origin.is_from_stranger and content and evidence != "no_change":
+        causes = [describe_evidence(evidence)] if evidence else []
+        yield Finding(
+            task.id,
+            "",
+            "stranger" if evidence is None or evidence == "checked" else evidence,
+            "; ".join([*causes, acceptance.STRANGER_DESCRIPTION]),
+            compute_digest(task.id, content, evidence),
+        )
+    elif evidence is not None and evidence != "checked":
+        digest = acceptance.digest_empty_result(task, evidence)
+        if content and evidence != "no_change":
+            digest = compute_digest(task.id, content, evidence)
+        yield Finding(task.id, "", evidence, describe_evidence(evidence), digest)
+
+
+def _inspect_result_files(peer: LocalPeer, task: Task) -> Iterator[Finding]:
+    """Yield the attached files that would run in the directory to which a fetch copies them."""
+    for name in map(os.path.basename, task.result_metadata.files):
+        if reason := classify_attachment(name):
+            path = os.path.join(get_task_dir(peer, task.id), RESULT_DIR, name)
+            content = ""
+            with suppress(FileNotFoundError), open(path, "rb") as file:
+                content = file_digest(file, "sha256").hexdigest()
+            description = f"is attached to the result, and {_DESCRIPTIONS[reason]}"
+            yield Finding(task.id, name, reason, description, compute_digest(name, content))
+
+
+class _Inspector:
+    """Finds the files that need acceptance in commits of one task's repository."""
+
+    def __init__(
+        self, peer: LocalPeer, task: Task, repository: UserRepository | None = None
+    ) -> None:
+        queue = peer.home.merge_queues.get(task.code.queue)
+        self._peer = peer
+        self._task = task
+        self._mirror = open_mirror(peer, queue)
+        self._patches: dict[Range, list[FilePatch]] = {}
+        self._is_detected = bool(queue.state.config.detected)
+        request = peer.home.pull_requests.find_by_task(task.id)
+        is_followed = request is not None and request.state in ("pending", "open")
+        self._is_pushed_automatically = bool(
+            is_followed or task.options.pull_request or task.origin.forge
+        )
+        self._triggers = Triggers()
+        try:
+            repository = repository or locate_repository(peer, queue)
+        except UsageError:  # Without the repository, no hook of the user can be affected.
+            return
+        self._triggers.add_checkout(repository)
+
+    def inspect_task(self) -> tuple[list[Finding], str]:
+        """Return the findings in the task's files, and a digest of its whole change."""
+        task = self._task
+        commits = [recall_commit(self._mirror, task, name) for name in list_shown_commits(task)]
+        steps = [(step.parent, step.commit) for step in commits]
+        combined = list_ranges(self._peer, self._mirror, commits)
+        changes = [_digest_change(file) for span in combined for file in self._read_patches(span)]
+        return self.inspect_files(steps, combined), compute_digest(sorted(changes))
+
+    def inspect_files(self, steps: Sequence[Range], combined: Sequence[Range]) -> list[Finding]:
+        """Return the findings in some commits, and in the ranges that a diff shows for them."""
+        net_digests = self._digest_files(combined)
+        step_digests = self._digest_files(steps)
+        findings = []
+        for path, reasons in sorted(self.classify_files([*steps, *combined]).items()):
+            description = "; ".join(_DESCRIPTIONS[reason] for reason in reasons)
+            digest = compute_digest(path, net_digests.get(path))
+            if (history := step_digests.get(path, [])) != net_digests.get(path):
+                digest += f".{compute_digest(history)}"
+                description += f"; changed in {format_count(len(history) or len(steps), 'commit')}"
+            findings.append(Finding(self._task.id, path, reasons[0], description, digest))
+        return findings
+
+    def classify_files(self, ranges: Sequence[Range]) -> dict[str, list[FileReason]]:
+        """Return the reasons for which files in some ranges need acceptance, by path."""
+        git = self._mirror.git
+        reasons: dict[str, list[FileReason]] = {}
+        for span in dict.fromkeys(ranges):
+            files = self._read_patches(span)
+            new_paths = [file.path for file in files if file.status in "AR"]
+            colliding = list_colliding_paths(new_paths, self._triggers.add_tree(git, span[1]))
+            check_paths = list_check_changing_paths(git, *span) if self._is_detected else []
+            for file in files:
+                candidates: list[FileReason | None] = [
+                    self._triggers.classify(file),
+                    "install" if self._triggers.changes_install_steps(git, file) else None,
+                    "configuration" if {file.path, file.old_path} & {*check_paths} else None,
+                    classify_content(file),
+                    "secret" if self._publishes_secret(file) else None,
+                    "name_collision" if file.path in colliding else None,
+                ]
+                for reason in candidates:
+                    if reason:
+                        reasons.setdefault(escape_bytes(file.path), []).append(reason)
+        return {path: list(dict.fromkeys(values)) for path, values in reasons.items()}
+
+    def _publishes_secret(self, file: FilePatch) -> bool:
+        if not self._is_pushed_automatically:
+            return False
+        added = [line[1:] for line in file.patch.split("\n") if line.startswith("+")]
+        return find_message_secret(self._peer, "\n".join([file.path, *added])) is not None
+
+    def _read_patches(self, span: Range) -> list[FilePatch]:
+        if span not in self._patches:
+            self._patches[span] = read_patches(self._mirror.git, *span)
+        return self._patches[span]
+
+    def _digest_files(self, ranges: Sequence[Range]) -> dict[str, list[str]]:
+        """Hash whole versions, because the same lines can mean something else in another place."""
+        digests: dict[str, list[str]] = {}
+        for span in ranges:
+            for file in self._read_patches(span):
+                digest = compute_digest(file.old_path, file.new_mode, file.old_blob, file.new_blob)
+                digests.setdefault(escape_bytes(file.path), []).append(digest)
+        return digests
+
+
+def _digest_change(file: FilePatch) -> str:
+    """Hash a file's changed lines and their direct neighbours, which a clean rebase preserves."""
+    lines = [line for line in file.patch.split("\n") if not line.startswith("@")]
+    changed = {index for index, line in enumerate(lines) if line.startswith(("+", "-"))}
+    kept = [line for index, line in enumerate(lines) if changed & {index - 1, index, index + 1}]
+    # A rename or a new mode also puts the lines to a new use that the patch does not have.
+    is_edit = kept and file.status == "M" and file.old_mode == file.new_mode
+    return compute_digest(
+        file.old_path, file.path, file.new_mode, kept if is_edit else file.new_blob
+    )

@@ -1,0 +1,663 @@
+"""Merge finished tasks into the user's branch.
+
+`merge_tasks` takes each branch through three steps, of which only the last changes anything:
+
+1. Replay each task's commits onto the user's branch in the mirror, where no hook, filter or merge
+   driver exists, compare the result with what the user has reviewed, and run the checks on it.
+2. Create the same trees as commits of the user, with new messages.
+3. Fast-forward the branch, then tell the coordinators.
+
+The fast-forward is the point of no return. The merge state follows git, so an interrupted merge is
+completed by `refresh_queues`, like a merge by hand.
+
+Tasks that continue uncommitted changes are replayed onto the working tree instead, and only its
+files change. Repeating such a merge after an interruption changes them no further.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from contextlib import AbstractContextManager, suppress
+from functools import cache
+from typing import NamedTuple
+
+from peer.extensions.code.merging.commit_message import (
+    DEFAULT_MESSAGE_OPTIONS,
+    MessageOptions,
+    create_user_commits,
+    is_reworded,
+)
+from peer.extensions.code.merging.errors import (
+    MergeError,
+    QueueFailure,
+    StrandedError,
+    build_review_error,
+    collect_failure,
+)
+from peer.extensions.code.merging.gate import require_acceptance
+from peer.extensions.code.merging.recheck import Replay, check_replay
+from peer.extensions.code.merging.refresh import record_merge, refresh_queues, stage_merged
+from peer.extensions.code.merging.unmerged import (
+    BranchGroup,
+    Log,
+    ReplayConflictError,
+    TaskCommit,
+    UserBranch,
+    group_by_branch,
+    list_tasks_elsewhere,
+    list_unmerged_tasks,
+    open_staging,
+    read_commit,
+    select_queues,
+    split_by_target,
+)
+from peer.extensions.engines.git.command import GitError
+from peer.extensions.tasks.dispatch.assign import sync_tasks
+from peer.extensions.tasks.git.path_text import format_paths
+from peer.extensions.tasks.git.read_only import ChangeRefusedError, check_read_only_paths
+from peer.extensions.tasks.git.working_tree import update_working_tree
+from peer.extensions.tasks.lifecycle.baselines import list_merge_predecessors
+from peer.extensions.tasks.lifecycle.evidence import list_changed_tests
+from peer.extensions.tasks.lifecycle.merge_records import (
+    get_target,
+    is_for_pull_request,
+    is_reverted,
+    is_stranded,
+    list_user_queues,
+    recall_landing,
+)
+from peer.extensions.tasks.lifecycle.states import is_ready
+from peer.extensions.tasks.policy.user_review import (
+    ReviewedCommits,
+    find_missing_review,
+    load_reviewed_commits,
+)
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base import lock
+from peer.kernel.base.caller import require_user
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import JsonModel
+from peer.kernel.platform.shell import quote_argument
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import record
+
+_MERGE_LOCK = "merge.lock"  # Held during the checks, which can take minutes.
+
+
+@record
+class Publication(JsonModel):
+    """A branch that holds tasks on a remote, and its pull request.
+
+    Attributes:
+        tasks: The IDs of its tasks.
+        url: The pull request's web page, or None if the user has to open it.
+        remote: The remote that has the branch.
+        branch: The branch's name.
+        base: The base branch, as `REMOTE/NAME`.
+        is_new: Whether the pull request has just been opened.
+        is_changed: Whether commits have just been pushed.
+        omitted_commits: The number of the user's own commits that the base and a new branch lack.
+    """
+
+    tasks: tuple[str, ...]
+    url: str | None
+    remote: str
+    branch: str
+    base: str
+    is_new: bool
+    is_changed: bool
+    omitted_commits: int
+
+
+@record
+class MergeOutcome(JsonModel):
+    """The result of merging tasks.
+
+    Attributes:
+        merged: The IDs of the tasks that were merged, in that order, without any published ones.
+        commit: The last new commit, or None if there is none.
+        branches: The user's branches that were moved, each as `NAME in DIRECTORY`.
+        pull_requests: The pull requests that got the tasks instead.
+        skipped: The IDs of the done tasks that were left out, because they depend on a task that
+            is being worked on again or was reverted.
+        checked_by: The other coordinators whose reports of passed checks were not verified here.
+        working_trees: The directories whose files were changed without a commit.
+        is_failing: Whether a check fails in one of them, as it did without the tasks.
+        failures: The tasks that could not be merged, by branch.
+        changed_tests: The existing tests and other files of the check that the tasks changed.
+    """
+
+    merged: tuple[str, ...]
+    commit: str | None
+    branches: tuple[str, ...]
+    pull_requests: tuple[Publication, ...]
+    skipped: tuple[str, ...]
+    checked_by: tuple[str, ...]
+    working_trees: tuple[str, ...] = ()
+    is_failing: bool = False
+    failures: tuple[QueueFailure, ...] = ()
+    changed_tests: tuple[str, ...] = ()
+
+    @property
+    def delivered(self) -> tuple[str, ...]:
+        """The IDs of the tasks that were merged or published."""
+        return (*self.merged, *(id for request in self.pull_requests for id in request.tasks))
+
+    def describe_targets(self) -> str:
+        """Name the branches and the working trees that were changed."""
+        trees = [f"your uncommitted changes in {path}" for path in self.working_trees]
+        warning = "; the check fails there, as it did before" if self.is_failing else ""
+        return " and ".join([*self.branches, *trees]) + warning
+
+
+class _Batch(NamedTuple):
+    """The tasks for one branch and its working tree, which are merged together or not at all."""
+
+    groups: list[BranchGroup]
+    tasks: list[Task]
+    target: str
+
+
+class Delivery(NamedTuple):
+    """The replays of a merged batch, with the new heads and any pull request."""
+
+    replays: list[Replay]
+    heads: list[str]
+    publication: Publication | None = None
+
+
+def lock_merges(peer: LocalPeer, log: Log) -> AbstractContextManager[object]:
+    """Wait until no other process merges or publishes tasks, and keep them out."""
+    assert peer.folder is not None
+    return lock.wait_for_lock(peer.folder, _MERGE_LOCK, lambda: log("waiting for another merge"))
+
+
+def merge_tasks(
+    peer: LocalPeer,
+    ids: Sequence[str],
+    *,
+    into: str = "",
+    recheck: bool = True,
+    reviewed: ReviewedCommits | None = None,
+    messages: MessageOptions = DEFAULT_MESSAGE_OPTIONS,
+    log: Log = lambda line: None,
+) -> MergeOutcome:
+    """Replay done tasks onto the branches from which they were submitted.
+
+    A branch gets all its tasks or none, and its failure stops no other branch. The outcome lists
+    the failures, except that a single one is raised if no task was merged.
+
+    Args:
+        peer: The local peer.
+        ids: Task IDs or prefixes, or none for the default of `select_tasks`.
+        into: The branch to merge into instead.
+        recheck: Whether to repeat the checks of other coordinators, if this machine can run them.
+        reviewed: The commits that the caller has shown of every task to merge. By default, the
+            records of `user_review` apply.
+        messages: The user's choices for the commit messages.
+        log: Receives progress messages.
+
+    Raises:
+        MergeError: A task conflicts, fails a check, would overwrite a file or needs a review.
+        UsageError: A task is not ready, or its repository is unusable.
+        HumanNeededError: The caller is an agent, or the checks cannot run on this machine.
+    """
+    require_user(peer.caller, "merge tasks")
+    with lock_merges(peer, log):
+        refresh_queues(peer)
+        tasks, skipped = select_tasks(peer, ids, into)
+        landed = [task for task in tasks if task.code.landed]
+        for task in () if into else landed:
+            if peer.home.merge_queues.get(task.code.queue).state.pull_request:
+                raise UsageError(
+                    f"task {task.id[:8]} belongs to a pull request, not to a branch of yours",
+                    "add `--pr` to publish it, or `--into BRANCH` to merge it here",
+                )
+        if reviewed is not None and reviewed.keys() != {task.id for task in landed}:
+            raise build_review_error("the tasks have changed since you reviewed them")
+        failures: list[QueueFailure] = []
+        batches = _list_batches(group_by_branch(peer, landed, into, failures))
+        if reviewed is None:
+            batches = _select_reviewed(peer, batches, failures, is_all=not ids)
+            reviewed = load_reviewed_commits(peer)
+        deliveries = []
+        for groups, members, target in batches:
+            with collect_failure(failures, members, target):
+                for group in groups:
+                    _check_snapshots(group)
+                replays = [
+                    replay_tasks(peer, group, reviewed, log, recheck=recheck) for group in groups
+                ]
+                replays = [replay for replay in replays if replay.commits]
+                heads = _deliver_replays(peer, replays, messages, log)
+                deliveries.append(Delivery(replays, heads))
+                _record_batch(peer, groups, heads)
+        _record_unchanged(peer, tasks)
+        refresh_queues(peer)
+    outcome = build_outcome(peer, deliveries, skipped, failures)
+    if len(failures) == 1 and not outcome.merged:
+        raise failures[0].error
+    return outcome
+
+
+def list_mergeable_tasks(peer: LocalPeer, ids: Sequence[str], into: str = "") -> list[Task]:
+    """Return the selected tasks with commits whose merge would get as far as their acceptance."""
+    landed = [task for task in select_tasks(peer, ids, into)[0] if task.code.landed]
+    failures: list[QueueFailure] = []
+    batches = _list_batches(group_by_branch(peer, landed, into, failures))
+    for groups, members, target in _select_reviewed(peer, batches, failures, is_all=not ids):
+        with collect_failure(failures, members, target):
+            for group in groups:
+                _prepare_commits(peer, group, load_reviewed_commits(peer))
+    return [task for task in landed if not any(task.id in failure.tasks for failure in failures)]
+
+
+def _list_batches(groups: Sequence[BranchGroup]) -> list[_Batch]:
+    """Combine the group of each branch with that of its uncommitted changes."""
+    batches: dict[tuple[str, str], _Batch] = {}
+    for group in groups:
+        branch = group[0][0]
+        empty = _Batch([], [], f"{branch.name} in {branch.repository.path}")
+        batch = batches.setdefault((branch.queue.state.repository, branch.name), empty)
+        batch.groups.append(group)
+        batch.tasks.extend(task for _, tasks in group for task in tasks)
+    return list(batches.values())
+
+
+def _select_reviewed(
+    peer: LocalPeer, batches: Sequence[_Batch], failures: list[QueueFailure], *, is_all: bool
+) -> list[_Batch]:
+    """Return the batches that need no further diff, and add the others to `failures`."""
+    # A task that has left the reviewed diff matters only if it may belong to the same branch.
+    placed_ids = {task.id for batch in batches for task in batch.tasks}
+    for failure in failures:
+        if isinstance(failure.error, StrandedError):
+            placed_ids.update(failure.tasks)
+    selected = []
+    for batch in batches:
+        repository = batch.groups[0][0][0].queue.state.repository
+        elsewhere = placed_ids | {
+            task.id
+            for queue in list_user_queues(peer)
+            if queue.state.repository != repository
+            for task in list_unmerged_tasks(peer, queue)
+        }
+        with collect_failure(failures, batch.tasks, batch.target):
+            if problem := find_missing_review(
+                peer, batch.tasks, is_all=is_all, elsewhere=elsewhere
+            ):
+                raise build_review_error(problem)
+            selected.append(batch)
+    return selected
+
+
+def _record_batch(peer: LocalPeer, groups: Sequence[BranchGroup], heads: Sequence[str]) -> None:
+    for branch, tasks in (entry for group in groups for entry in group):
+        with suppress(OSError, SomaError):  # The merge is in effect; the next refresh records it.
+            record_merge(peer, branch, tasks, heads[-1] if heads else branch.head)
+
+
+def _record_unchanged(peer: LocalPeer, tasks: Sequence[Task]) -> None:
+    """Let the coordinators delete the working directories of the tasks that have no commits."""
+    for members in split_by_target(peer, [task for task in tasks if not task.code.landed]):
+        with suppress(SomaError):
+            stage_merged(peer, peer.home.merge_queues.get(members[0].code.queue), members)
+            sync_tasks(peer, members)
+
+
+def build_outcome(
+    peer: LocalPeer,
+    deliveries: Sequence[Delivery],
+    skipped: Sequence[Task],
+    failures: Sequence[QueueFailure],
+) -> MergeOutcome:
+    """Summarize the deliveries of one command, and the tasks that it has left out."""
+    replays = [replay for delivery in deliveries for replay in delivery.replays]
+    heads = [head for delivery in deliveries for head in delivery.heads]
+    targets = [replay.branch for replay in replays]
+    moved = [branch for branch in targets if not (branch.is_remote or branch.is_uncommitted)]
+    coordinators = {address for replay in replays for address in replay.checked_by}
+    tasks = {step.task.id: step.task for replay in replays for step in replay.commits}
+    tests = {path for task in tasks.values() for path in list_changed_tests(task)}
+    publications = tuple(filter(None, (delivery.publication for delivery in deliveries)))
+    published = {task_id for publication in publications for task_id in publication.tasks}
+    return MergeOutcome(
+        merged=tuple(task_id for task_id in tasks if task_id not in published),
+        commit=heads[-1] if heads else None,
+        branches=tuple(f"{branch.name} in {branch.repository.path}" for branch in moved),
+        pull_requests=publications,
+        skipped=tuple(task.id for task in skipped),
+        checked_by=tuple(sorted(map(peer.short_name, coordinators))),
+        working_trees=tuple(branch.repository.path for branch in targets if branch.is_uncommitted),
+        is_failing=any(replay.is_failing for replay in replays),
+        failures=tuple(failures),
+        changed_tests=tuple(sorted(tests)),
+    )
+
+
+def _check_snapshots(group: BranchGroup) -> None:
+    """Raise MergeError if tasks would be merged without the changes from which they started."""
+    for branch, tasks in group:
+        short_id = tasks[0].id[:8]
+        if branch.has_lost_snapshot():
+            raise MergeError(
+                f"task {short_id} builds on uncommitted changes that {branch.name} no longer has, "
+                f"so the branch is unchanged; restore them, or run `peer task rebase {short_id}`"
+            )
+
+
+def _deliver_replays(
+    peer: LocalPeer, replays: Sequence[Replay], messages: MessageOptions, log: Log
+) -> list[str]:
+    """Change the user's branches and files, and return the new heads."""
+    committed = [replay for replay in replays if not replay.branch.is_uncommitted]
+    uncommitted = [replay for replay in replays if replay.branch.is_uncommitted]
+    heads = [
+        create_user_commits(peer, replay.branch, replay.commits, messages, log)
+        for replay in committed
+    ]
+    for replay in uncommitted:
+        _check_working_tree(replay, committed)
+    for replay, head in zip(committed, heads, strict=True):
+        _fast_forward(replay.branch, head)
+    for branch, commits, *_ in uncommitted:
+        update_working_tree(branch.repository, branch.mirror, branch.base, commits[-1].commit)
+    return heads
+
+
+def _check_working_tree(replay: Replay, committed: Sequence[Replay]) -> None:
+    """Raise MergeError unless files can be updated after the `committed` tasks were merged."""
+    branch = replay.branch
+    task, _, last = replay.commits[-1]
+    changed = set(branch.mirror.list_changed_files(branch.base, last))
+    for other in committed:
+        paths = other.branch.mirror.list_changed_files(other.branch.base, other.commits[-1].commit)
+        if other.branch.worktree == branch.worktree and (shared := changed.intersection(paths)):
+            ids = " ".join(dict.fromkeys(step.task.id[:8] for step in other.commits))
+            raise MergeError(
+                f"task {task.id[:8]} stays uncommitted, but others change {format_paths(shared)} "
+                f"too, so the branch is unchanged; run `peer task merge {ids}` first"
+            )
+    _require_unmoved(branch)
+    _check_overwrites(branch, last)  # An ignored file may have appeared during the checks.
+    try:
+        update_working_tree(branch.repository, branch.mirror, branch.base, last, dry_run=True)
+    except SomaError as error:
+        raise MergeError(
+            f"your files cannot be updated ({error}), so the branch is unchanged; check them, then "
+            "run `peer task merge` again"
+        ) from error
+
+
+def select_tasks(
+    peer: LocalPeer,
+    ids: Sequence[str],
+    into: str = "",
+    among: Sequence[Task] | None = None,
+    *,
+    everywhere: bool = False,
+) -> tuple[list[Task], list[Task]]:
+    """Return the tasks to merge, and the done tasks that have to wait for a predecessor.
+
+    A reverted task is selected only if `ids` names it. So is a merged one, for the branch `into`.
+    Without `ids`, the candidates are `among`, or else the tasks that are not for a pull request.
+    Those from `list_tasks_elsewhere` count only with `everywhere`. A handoff is never selected.
+
+    Raises:
+        UsageError: A task that `ids` names, or one of its predecessors, cannot be merged yet.
+    """
+    requested = [recall_landing(peer.home.tasks.get(prefix)) for prefix in ids]
+    for task in requested:
+        if task.is_foreign or task.code.queue is None:
+            raise UsageError(
+                f"task {task.id[:8]} did not work in a repository of yours; see its result with "
+                f"`peer task show {task.id[:8]}`"
+            )
+    queues = select_queues(peer, requested, into)
+    if among is None:
+        among = [
+            task
+            for queue in queues
+            for task in map(recall_landing, list_unmerged_tasks(peer, queue))
+            if is_ready(task) and not is_for_pull_request(peer, task)
+        ]
+    if not (ids or everywhere):
+        excluded = {task.id for task in list_tasks_elsewhere(peer)}
+        among = [task for task in among if task.id not in excluded]
+    selected: dict[str, Task] = {}
+    skipped = []
+    for task in requested or among:
+        required = list_unmerged_predecessors(peer, task)
+        handoffs = [other.id[:8] for other in (task, *required) if other.origin.is_handoff]
+        if handoffs and ids:
+            raise UsageError(
+                f"task {handoffs[0]} is a handoff, whose work returns as uncommitted changes",
+                f"run `peer handoff back {handoffs[0]}`",
+            )
+        if handoffs:
+            if not task.origin.is_handoff:
+                skipped.append(task)
+            continue
+        blocker = next((other for other in required if not is_ready(other)), None)
+        reverted = [
+            other.id[:8]
+            for other in required
+            if other not in requested and is_reverted(peer, other)
+        ]
+        if blocker is None and not reverted:
+            selected |= {other.id: other for other in (*required, *([task] if into else ()))}
+        elif ids and blocker is None:
+            option = f" --into {quote_argument(into)}" if into else ""
+            raise UsageError(
+                f"task {task.id[:8]} depends on {reverted[0]}, which was reverted",
+                f"to merge both, run `peer task merge {' '.join(reverted)} {task.id[:8]}{option}`",
+            )
+        elif ids and blocker:
+            subject = "it" if blocker.id == task.id else task.id[:8]
+            raise UsageError(
+                f"task {blocker.id[:8]} is not done, so {subject} cannot be merged; see "
+                f"`peer task show {blocker.id[:8]}`"
+            )
+        else:
+            skipped.append(task)
+    return sorted(selected.values(), key=lambda task: task.row_id), skipped
+
+
+def list_unaffected_tasks(
+    peer: LocalPeer, ids: Sequence[str], held: Collection[str], into: str = ""
+) -> list[Task]:
+    """Return the tasks with commits that `ids` selects and that need none of the `held` tasks."""
+    return [
+        task
+        for task in select_tasks(peer, ids, into)[0]
+        if task.code.landed and (into or not is_stranded(peer, task))
+        if not any(other.id in held for other in list_unmerged_predecessors(peer, task))
+    ]
+
+
+def list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
+    """Return those among a task and all that it depends on that its branch may lack."""
+    visited = {task.id: task}
+    pending = [task]
+    while pending:
+        for dependency in list_merge_predecessors(peer, pending.pop()):
+            if dependency.id not in visited:
+                visited[dependency.id] = recall_landing(dependency)
+                pending.append(dependency)
+    is_needed = not task.is_merged or is_reverted(peer, task)
+    return [
+        other
+        for other in visited.values()
+        if is_needed and other.code.queue
+        if not other.is_merged
+        or is_reverted(peer, other)
+        or (
+            other.code.queue == task.code.queue
+            and get_target(peer, other) != get_target(peer, task)
+        )
+    ]
+
+
+def replay_tasks(
+    peer: LocalPeer, group: BranchGroup, reviewed: ReviewedCommits, log: Log, *, recheck: bool
+) -> Replay:
+    """Apply the missing commits of some tasks to the user's commit, and check the result."""
+    branch = group[0][0]
+    originals, commits = _prepare_commits(peer, group, reviewed)
+    if not commits:
+        return Replay(branch, commits)
+    tasks = list(dict.fromkeys(step.task for step in commits))
+    is_derived = len(tasks) > 1 or commits != originals
+    require_acceptance(peer, tasks, commits if is_derived else (), repository=branch.repository)
+    replay = check_replay(peer, branch, commits, originals, log, recheck=recheck)
+    require_acceptance(peer, replay.downgraded)
+    return replay
+
+
+def _prepare_commits(
+    peer: LocalPeer, group: BranchGroup, reviewed: ReviewedCommits
+) -> tuple[list[TaskCommit], list[TaskCommit]]:
+    """Return the missing commits and their replays, or raise MergeError if they are refused."""
+    branch = group[0][0]
+    originals = [step for view, tasks in group for step in view.list_missing_commits(tasks)]
+    try:
+        commits = branch.replay_commits(originals)
+    except ReplayConflictError as error:
+        conflict = MergeError(_describe_conflict(branch, error.task, error.paths, len(group)))
+        conflict.can_rebase = not (error.task.options.uncommitted or error.task.is_merged)
+        raise conflict from error
+    _check_undone_changes(peer, branch, originals, commits)
+    if not commits:
+        return originals, commits
+    if not branch.is_uncommitted:
+        branch.repository.require_identity()  # The checks can take minutes.
+    _check_reviewed(branch, commits[-1].commit, originals, reviewed)
+    check_paths(peer, branch, commits)
+    return originals, commits
+
+
+def _check_undone_changes(
+    peer: LocalPeer,
+    branch: UserBranch,
+    originals: Sequence[TaskCommit],
+    commits: Sequence[TaskCommit],
+) -> None:
+    """Raise MergeError if a task takes back an earlier task's change of a file, but goes first.
+
+    That part of the task would change nothing now, and would be lost when the other is merged.
+    """
+    list_paths = cache(branch.mirror.list_changed_files)
+    selected_ids = {step.task.id for step in originals}
+    replays = {branch.originals[step.commit]: (step.parent, step.commit) for step in commits}
+    for task, parent, commit in originals:
+        code = task.code
+        revision = code.first_revision if commit == code.landed[0] else code.last_revision
+        unmerged = list_unmerged_tasks(peer, peer.home.merge_queues.get(code.queue))
+        for other in map(recall_landing, unmerged):
+            is_earlier = other.code.landed and other.code.first_revision < revision
+            if other.id in selected_ids or not is_earlier or get_target(peer, other) != branch.name:
+                continue
+            applied = list_paths(*replays[commit]) if commit in replays else ()
+            void = set(list_paths(parent, commit)).difference(applied)
+            for name in other.code.landed if void else ():
+                if paths := void.intersection(list_paths(f"{name}^", name)):
+                    raise MergeError(
+                        f"task {task.id[:8]} undoes the change of {other.id[:8]} in "
+                        f"{format_paths(paths)}, so the branch is unchanged",
+                        f"run `peer task merge {other.id[:8]} {task.id[:8]}`, or cancel the first",
+                    )
+
+
+def _check_reviewed(
+    branch: UserBranch, tip: str, originals: Sequence[TaskCommit], reviewed: ReviewedCommits
+) -> None:
+    """Raise MergeError unless the reviewed commits would give the same files and messages."""
+    tasks = list(dict.fromkeys(step.task for step in originals))
+    changed = [
+        task for task in tasks if tuple(reviewed.get(task.id, task.code.landed)) != task.code.landed
+    ]
+    if not changed:
+        return
+    with suppress(SomaError):  # A conflict or a missing commit counts as a difference.
+        expected: list[TaskCommit] = []
+        for step in originals:
+            task = step.task
+            if task not in changed:
+                expected.append(step)
+            elif all(earlier.task != task for earlier in expected):
+                expected += [read_commit(branch.mirror, task, name) for name in reviewed[task.id]]
+        replayed = branch.replay_commits(expected)
+        is_same = replayed and not branch.mirror.list_changed_files(replayed[-1].commit, tip)
+        if is_same and not any(is_reworded(branch, task, reviewed[task.id]) for task in changed):
+            return
+    names = " or ".join(task.id[:8] for task in changed)
+    problem = f"task {names} has changed since you reviewed it"
+    raise build_review_error(problem, changed if branch.is_remote else ())
+
+
+def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], queues: int) -> str:
+    short_id = task.id[:8]
+    target = "your later changes" if task.options.uncommitted else branch.label
+    rebase = branch.format_rebase_command(task)
+    remedy = f"to have its agent resolve that, run `{rebase}`"
+    if task.is_merged:  # No rebuild includes it.
+        remedy = f"run `peer task fetch {short_id}`, and cherry-pick from that branch"
+    elif branch.is_remote and not branch.queue.state.pull_request:
+        remedy = (
+            f"push any commits that it builds on, or pull and run `peer task rebase {short_id}`"
+        )
+    elif queues > 1:  # A rebase does not show an agent the commits of another coordinator.
+        target += " or other tasks"
+        remedy = f"merge the others with `peer task merge ID...`, then run `{rebase}`"
+    problem = f"task {short_id} conflicts with {target} in {format_paths(paths)}"
+    return f"{problem}, so the branch is unchanged; {remedy}"
+
+
+def _check_overwrites(branch: UserBranch, tip: str) -> None:
+    changed = branch.mirror.list_changed_files(branch.base, tip)
+    endangered = branch.repository.list_endangered_paths(
+        changed, is_checked_out=branch.worktree is not None and not branch.is_uncommitted
+    )
+    if endangered:
+        raise MergeError(
+            f"the merge would overwrite uncommitted or ignored files: {format_paths(endangered)}; "
+            "commit or move them first"
+        )
+
+
+def check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskCommit]) -> None:
+    """Raise MergeError if the commits would overwrite the user's files or bypass a git filter."""
+    if not branch.is_remote:
+        _check_overwrites(branch, commits[-1].commit)
+    with open_staging(branch.repository, branch.mirror) as staging:
+        for task, parent, commit in commits:
+            try:
+                check_read_only_paths(staging, parent, commit, [branch.head], branch.repository)
+            except ChangeRefusedError as error:
+                short_id = task.id[:8]
+                raise MergeError(
+                    f"task {short_id} cannot be merged ({error}); send it back with `peer task "
+                    f"reject {short_id} REASON`"
+                ) from error
+
+
+def _require_unmoved(branch: UserBranch) -> None:
+    if branch.read_position() != (branch.head, branch.worktree):
+        raise MergeError(f"{branch.name} changed during the merge; run `peer task merge` again")
+
+
+def _fast_forward(branch: UserBranch, commit: str) -> None:
+    _require_unmoved(branch)
+    repository = branch.repository
+    if branch.worktree is None:
+        # Unlike `update-ref`, a fetch refuses a branch that is being rebased or bisected.
+        try:
+            repository.git.fetch(repository.git_directory, f"{commit}:refs/heads/{branch.name}")
+        except GitError as error:
+            raise MergeError(
+                f"{branch.name} cannot be moved ({error})",
+                "finish any rebase; run `git worktree repair` in a worktree that you have moved, "
+                "or `git worktree prune` after deleting one",
+            ) from error
+    else:
+        repository.fast_forward(commit)

@@ -1,0 +1,320 @@
+"""Make the merge state of the user's tasks follow git (MORN-2, MORN-30, MORN-31).
+
+`refresh_queues` compares each task with its branch, stores the result for the views, and tells the
+coordinator if the branch has gained or lost the task. A reverted task stays merged for the
+coordinator, so that no rebuild applies it again. A queue is skipped while its tasks and the refs
+of its repository are unchanged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, suppress
+from functools import cache
+
+from peer.extensions.code.merging.errors import StrandedError
+from peer.extensions.code.merging.history import compare_tasks
+from peer.extensions.code.merging.peer_branch import update_user_branch
+from peer.extensions.code.merging.stamps import compute_stamp, read_repository_refs
+from peer.extensions.code.merging.unmerged import (
+    UserBranch,
+    describe_target,
+    list_unmerged_tasks,
+    open_task_branch,
+    read_commit,
+    split_by_target,
+)
+from peer.extensions.tasks.dispatch.assign import sync_tasks
+from peer.extensions.tasks.git.user_repository import UserRepository
+from peer.extensions.tasks.lifecycle.merge_records import (
+    MergeRecord,
+    get_target,
+    is_reverted,
+    list_user_queues,
+    load_merge_record,
+    recall_landing,
+    store_merge_record,
+)
+from peer.extensions.tasks.lifecycle.states import is_ready
+from peer.extensions.tasks.policy.acceptance import has_unaccepted_evidence
+from peer.extensions.tasks.policy.provenance import get_calling_task
+from peer.extensions.tasks.repository.locations import (
+    find_current_worktree,
+    locate_repository,
+    record_location,
+)
+from peer.extensions.tasks.repository.repo_config import read_repository_config
+from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission.commands import stage_command
+from peer.kernel.base import lock
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import format_count
+from peer.kernel.storage import state_keys
+from soma_protocol import wire
+from soma_protocol.errors import HomeError, SomaError, UsageError
+from soma_protocol.records import replace
+from soma_protocol.task_records import MergeQueueState
+
+_REFRESH_LOCK = "merge-refresh.lock"
+_MAX_SEARCHED_BRANCHES = 10
+
+
+def refresh_queues(peer: LocalPeer, *, may_move: bool = True) -> None:
+    """Update the merge state of all the user's tasks, and the `peer/` branches.
+
+    Args:
+        peer: The local peer.
+        may_move: Whether to look for a missing repository in the current directory.
+    """
+    if peer.folder is None or get_calling_task(peer) is not None:
+        return
+    worktree = find_current_worktree(peer) if may_move else ""
+    read_refs = cache(read_repository_refs)
+    changed: list[Task] = []
+    with suppress(OSError, HomeError), _lock_records(peer):  # The views must work on a full disk.
+        for queue in list_user_queues(peer):
+            key = state_keys.MERGE_STAMP[queue.id]
+            stamp = compute_stamp(peer, queue, read_refs)
+            if stamp == peer.home.state.get(key):
+                continue
+            with suppress(OSError, SomaError):  # The next refresh tries again.
+                with peer.home.transaction(durable=False):
+                    peer.home.state.put(key, None)  # Retention must notice a failure.
+                located, repository = _follow_repository(peer, queue, worktree)
+                is_complete = _compare_queue(peer, located, repository)
+                changed += _report_changes(peer, located, repository)
+                is_complete &= update_user_branch(peer, located, repository)
+                with peer.home.transaction(durable=False):
+                    peer.home.state.put(key, stamp if is_complete else None)
+    if changed:
+        with suppress(SomaError):  # The next tick sends the commands.
+            sync_tasks(peer, changed)
+
+
+def record_merge(peer: LocalPeer, branch: UserBranch, tasks: Sequence[Task], head: str) -> None:
+    """Record that a merge has moved a branch to `head`, or has changed its working tree."""
+    git = branch.repository.git
+    with _lock_records(peer):
+        before = compare_tasks(peer, branch.repository, branch.head, tasks)
+        for task in tasks:
+            was_reverted = is_reverted(peer, task)
+            if task.is_merged and not was_reverted:
+                continue  # This was a copy, and the task stays with its first branch.
+            record = MergeRecord()
+            if not branch.is_uncommitted:
+                known = before.get(task.id, record)
+                revisions = f"{branch.head}..{head}"
+                copies = git.run("rev-list", f"--grep={task.id}$", revisions, "--").split()
+                arrivals = {commit: known.arrivals.get(commit, "") for commit in task.code.landed}
+                for commit in reversed(task.code.landed):
+                    if not arrivals[commit] or (was_reverted and commit in known.reverted):
+                        arrivals[commit] = copies.pop(0) if copies else head
+                record = MergeRecord(
+                    branch.name, head, arrivals, [] if was_reverted else known.reverted
+                )
+            store_merge_record(peer, task, record)
+        is_same_worktree = branch.repository.path == branch.queue.path  # Each has its own HEAD.
+        stage_merged(peer, branch.queue, tasks, branch.repository if is_same_worktree else None)
+    sync_tasks(peer, tasks)
+
+
+def stage_merged(
+    peer: LocalPeer,
+    queue: MergeQueue,
+    tasks: Sequence[Task],
+    repository: UserRepository | None = None,
+    *,
+    is_merged: bool = True,
+) -> None:
+    """Queue the commands that tell a coordinator whether the user's branch has some tasks."""
+    if not tasks:
+        return
+    data = {"queue": wire.dump(_describe_head(peer, queue, tasks, repository)), "merged": is_merged}
+    with peer.home.transaction():
+        for task in tasks:
+            current = recall_landing(peer.home.tasks.get_by_row_id(task.row_id))
+            if not current.code.landed and has_unaccepted_evidence(peer, current):
+                continue  # The user can still reject it.
+            # If the task has gained a commit meanwhile, the next refresh decides.
+            is_unchanged = is_ready(current) and current.code.landed == task.code.landed
+            if is_unchanged and current.is_merged != is_merged:
+                stage_command(peer, current, "merged", data=data)
+
+
+def _lock_records(peer: LocalPeer) -> AbstractContextManager[object]:
+    """Keep a comparison with an older commit from overwriting a newer one."""
+    assert peer.folder is not None
+    return lock.wait_for_lock(peer.folder, _REFRESH_LOCK, lambda: None)
+
+
+def _follow_repository(
+    peer: LocalPeer, queue: MergeQueue, worktree: str
+) -> tuple[MergeQueue, UserRepository | None]:
+    """Open a queue's repository and store its current place, if it can be found."""
+    repository = None
+    with suppress(UsageError):
+        repository = locate_repository(peer, queue, worktree)
+        record_location(peer, queue.state.repository, repository)
+        # In another worktree, HEAD would name another branch.
+        if repository.path != queue.path and queue.state.target != "HEAD":
+            with peer.home.transaction():
+                queue = peer.home.merge_queues.get(queue.id)._replace(path=repository.path)
+                peer.home.merge_queues.put(queue)
+    return queue, repository
+
+
+def _list_done_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
+    """Return a queue's done tasks with commits, except those about which a forge decides."""
+    return [
+        task
+        for task in peer.home.tasks.list_by_queue(queue.id)
+        if is_ready(task) and task.code.landed and not _is_decided_by_forge(peer, task)
+    ]
+
+
+def _is_decided_by_forge(peer: LocalPeer, task: Task) -> bool:
+    row = peer.home.pull_requests.find_by_task(task.id)
+    return row is not None and row.state in ("open", "merged")
+
+
+def _compare_queue(peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None) -> bool:
+    """Store the records of a queue's done tasks, and return whether all could be compared."""
+    is_complete = True
+    for tasks in split_by_target(peer, _list_done_tasks(peer, queue)):
+        records = {}
+        with suppress(SomaError):
+            records = _compare_with_branches(
+                peer, tasks, repository or locate_repository(peer, queue)
+            )
+        is_complete &= len(records) == len(tasks)
+        for task in tasks:
+            known = load_merge_record(peer, task)
+            record = records.get(task.id, known)
+            # A task that was merged into the working tree cannot be missed in any commit yet.
+            if task.is_merged and not (record.has_arrived or known.has_arrived):
+                continue
+            store_merge_record(
+                peer, task, record._replace(is_lost=known.has_arrived and not record.has_arrived)
+            )
+    return is_complete
+
+
+def _compare_with_branches(
+    peer: LocalPeer, tasks: Sequence[Task], repository: UserRepository
+) -> dict[str, MergeRecord]:
+    """Compare tasks with their branch, or with the user's other branches if they have none."""
+    try:
+        branch = open_task_branch(peer, tasks[0], repository=repository)
+    except StrandedError:
+        records = {task.id: MergeRecord(load_merge_record(peer, task).branch) for task in tasks}
+    else:
+        repository = branch.repository
+        head = branch.head
+        if branch.is_remote and (row := peer.home.pull_requests.find_by_task(tasks[0].id)):
+            # On an unknown host, only the user's next fetch reveals the merge.
+            head = repository.git.resolve_commit(f"refs/remotes/{row.remote}/{row.base}") or head
+        records = compare_tasks(peer, repository, head, tasks)
+        if branch.name != "HEAD":
+            return records
+    branches = repository.list_branches()
+    names = sorted(
+        branches,
+        key=lambda name: (
+            name.startswith("refs/remotes/"),
+            not name.endswith(("/main", "/master")),
+        ),
+    )
+    for name in names[:_MAX_SEARCHED_BRANCHES]:
+        missing = [task for task in tasks if not records.get(task.id, MergeRecord()).has_arrived]
+        for task_id, record in compare_tasks(peer, repository, branches[name], missing).items():
+            if record.has_arrived:
+                local_name = name.partition("refs/heads/")[2]
+                records[task_id] = record._replace(branch=local_name or record.branch)
+    return records
+
+
+def _report_changes(
+    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None
+) -> list[Task]:
+    """Pass a queue's records on to its coordinator and the user; return the tasks that changed."""
+    gained = []
+    lost = []
+    for task in _list_done_tasks(peer, queue):
+        record = load_merge_record(peer, task)
+        if task.is_merged and record.is_lost:
+            lost.append(task)
+        elif not task.is_merged and record.has_arrived and (*record.arrivals,) == task.code.landed:
+            gained.append(task)
+    stage_merged(peer, queue, gained, repository)
+    stage_merged(peer, queue, lost, repository, is_merged=False)
+    _report_stranded_tasks(peer, queue, repository)
+    return gained + lost
+
+
+def _report_stranded_tasks(
+    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None
+) -> None:
+    """Keep a problem open while a queue's done tasks lack their branch, repository or commits."""
+    unmerged = [task for task in _list_done_tasks(peer, queue) if not task.is_merged]
+    text = ""
+    remedy = ""
+    for tasks in split_by_target(peer, unmerged):
+        error = _find_obstacle(peer, tasks, repository)
+        for task in tasks:
+            record = load_merge_record(peer, task)
+            store_merge_record(peer, task, record._replace(is_stranded=error is not None))
+        if error:
+            count = format_count(len(tasks), "task")
+            text = f"cannot merge {count} into {describe_target(peer, tasks[0])}: {error.problem}"
+            remedy = error.remedy or "run `peer task merge`"
+    now_ms = peer.clock.wall_ms()
+    with peer.home.transaction(durable=False):
+        if text:
+            peer.home.problems.open_or_update(
+                "stranded_tasks", "warn", text, remedy, now_ms, queue.id
+            )
+        else:
+            peer.home.problems.resolve("stranded_tasks", now_ms, queue.id)
+
+
+def _find_obstacle(
+    peer: LocalPeer, tasks: Sequence[Task], repository: UserRepository | None
+) -> SomaError | None:
+    task = tasks[-1]
+    try:
+        read_commit(
+            open_task_branch(peer, task, repository=repository).mirror, task, task.code.landed[-1]
+        )
+    except SomaError as error:
+        # Another coordinator's commits may still be on their way.
+        if isinstance(error, StrandedError) or task.is_coordinated_here:
+            return error
+    return None
+
+
+def _describe_head(
+    peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task], repository: UserRepository | None
+) -> MergeQueueState:
+    """Return a queue at the user's latest commit, from which a takeover of other tasks starts."""
+    submitted = peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
+    if queue.state.partition:  # It does not follow the user's commits.
+        return submitted
+    ids = {task.id for task in tasks}
+    others = [task for task in list_unmerged_tasks(peer, queue) if task.id not in ids]
+    if not (others or queue.coordinator or any(task.is_merged for task in tasks)):
+        return submitted  # No task is left that could move.
+    try:
+        name = next((get_target(peer, task) for task in others), "")
+        branch = UserBranch(peer, queue, name, repository=repository)
+    except StrandedError:
+        return submitted
+    branch.copy_head_to_mirror()
+    branch.mirror.keep_commits(queue.id, branch.head)
+    config = queue.state.config
+    with suppress(UsageError):  # The next submission reports a mistake in `.peer.toml`.
+        config = read_repository_config(branch.repository.git, branch.head)
+    with suppress(UsageError):  # It also reports damaged content.
+        submitted = replace(submitted, clone=branch.clone)
+    head = branch.head
+    return replace(submitted, root=head, tip=head, revision=0, baseline="pending", config=config)

@@ -1,0 +1,183 @@
+"""Delete finished tasks and their files once the retention period (`work.keep_days`) is over.
+
+Work that the user has neither merged nor cancelled is never deleted. A merge queue is deleted with
+its last task, and a mirror with its last queue, so that later submissions can build on it.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+from peer.extensions.code.merging.refresh import refresh_queues
+from peer.extensions.code.workspace import worktree
+from peer.extensions.tasks.git.mirror import list_mirrors
+from peer.extensions.tasks.git.path_text import format_paths
+from peer.extensions.tasks.lifecycle.kept_work import list_kept_queues
+from peer.extensions.tasks.lifecycle.merge_records import load_merge_record
+from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
+from peer.extensions.tasks.repository.repositories import open_mirror, release_unused_commits
+from peer.extensions.tasks.repository.repository_data import prune_repository_data
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.task_paths import OMITTED_DIR, WORKSPACE, get_task_dir
+from peer.extensions.tasks.workspace.in_use import unregister_workspace
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.task_environment import name_merge_lock
+from peer.kernel.platform.deletion import delete_tree
+from peer.kernel.storage import state_keys
+from soma_protocol.errors import SomaError
+
+_STANDBY_DAYS = 14  # Since the last message about a task.
+_UNCONFIRMED_MERGE_DAYS = 90  # Added while a task's repository cannot be read.
+
+
+def delete_old_tasks(peer: LocalPeer) -> None:
+    """Delete the tasks that finished more than `work.keep_days` days ago, with their files.
+
+    Days are counted by a monotonic clock, so a wrong date deletes nothing. A task whose working
+    directory has files that are in no commit is retained, and the user is notified.
+    """
+    day = peer.home.state.age_days
+    with peer.home.transaction():
+        peer.home.tasks.record_finish_day(day)
+    if any(
+        task.is_own and task.code.merged
+        for task in peer.home.tasks.list_prunable(day - peer.settings.work.keep_days)
+    ):
+        refresh_queues(peer, may_move=False)  # After a reset, these may be the only copies.
+    last_day = day - peer.settings.work.keep_days
+    overdue = peer.home.tasks.list_prunable(last_day - _UNCONFIRMED_MERGE_DAYS)
+    blockers = {
+        task: _delete_task_files(peer, task)
+        for task in peer.home.tasks.list_prunable(last_day)
+        if not _is_code_needed(peer, task)
+        if not _is_merge_unconfirmed(peer, task) or task in overdue
+    }
+    reasons = [reason for reason in blockers.values() if reason]
+    with peer.home.transaction():
+        now_ms = peer.clock.wall_ms()
+        peer.home.tasks.delete(task for task, reason in blockers.items() if not reason)
+        kept_queues = list_kept_queues(peer) | _prune_standby_entries(peer)
+        unused_queues = [
+            queue.id
+            for queue in peer.home.merge_queues.list_all()
+            if not peer.home.tasks.list_by_queue(queue.id) and queue.id not in kept_queues
+        ]
+        for queue_id in unused_queues:
+            peer.home.merge_queues.delete(queue_id)
+        _delete_unused_records(peer)
+        peer.home.transfers.prune()
+        if reasons:
+            text = reasons[0]
+            if len(reasons) > 1:
+                text = f"{len(reasons)} old tasks were not deleted: {text}"
+            remedy = "copy any files that you need, then delete that directory"
+            peer.home.problems.open_or_update("retained_files", "warn", text, remedy, now_ms)
+        else:
+            peer.home.problems.resolve("retained_files", now_ms)
+    if peer.folder is not None:
+        _delete_unused_mirrors(peer, peer.folder, unused_queues)
+        prune_repository_data(peer)
+
+
+def _prune_standby_entries(peer: LocalPeer) -> set[str]:
+    """Stop standing by for old tasks, and return the merge queues of the others."""
+    for entry in peer.home.standby.list_all():
+        if entry.day < peer.home.state.age_days - _STANDBY_DAYS:
+            peer.home.standby.delete(entry)
+            peer.home.attachments.release([entry.submission, entry.checkpoint])
+    return {entry.queue_id for entry in peer.home.standby.list_all()}
+
+
+def _delete_unused_records(peer: LocalPeer) -> None:
+    home = peer.home
+    queues = home.merge_queues.list_all()
+    ids = {name for queue in queues for name in (queue.id, queue.state.repository)}
+    for family in (
+        state_keys.ACCEPTANCE,
+        state_keys.ADOPTION,
+        state_keys.KEPT_WORK,
+        state_keys.SUBMITTER_REUSE,
+        state_keys.MERGE_RECORD,
+        state_keys.MERGE_STAMP,
+        state_keys.GIT_DIRECTORY,
+    ):
+        for suffix in list(home.state.list_suffixes(family)):
+            if suffix not in ids and not home.tasks.exists(suffix):
+                home.state.delete(family[suffix])
+    for row in home.pull_requests.list_all():
+        if not any(map(home.tasks.exists, row.tasks)):
+            home.pull_requests.delete(row.branch)
+    home.problems.resolve_all("stranded_tasks", peer.clock.wall_ms(), keep=ids)
+
+
+def _is_merge_unconfirmed(peer: LocalPeer, task: Task) -> bool:
+    """Return whether the last refresh could not look for a task's commits on its branch."""
+    stamp = peer.home.state.get(state_keys.MERGE_STAMP[task.code.queue or ""])
+    return not stamp and load_merge_record(peer, task).has_arrived
+
+
+def _is_code_needed(peer: LocalPeer, task: Task) -> bool:
+    """Return whether the user can still merge or retry a task's work, or a rebuild needs it."""
+    code = task.code
+    if code.queue is None or (task.is_foreign and task.is_replica):
+        return False
+    if task.is_handed_off:
+        return True
+    if code.merged:
+        others = peer.home.tasks.list_by_queue(code.queue) if code.first_revision else ()
+        return any(map(has_unmerged_commits, others))
+    row = peer.home.pull_requests.find_by_task(task.id)
+    if row is not None and row.state == "open":
+        return True
+    return bool(code.landed) or (task.state != "cancelled" and bool(code.saved))
+
+
+def _delete_task_files(peer: LocalPeer, task: Task) -> str:
+    """Delete a task's files. Return the reason if they must stay, otherwise an empty string."""
+    if peer.folder is None:
+        return ""
+    folder = get_task_dir(peer, task.id)
+    try:
+        if task.options.repo and task.is_own and not task.code.merged:
+            _check_working_directory(peer, task)
+        delete_tree(folder)
+        unregister_workspace(peer, task)
+    except SomaError as error:
+        return str(error)
+    except OSError as error:
+        return f"cannot delete {folder} ({error.strerror})"
+    return ""
+
+
+def _check_working_directory(peer: LocalPeer, task: Task) -> None:
+    """Raise SomaError if a task's working directory has files that exist nowhere else."""
+    folder = get_task_dir(peer, task.id)
+    directory = os.path.join(folder, WORKSPACE)
+    state = worktree.load_state(folder)
+    if state is not None and not state.has_directory:
+        directory = os.path.join(folder, OMITTED_DIR)
+    if state is None or not os.path.lexists(directory):
+        return
+    if state.has_unsaved_work:
+        raise SomaError(f"{directory} may hold work that never reached your repository")
+    config = peer.home.merge_queues.get(task.code.queue).state.config
+    if state.omitted_paths and not (config.setup or config.copy):  # These leave files anyway.
+        paths = [
+            path for path in state.omitted_paths if os.path.lexists(os.path.join(directory, path))
+        ]
+        raise SomaError(f"{directory} has files that are in no commit: {format_paths(paths)}")
+
+
+def _delete_unused_mirrors(peer: LocalPeer, folder: str, deleted_queue_ids: list[str]) -> None:
+    names = {open_mirror(peer, queue).name for queue in peer.home.merge_queues.list_all()}
+    # A failure must not fail the tick; the next call tries again.
+    for mirror in list_mirrors(folder):
+        with suppress(OSError, SomaError):
+            if mirror.name not in names:
+                mirror.delete()
+            elif deleted_queue_ids:
+                release_unused_commits(peer, mirror)
+    for queue_id in deleted_queue_ids:
+        with suppress(OSError):
+            os.unlink(os.path.join(folder, name_merge_lock(queue_id)))

@@ -1,0 +1,1 @@
+"""Run the merge queues that this peer coordinates."""

@@ -1,0 +1,1 @@
+"""Examine a repository before tasks are submitted for it."""

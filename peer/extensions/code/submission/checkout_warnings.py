@@ -1,0 +1,426 @@
+"""Predict what works in the user's checkout but not in a task's, which is a clone of one commit.
+
+Nothing that the repository names is run: git only lists paths, and Python environments are read as
+text. Submodules and LFS files are looked up as they will be for the task, by `locate_content`.
+The submitter is also told which parts of `.peer.toml` will not take effect, or need an approval.
+"""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from peer.extensions.engines.gateway.approvals import find_tool_blocker, list_task_requests
+from peer.extensions.engines.git.command import Git, GitError, join_paths, split_paths
+from peer.extensions.tasks.git.external_content import (
+    MAX_LFS_BYTES,
+    MAX_SENT_BYTES,
+    LocalContent,
+    locate_content,
+    select_sent_content,
+)
+from peer.extensions.tasks.git.path_text import format_paths
+from peer.extensions.tasks.git.user_repository import UserRepository, read_status
+from peer.extensions.tasks.policy.confinement import runs_unconfined
+from peer.extensions.tasks.policy.workers import list_possible_workers
+from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
+from peer.extensions.tasks.repository.detection import describe_missing_programs, detect_in_commit
+from peer.extensions.tasks.repository.network_access import find_access_blocker
+from peer.extensions.tasks.repository.repo_config import read_repository_config
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.tool_servers.offers import (
+    NO_SERVERS_IN_POOLS,
+    POOL_REMEDY,
+    list_needed_keys,
+    select_equipped_members,
+)
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import format_count
+from peer.kernel.platform.encoding import decode_losslessly
+from peer.kernel.platform.programs import find_program
+from peer.trust.governance.squads import is_pool_worker
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.task_records import RepositoryConfig
+
+_MAX_NAMED_PATHS = 3
+_MAX_PATH_CHARS = 100
+_MAX_LINK_FILE_BYTES = 64 * 1024
+_MISSING_SUBMODULES = (
+    "these submodules are empty in the task's checkout, because this machine lacks their commits"
+    " (`git submodule update --init --recursive` fetches them)"
+)
+_MISSING_LFS_FILES = (
+    "these Git LFS files are only pointers in the task's checkout, because this machine lacks their"
+    f" content (`git lfs pull` fetches it) or they exceed {MAX_LFS_BYTES >> 30} GiB in all"
+)
+_EDITED_SUBMODULES = "the task does not see your uncommitted changes in these submodules"
+_UNSENT_CONTENT = (
+    f"these submodules and Git LFS files are beyond the {MAX_SENT_BYTES >> 20} MiB that can"
+    " safely be sent, so a task on another peer may lack them or fail to start"
+)
+_NESTED_REPOSITORIES = "nested repositories are missing from the task's checkout"
+_UNCOMMITTED_ATTRIBUTES = (
+    "other peers cannot see uncommitted git filter rules, so new files that they cover would pass"
+    " through the shared folder unfiltered; commit these first"
+)
+_ENCRYPTED_FILES = "git-crypt files are encrypted and read-only in the task's checkout"
+_UNFILTERED_FILES = "files with a git filter are unfiltered and read-only in the task's checkout"
+_IGNORED_DIRECTORIES = (
+    "these ignored directories are missing from the task's checkout; if the check needs them,"
+    " install them with `setup` in .peer.toml"
+)
+_EDITABLE_INSTALL = (
+    "the check may import your checkout instead of the task's code; create a virtual environment"
+    " with `setup` in .peer.toml to bypass this editable install"
+)
+# A problem does not arise if the repository's setup contains this command.
+_FETCH_COMMANDS = {
+    _MISSING_SUBMODULES: "submodule update",
+    _MISSING_LFS_FILES: "lfs pull",
+}
+_DEPENDENCY_DIRECTORY = re.compile(
+    r"(?:.*?/)??(?:node_modules|\.?venv|vendor|bower_components|Pods|__pypackages__)(?=/|$)"
+)
+_INSTALL_COMMAND = re.compile(r"\b(?:install|npm ci|uv (?:run|sync)|go mod vendor)\b")
+_COMMAND_WORD = re.compile(r"[^\s;&|()'\"]+")
+_PATH_WORD = re.compile(r"[\w~./-]+")
+_SITE_DIRECTORIES = ("lib/python*/site-packages", "lib/python*/dist-packages", "Lib/site-packages")
+# The files in which an editable install records the location of its source code.
+_LINK_FILES = ("*.pth", "*.egg-link", "__editable__*.py", "_editable_impl_*.py")
+
+_Problem = tuple[str, str]  # A description, and a path to which it applies.
+
+
+def list_checkout_warnings(
+    repository: UserRepository, check: str, *, is_remote: bool, start: str = ""
+) -> list[str]:
+    """Return one warning for each part of the user's checkout that a task cannot use.
+
+    Args:
+        repository: The user's repository.
+        check: The task's own check command, or an empty string.
+        is_remote: Whether the task is for another peer.
+        start: The commit at which the task starts, if that is not HEAD.
+
+    Returns:
+        Lines that are safe to print. There are none if the directory is not in a working tree.
+    """
+    try:
+        top, git = _open_top(repository)
+        commit = start or repository.head
+        config = read_repository_config(git, commit)
+        content = locate_content(git, repository.git_directory, commit, top)
+        problems = _find_local_gaps(content, top)
+        if is_remote:
+            problems += _find_remote_gaps(content)
+        problems += [(_NESTED_REPOSITORIES, path) for path in _list_nested(repository)]
+        problems += _find_filtered_files(git)
+        commands = f"{config.check}\n{check}".strip()
+        # A setup command is expected to install the dependencies and the project itself.
+        if commands and not config.setup:
+            if not _INSTALL_COMMAND.search(commands):
+                directories = _list_ignored_dependencies(repository, config)
+                problems += [(_IGNORED_DIRECTORIES, path) for path in directories]
+            if not is_remote:
+                link_files = _find_editable_installs(top, commands)
+                problems += [(_EDITABLE_INSTALL, name) for name in link_files]
+    except SomaError:
+        return []  # Submitting the task reports an unusable repository.
+    paths_by_problem: dict[str, list[str]] = {}
+    for problem, path in problems:
+        fetch_command = _FETCH_COMMANDS.get(problem)
+        if fetch_command is None or fetch_command not in config.setup:
+            paths_by_problem.setdefault(problem, []).append(path)
+    return [f"{problem}: {_format_paths(paths)}" for problem, paths in paths_by_problem.items()]
+
+
+def list_local_only_paths(repository: str, *, send_copies: bool) -> list[str]:
+    """Return the submodules, LFS files and copied files that a task gets only on this machine.
+
+    Args:
+        repository: A directory in the user's repository.
+        send_copies: Whether the files that `.peer.toml` copies may go to other peers.
+    """
+    try:
+        user = UserRepository(repository)
+        top, git = _open_top(user)
+        config = read_repository_config(git, user.head)
+        gaps = _find_remote_gaps(locate_content(git, user.git_directory, user.head, top))
+    except SomaError:
+        return []  # Submitting the task reports an unusable repository.
+    copies = () if send_copies else config.copy
+    return [path for _, path in gaps] + [
+        path for path in copies if os.path.lexists(os.path.join(top, path))
+    ]
+
+
+def list_missing_dependencies(repository: str, check: str, config: RepositoryConfig) -> list[str]:
+    """Return the user's ignored dependency directories that a check uses but does not install.
+
+    A check uses a directory if its command, or a committed script in that command, names it.
+
+    Args:
+        repository: A directory in the user's repository, or "" if it is on another machine.
+        check: A task's check command.
+        config: The repository's `.peer.toml`.
+    """
+    if config.setup or not os.path.isdir(repository):
+        return []
+    try:
+        user = UserRepository(repository)
+        directories = _list_ignored_dependencies(user, config)
+    except SomaError:
+        return []
+    words = _COMMAND_WORD.findall(check) if directories else []
+    files = [user.git.query("cat-file", "blob", f"HEAD:{word}") for word in words]
+    # Tests and other source code mention such directories without needing them.
+    scripts = [
+        text
+        for word, text in zip(words, files, strict=True)
+        if word.endswith(".sh") or text.startswith("#!")
+    ]
+    text = "\n".join([check, *scripts])
+    if _INSTALL_COMMAND.search(text):
+        return []
+    return [directory for directory in dict.fromkeys(directories) if f"{directory}/" in text]
+
+
+def _open_top(repository: UserRepository) -> tuple[str, Git]:
+    """Return the top of a repository's working tree and a runner there, or raise UsageError."""
+    if repository.working_tree is None:
+        raise UsageError(f"{repository.path} has no working tree")
+    return repository.working_tree, repository.open_top()
+
+
+def _find_local_gaps(content: LocalContent, top: str) -> list[_Problem]:
+    """Return the content of submodules and LFS files that every checkout will lack."""
+    problems = _list_missing_content(content)
+    for path, _ in content.walk():
+        directory = os.path.join(top, path)
+        if path and os.path.exists(os.path.join(directory, ".git")):
+            submodule = Git.with_user_config(directory)
+            filtered = _find_filtered_files(submodule)
+            problems += [(problem, f"{path}/{name}") for problem, name in filtered]
+            # Git cannot compare a filtered file without running its filter.
+            if read_status(submodule, ":(attr:!filter)"):
+                problems.append((_EDITED_SUBMODULES, path))
+    return problems
+
+
+def _find_remote_gaps(content: LocalContent) -> list[_Problem]:
+    """Return the content and the filter rules that this machine has, but does not send."""
+    unsent = set(_list_missing_content(select_sent_content(content)))
+    unsent.difference_update(_list_missing_content(content))
+    attribute_files = read_status(content.git, ":(glob,attr:!filter)**/.gitattributes")
+    return [
+        *((_UNSENT_CONTENT, path) for _, path in sorted(unsent)),
+        *((_UNCOMMITTED_ATTRIBUTES, path) for path in attribute_files),
+    ]
+
+
+def _list_missing_content(content: LocalContent) -> list[_Problem]:
+    return [
+        (problem, posixpath.join(prefix, path))
+        for prefix, nested in content.walk()
+        for problem, paths in (
+            (_MISSING_SUBMODULES, nested.missing_submodules),
+            (_MISSING_LFS_FILES, nested.missing_lfs_files),
+        )
+        for path in paths
+    ]
+
+
+def _list_nested(repository: UserRepository) -> list[str]:
+    """Return the untracked repositories, which are the only directories that git lists here."""
+    paths = [path for path, state in repository.status.items() if state == "??"]
+    return [path.removesuffix("/") for path in paths if path.endswith("/")]
+
+
+def _find_filtered_files(git: Git) -> list[_Problem]:
+    """Return the tracked files whose git filter has no replacement in a task's checkout."""
+    without_filter = (":(exclude,attr:!filter)", ":(exclude,attr:-filter)")
+    paths = split_paths(git.run("ls-files", "-z", "--", *without_filter))
+    if not paths:
+        return []
+    attributes = git.run("check-attr", "-z", "--stdin", "filter", stdin=join_paths(paths))
+    return [
+        (_ENCRYPTED_FILES if name.startswith("git-crypt") else _UNFILTERED_FILES, path)
+        for path, name in zip(paths, split_paths(attributes)[2::3], strict=True)
+        if name != "lfs"
+    ]
+
+
+def _list_ignored_dependencies(repository: UserRepository, config: RepositoryConfig) -> list[str]:
+    paths = [path for path, state in repository.status.items() if state == "!!"]
+    directories = [match[0] for path in paths if (match := _DEPENDENCY_DIRECTORY.match(path))]
+    copied = {path.rstrip("/") for path in config.copy}
+    return [directory for directory in directories if directory not in copied]
+
+
+def _find_editable_installs(top: str, check: str) -> list[str]:
+    """Return the names of the files that make the check's Python import from `top`."""
+    source = Path(top).resolve()
+    names = []
+    for link_file in _list_link_files(check):
+        with suppress(OSError, ValueError), link_file.open("rb") as file:
+            text = decode_losslessly(file.read(_MAX_LINK_FILE_BYTES))
+            # A path is either a whole line or a string literal.
+            paths = [path for path in re.split(r"""['"\r\n]""", text) if os.path.isabs(path)]
+            if any(Path(os.path.realpath(path)).is_relative_to(source) for path in paths):
+                names.append(link_file.name)
+    return names
+
+
+def _list_link_files(check: str) -> Iterator[Path]:
+    """Yield the possible link files of the Python environments that a check command may use."""
+    words = ["python", "python3", *_COMMAND_WORD.findall(check)]
+    programs = [program for word in words if (program := find_program(os.path.expanduser(word)))]
+    prefixes = [Path(program).parent.parent for program in programs]
+    for prefix in dict.fromkeys([*prefixes, Path(os.path.expanduser("~/.local"))]):
+        for pattern in (f"{site}/{name}" for site in _SITE_DIRECTORIES for name in _LINK_FILES):
+            with suppress(OSError):
+                yield from filter(os.path.isfile, prefix.glob(pattern))
+
+
+def _format_paths(paths: Iterable[str]) -> str:
+    """List the first few distinct paths, escaping control characters."""
+    distinct = list(dict.fromkeys(paths))
+    names = [repr(path[:_MAX_PATH_CHARS]) for path in distinct[:_MAX_NAMED_PATHS]]
+    omitted = len(distinct) - len(names)
+    return ", ".join(names) + (f" and {omitted} more" if omitted else "")
+
+
+def list_config_warnings(
+    repository: UserRepository, options: TaskOptions, start: str = ""
+) -> list[str]:
+    """Return warnings about an uncommitted `.peer.toml`, and about files that are not copied.
+
+    Raises:
+        UsageError: The file is invalid in `start`, the commit at which the task starts, or HEAD.
+    """
+    try:
+        top, git = _open_top(repository)
+        status = repository.status.get(CONFIG_FILE)
+    except (GitError, UsageError):
+        return []  # Submitting the task reports an unusable repository.
+    head = start or repository.head
+    try:
+        config = read_repository_config(git, head)
+    except UsageError as error:
+        if options.pull_request:
+            raise UsageError(f"{error} (on the remote's branch; push a correction)") from error
+        if status:
+            raise UsageError(f"{error} (in your last commit; commit your correction)") from error
+        raise
+    warnings = []
+    if options.pull_request and config.copy:
+        warnings.append(
+            f"work on an issue or on review feedback gets no `copy` files from {CONFIG_FILE}, so"
+            " the check must pass without them"
+        )
+    if options.pull_request:
+        if status or git.query("rev-list", "-1", f"{head}..HEAD", "--", CONFIG_FILE):
+            warnings.append(f"unpushed changes to {CONFIG_FILE} are ignored; push them first")
+    elif status:
+        warnings.append(f"uncommitted changes to {CONFIG_FILE} are ignored; commit them first")
+    if missing := [path for path in config.copy if not os.path.lexists(os.path.join(top, path))]:
+        warnings.append(f"{CONFIG_FILE} copies files that do not exist: {format_paths(missing)}")
+    if options.is_remote and not options.send_copies and len(missing) < len(config.copy):
+        warnings.append(
+            f"the files that {CONFIG_FILE} copies stay on this machine; --send-copies sends them"
+            " encrypted"
+        )
+    return warnings
+
+
+def list_missing_check_warnings(
+    repository: UserRepository, options: TaskOptions, start: str = ""
+) -> list[str]:
+    """Warn if a task has no check, or if this machine lacks a program for the detected one."""
+    with suppress(SomaError):  # Submitting the task reports an unusable repository.
+        git = repository.git
+        start = start or repository.head
+        config = read_repository_config(git, start)
+        if config.detected and not options.is_remote:
+            warning = describe_missing_programs(detect_in_commit(git, start))
+            return [warning] if warning else []
+        if not (options.check or config.check):
+            return [
+                f"without a check, a result stays unchecked and needs your acceptance; commit a "
+                f'{CONFIG_FILE} with a line such as check = "make test", or pass --check COMMAND'
+            ]
+    return []
+
+
+def list_missing_file_warnings(
+    repository: UserRepository, options: TaskOptions, text: str
+) -> list[str]:
+    """Warn a session about the files that its tasks will not see, naming those that they mention.
+
+    Args:
+        repository: The user's repository.
+        options: The tasks' options, whose `repo` is the top of a working tree.
+        text: The texts of all the tasks.
+    """
+    ignored = [path for path, state in repository.status.items() if state == "!!"]
+    changed = [path for path, state in repository.status.items() if state != "!!"]
+    words = {word.rstrip(".") for word in _PATH_WORD.findall(text)}
+    basenames = set(map(os.path.basename, words))
+    warnings = []
+    if changed and not options.uncommitted:
+        warning = f"uncommitted changes in {format_count(len(changed), 'file')} are left out"
+        if named := [path for path in changed if os.path.basename(path) in basenames]:
+            warning += f", including {_format_paths(named)}, which the text mentions"
+        warnings.append(f"{warning}; if they are needed, cancel and resubmit with `uncommitted`")
+    unavailable = []
+    for word in sorted(words):
+        path = Path(os.path.normpath(Path(options.repo, os.path.expanduser(word))))
+        if os.path.isfile(path) and (
+            not path.is_relative_to(options.repo)
+            or any(path.is_relative_to(Path(options.repo, name)) for name in ignored)
+        ):
+            unavailable.append(word)
+    if unavailable:
+        warnings.append(
+            "these files are ignored or outside the repository, so a task may not see them; put"
+            f" their content into its text: {_format_paths(unavailable)}"
+        )
+    return warnings
+
+
+def list_access_warnings(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
+    """Return the approvals that submitted tasks may have to wait for."""
+    warnings = []
+    for task in tasks:
+        queue = peer.home.merge_queues.find(task.code.queue)
+        if queue is None or task.is_finished:
+            continue
+        config = queue.state.config
+        if not task.options.is_remote:
+            tool_blocker = find_tool_blocker(peer, list_task_requests(peer, task))
+            warnings.append(tool_blocker[0] if tool_blocker else "")
+        elif is_pool_worker(task.options.on) and list_needed_keys(peer, task):
+            warnings.append(f"{NO_SERVERS_IN_POOLS}; {POOL_REMEDY}")
+        elif config.tools and not select_equipped_members(
+            peer, task, list_possible_workers(peer, task.options)
+        ):
+            warnings.append(
+                f"the worker must approve the MCP servers in {CONFIG_FILE} once; run `peer task"
+                " allow` there after the task has arrived"
+            )
+        if not (config.hosts or config.ports):
+            continue
+        if not queue.coordinator and not runs_unconfined(peer, task):
+            blocker = find_access_blocker(peer, queue)
+            warnings.append(blocker.reason if blocker else "")
+        if task.options.is_remote:
+            warnings.append(
+                f"each machine must approve the hosts and ports in {CONFIG_FILE} once; run `peer"
+                " task allow` there after the task has arrived"
+            )
+    return list(dict.fromkeys(filter(None, warnings)))

@@ -1,0 +1,1 @@
+"""Summaries of the results that wait for a merge."""

@@ -1,0 +1,148 @@
+"""Describe the evidence, findings and commit messages of results, and apply the user's decisions.
+
+The checkbox of a finding is named after its task and its digest. It therefore accepts only the
+content that the page showed, and a form accepts nothing unless it ticks every finding (WEB-7).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.extensions.code.merging.commit_message import edit_commit_message, list_commit_messages
+from peer.extensions.code.merging.gate import encode_path, list_findings
+from peer.extensions.code.merging.unmerged import describe_target
+from peer.extensions.code.views.diff import escape_path, format_task_command
+from peer.extensions.tasks.lifecycle.merge_records import get_target
+from peer.extensions.tasks.policy.acceptance import Finding
+from peer.extensions.tasks.policy.user_review import list_shown_commits
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.views.models import TaskSummary
+from peer.interfaces.web.models import Form, FormResult
+from peer.kernel.base.text import Row
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+
+
+def identify_result(peer: Peer, task_id: str) -> str:
+    """Return the form value that names a task's current result. Call it before reading the diff."""
+    task = peer.home.tasks.get(task_id)
+    return ":".join([str(task.attempt), *list_shown_commits(task)])
+
+
+def describe_result(peer: Peer, task: TaskSummary, changes: Row | None) -> Row:
+    """Return the template values of a result.
+
+    Args:
+        peer: The local peer.
+        task: The task.
+        changes: The page's diff, as `build_changes` returns it.
+    """
+    stored = peer.home.tasks.get(task.id)
+    files = {file["diff"].path: file for file in changes["files"]} if changes else {}
+    check = stored.result_metadata.check
+    values: Row = {
+        "task": task,
+        "check": check,
+        "changed_tests": [
+            (escape_path(path), files[path]["key"] if path in files else "")
+            for path in (check.check_inputs if check else ())
+        ],
+        "branch": get_target(peer.local, stored) if stored.code.queue else "",
+        "is_uncommitted": stored.options.uncommitted,
+        "target": describe_target(peer.local, stored) if stored.code.queue else "",
+        "findings": [],
+        "messages": [],
+        "error": changes["error"] if changes else "",
+    }
+    if task.is_own and not values["error"]:
+        try:
+            findings = changes["diff"].findings if changes else list_findings(peer.local, [stored])
+            values["findings"] = [
+                _describe_finding(finding, files.get(finding.path))
+                for finding in findings
+                if finding.task == task.id
+            ]
+            values["messages"] = list_commit_messages(peer.local, stored)
+        except SomaError as error:
+            values["error"] = str(error)
+    values["needs_acceptance"] = not all(row["is_accepted"] for row in values["findings"])
+    return values
+
+
+def _describe_finding(finding: Finding, file: Row | None) -> Row:
+    is_partly_hidden = finding.spans_commits or (file is not None and file["diff"].is_omitted)
+    command = format_task_command("diff", [finding.task], [finding.path]).strip()
+    return {
+        "field": _name_field(finding),
+        "path": escape_path(finding.path),
+        "description": finding.description,
+        "is_accepted": finding.is_accepted,
+        "file_key": file["key"] if file else "",
+        "command": command if is_partly_hidden else "",
+    }
+
+
+def _name_field(finding: Finding) -> str:
+    return f"accept-{finding.task}-{finding.digest}"
+
+
+def require_ticked_findings(peer: Peer, task_ids: Sequence[str], form: Form) -> list[Finding]:
+    """Return the findings of some tasks that are not accepted yet.
+
+    Raises:
+        HumanNeededError: The form does not tick one of them, or ticks another version of it.
+    """
+    findings = list_findings(peer.local, [peer.home.tasks.get(id) for id in task_ids])
+    unaccepted = [finding for finding in findings if not finding.is_accepted]
+    for finding in unaccepted:
+        if form.get(_name_field(finding)) != "on":
+            subject = escape_path(finding.path) or "the evidence"
+            raise HumanNeededError(
+                f"{subject} of task {finding.task[:8]} needs your acceptance",
+                "review the task's latest version and tick its boxes",
+            )
+    return unaccepted
+
+
+def accept_findings(peer: Peer, task_ids: Sequence[str], findings: Sequence[Finding]) -> str:
+    """Accept some tasks with exactly these findings, and return the equivalent command."""
+    paths = [finding.path for finding in findings if finding.path]
+    names = list(map(encode_path, paths))
+    peer.accept_results(task_ids, names, shown=[finding.digest for finding in findings])
+    return format_task_command("accept", task_ids, paths).strip()
+
+
+def store_messages(peer: Peer, task_ids: Sequence[str], form: Form) -> None:
+    """Store the commit messages of some tasks that differ in a form's `message-TASK-INDEX`."""
+    for task_id in task_ids:
+        task = peer.home.tasks.get(task_id)
+        for message in list_commit_messages(peer.local, task):
+            text = form.get(f"message-{task_id}-{message.index}", message.text)
+            if text.replace("\r\n", "\n").strip() != message.text.strip():
+                edit_commit_message(peer.local, task, text, message.index)
+
+
+def accept_result(peer: Peer, task_id: str, form: Form) -> str:
+    """Accept the result that a form names, and return the equivalent command.
+
+    Raises:
+        UsageError: The result has changed, or a commit message is invalid.
+        HumanNeededError: A finding is not ticked.
+    """
+    _require_shown_result(peer, task_id, form)
+    findings = require_ticked_findings(peer, [task_id], form)
+    store_messages(peer, [task_id], form)
+    return accept_findings(peer, [task_id], findings)
+
+
+def save_messages(peer: Peer, form: Form, id: str) -> FormResult:
+    """Handle the form that edits a task's commit messages without merging it."""
+    task_id = peer.home.tasks.get(id).id
+    _require_shown_result(peer, task_id, form)
+    store_messages(peer, [task_id], form)
+    command = f"peer task merge {task_id[:8]} --edit"
+    return FormResult(f"/tasks/{task_id}", "The message was saved for the merge.", command)
+
+
+def _require_shown_result(peer: Peer, task_id: str, form: Form) -> None:
+    if form.get("result") != identify_result(peer, task_id):
+        raise UsageError("the task has changed since the page was loaded; review it again")

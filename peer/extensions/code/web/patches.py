@@ -1,0 +1,94 @@
+"""Parse a file's patch into numbered lines, and find the words that differ between two lines."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from difflib import SequenceMatcher
+from itertools import accumulate, groupby
+from typing import NamedTuple
+
+from peer.extensions.code.web.highlight import Token
+from peer.interfaces.formatting.output import sanitize_text
+
+MAX_COMPARED_WORDS = 80  # Of one line. The comparison takes at least quadratic time.
+_MIN_SIMILARITY = 0.5
+_CONTEXT_LINES = 3  # The default of git.
+_HUNK_HEADER = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
+_LINE_KINDS = {"+": "added", "-": "removed", " ": "context"}
+_WORD = re.compile(r"\w+|\s+|.")
+
+
+class DiffLine(NamedTuple):
+    """One line of a patch, or the gap of unchanged lines that a patch leaves out.
+
+    Attributes:
+        kind: `added`, `removed`, `context` or `gap`.
+        old_number: The line's number before the change, or 0 if it has none.
+        new_number: The same after the change. A gap has the numbers of its first line.
+        text: The content, with invisible characters as codes. A gap has the next hunk's header.
+        length: The number of lines in a gap, or None if it extends to the end of the file.
+        lacks_newline: Whether the file ends with this line, without a line break.
+    """
+
+    kind: str
+    old_number: int
+    new_number: int
+    text: str
+    length: int | None = None
+    lacks_newline: bool = False
+
+
+def parse_patch(patch: str) -> list[DiffLine]:
+    """Return the lines of a patch, with a gap before each hunk and where the file may continue."""
+    lines: list[DiffLine] = []
+    old_number = new_number = 1
+    for text in patch.split("\n")[:-1]:
+        if header := _HUNK_HEADER.match(text):
+            length = max(0, min(int(header[1]) - old_number, int(header[2]) - new_number))
+            lines.append(DiffLine("gap", old_number, new_number, sanitize_text(text), length))
+            old_number = int(header[1])
+            new_number = int(header[2])
+        elif kind := _LINE_KINDS.get(text[:1]):
+            is_old = kind != "added"
+            is_new = kind != "removed"
+            numbers = (old_number if is_old else 0, new_number if is_new else 0)
+            lines.append(DiffLine(kind, *numbers, sanitize_text(text[1:])))
+            old_number += is_old
+            new_number += is_new
+        else:
+            lines[-1] = lines[-1]._replace(lacks_newline=True)
+    ending = lines[-_CONTEXT_LINES:]
+    if ending and all(line.kind == "context" and not line.lacks_newline for line in ending):
+        lines.append(DiffLine("gap", old_number, new_number, ""))
+    return lines
+
+
+def mark_changed_words(old: list[Token], new: list[Token]) -> tuple[list[Token], list[Token]]:
+    """Add the CSS class `word` to the differences of two lines, if the lines are similar."""
+    old_words = _WORD.findall("".join(text for _, text in old))
+    new_words = _WORD.findall("".join(text for _, text in new))
+    if max(len(old_words), len(new_words)) > MAX_COMPARED_WORDS:
+        return old, new
+    matcher = SequenceMatcher(str.isspace, old_words, new_words)
+    if matcher.ratio() < _MIN_SIMILARITY:
+        return old, new
+    edits = [edit for edit in matcher.get_opcodes() if edit[0] != "equal"]
+    return (
+        list(_mark_words(old, old_words, [edit[1:3] for edit in edits])),
+        list(_mark_words(new, new_words, [edit[3:5] for edit in edits])),
+    )
+
+
+def _mark_words(
+    tokens: Sequence[Token], words: Sequence[str], spans: Sequence[tuple[int, int]]
+) -> Iterator[Token]:
+    offsets = [0, *accumulate(map(len, words))]
+    marked = {offset for start, end in spans for offset in range(offsets[start], offsets[end])}
+    token_offset = 0
+    for css_class, text in tokens:
+        characters = enumerate(text, token_offset)
+        for is_marked, run in groupby(characters, lambda pair: pair[0] in marked):
+            part = "".join(character for _, character in run)
+            yield f"{css_class} word".strip() if is_marked else css_class, part
+        token_offset += len(text)

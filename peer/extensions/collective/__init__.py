@@ -1,0 +1,12 @@
+"""Mentoring, voting, the summaries of regions, and the routing of questions by sketches."""
+
+from peer.kernel.manifest import Manifest
+
+
+class Extension(Manifest):
+    """The manifest of this extension."""
+
+    commands = {
+        "charter vote": "commands.vote:command",
+        "network clusters": "commands.clusters:command",
+    }

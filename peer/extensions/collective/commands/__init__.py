@@ -1,0 +1,1 @@
+"""The commands for votes and for the clusters of a region."""

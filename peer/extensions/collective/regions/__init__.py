@@ -1,0 +1,1 @@
+"""Signed summaries of clusters, which bridges pass on within a region."""

@@ -1,0 +1,237 @@
+"""List the reachable clusters with their summaries, and their confirmations of halts.
+
+The list follows the links in verified rosters, starting with the local one. A bridge can therefore
+neither add a cluster nor hide one that a known roster names. A cluster without a valid summary is
+listed without figures (SUM-10).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal
+
+from peer.extensions.collective.regions.summarize import build_summary, list_cluster_orders
+from peer.extensions.collective.summaries import ClusterDirectory, is_stale, iter_rejections
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import JsonModel, Row, format_timestamp
+from peer.trust.governance.authorization import get_authorization, get_effective_documents
+from peer.trust.governance.remote_members import MAX_REMOTE_CLUSTERS
+from soma_protocol import DAY_MS, wire
+from soma_protocol.governance.documents import Order, scope_contains
+from soma_protocol.records import record
+from soma_protocol.summary import Summary, Totals, list_links
+
+# A resume stays listed for this long, and for as long as a cluster still reports the halt.
+RESUME_LISTED_MS = DAY_MS
+
+SummaryState = Literal["local", "current", "stale", "missing", "unverified"]
+Health = Literal["ok", "degraded", "critical", "halted", "unknown"]
+Confirmation = Literal["confirmed", "partial", "unconfirmed", "independent"]
+
+
+@record
+class ClusterStatus(JsonModel):
+    """One cluster, as shown by `peer network clusters`.
+
+    Attributes:
+        summary: `local` for the peer's own cluster; `current`; `stale` if its renewal is overdue;
+            `missing` if none has arrived; or `unverified` if none passes verification.
+        health: `halted`; `critical` if such an alert is open; `degraded` if a member is not alive;
+            `ok`; or `unknown` without a current summary.
+        via: The clusters between the local one and this one.
+        links: The clusters to which its roster has a link, if that roster is known.
+        problem: The reason why a summary of this cluster was rejected.
+        signer: The bridge that signed the summary.
+        age_s: The age of the summary.
+        totals: The `members`, those `alive`, the open `critical` alerts, and the `tokens`, `cost`
+            in US dollars, `runs` and `unpriced_runs` of the last seven days.
+        region: For a region, the same figures over its `clusters`, including its own. `uncounted`
+            further clusters had no current summary.
+        alerts: The `author` and untrusted `text` of the newest critical alerts.
+    """
+
+    name: str
+    summary: SummaryState
+    health: Health = "unknown"
+    via: tuple[str, ...] = ()
+    links: tuple[str, ...] = ()
+    problem: str | None = None
+    signer: str | None = None
+    age_s: int | None = None
+    totals: Row | None = None
+    region: Row | None = None
+    alerts: tuple[Row, ...] = ()
+    topics: tuple[str, ...] = ()
+
+
+@record
+class ClusterConfirmation(JsonModel):
+    """One cluster's response to a halt, pause or resume.
+
+    Attributes:
+        state: `confirmed` by all its members; `partial`; `unconfirmed`; or `independent` if it has
+            another root, so that the order does not bind it.
+        confirmed: The number of members that have the order.
+        members: The number of members, or None without a summary.
+    """
+
+    name: str
+    state: Confirmation
+    confirmed: int = 0
+    members: int | None = None
+
+
+@record
+class OrderStatus(JsonModel):
+    """An active halt or pause, or a recent resume, with the clusters that it concerns."""
+
+    digest: str
+    order: str
+    scope: str
+    reason: str
+    at: str
+    clusters: tuple[ClusterConfirmation, ...]
+
+
+@record
+class ClusterReport(JsonModel):
+    """The reachable clusters, each region before those inside it, and the orders for them."""
+
+    clusters: tuple[ClusterStatus, ...]
+    orders: tuple[OrderStatus, ...]
+
+
+def build_cluster_report(peer: LocalPeer) -> ClusterReport:
+    """Build the report from the summaries stored in the home. It is empty without a roster."""
+    if get_authorization(peer).roster is None:
+        return ClusterReport((), ())
+    directory = ClusterDirectory(peer)
+    routes = find_routes(peer, directory)
+    rejections = dict(iter_rejections(peer))
+    summaries = {}
+    statuses = []
+    for name in sorted(routes, key=lambda name: name.split(".")[::-1]):
+        fields: Row = {"via": routes[name], "problem": rejections.get(name)}
+        if roster := directory.get_roster(name):
+            fields["links"] = tuple(sorted(list_links(roster)))
+        state: SummaryState
+        if name == peer.identity.cluster:
+            state = "local"
+            summaries[name] = build_summary(peer, for_export=False)
+        elif copies := directory.list_valid(name):
+            state = "stale" if is_stale(peer, copies[0], len(routes[name])) else "current"
+            summaries[name] = copies[0].summary
+            fields["signer"] = copies[0].summary.author
+            fields["age_s"] = max(peer.clock.wall_ms() - copies[0].signed_ms, 0) // 1000
+        elif name in directory.copies or name in rejections:
+            state = "unverified"
+            fields["problem"] = rejections.get(name, "its signer can no longer be verified")
+        else:
+            state = "missing"
+        if name in summaries:
+            fields |= _describe_summary(summaries[name], state)
+        statuses.append(ClusterStatus(name, state, **fields))
+    names = [status.name for status in statuses]
+    # Without links, confirmations are not recorded; `peer network show` lists them by member.
+    orders = _iter_orders(peer, directory, names, summaries) if len(names) > 1 else ()
+    return ClusterReport(tuple(statuses), tuple(orders))
+
+
+def find_routes(peer: LocalPeer, directory: ClusterDirectory) -> dict[str, tuple[str, ...]]:
+    """Return each cluster that verified rosters lead to, with the clusters in between."""
+    local = peer.identity.cluster
+    routes: dict[str, tuple[str, ...]] = {local: ()}
+    queue = [local]
+    while queue and len(routes) <= MAX_REMOTE_CLUSTERS:
+        cluster = queue.pop(0)
+        roster = directory.get_roster(cluster)
+        for link in sorted(list_links(roster) - routes.keys()) if roster else ():
+            routes[link] = () if cluster == local else (*routes[cluster], cluster)
+            queue.append(link)
+    return routes
+
+
+def list_network_clusters(peer: LocalPeer) -> list[str]:
+    """Return the reachable clusters, except those that are known to have another root."""
+    directory = ClusterDirectory(peer)
+    routes = find_routes(peer, directory)
+    return [name for name in routes if not _is_independent(peer, directory, name)]
+
+
+def _is_independent(peer: LocalPeer, directory: ClusterDirectory, cluster: str) -> bool:
+    roster = directory.get_roster(cluster)
+    return roster is not None and roster.network != peer.identity.network
+
+
+def _describe_summary(summary: Summary, state: SummaryState) -> Row:
+    return {
+        "health": "unknown" if state == "stale" else _assess_health(summary),
+        "totals": _describe_totals(summary.totals),
+        "region": summary.region and _describe_totals(summary.region),
+        "alerts": tuple(map(wire.dump, summary.alerts)),
+        "topics": summary.topics,
+    }
+
+
+def _assess_health(summary: Summary) -> Health:
+    if summary.halted:
+        return "halted"
+    if summary.totals.critical:
+        return "critical"
+    return "degraded" if summary.totals.alive < summary.totals.members else "ok"
+
+
+def _describe_totals(totals: Totals) -> Row:
+    row = wire.dump(totals)
+    row["cost"] = row.pop("micro_usd") / 1_000_000
+    return row
+
+
+def _iter_orders(
+    peer: LocalPeer, directory: ClusterDirectory, names: list[str], summaries: dict[str, Summary]
+) -> Iterator[OrderStatus]:
+    """Yield the active halts and the resumes that are recent or have not reached every cluster.
+
+    A resume is not listed for a cluster to which an active halt or a newer resume applies.
+    """
+    orders = list_cluster_orders(peer)
+    listed_names = set[str]()
+    for digest, order in orders.items():
+        scopes = _list_affected_scopes(peer, digest, orders)
+        clusters = tuple(
+            ClusterConfirmation(name, "independent")
+            if _is_independent(peer, directory, name)
+            else _read_confirmation(name, summaries.get(name), digest)
+            for name in names
+            if any(scope_contains(scope, name) for scope in scopes)
+            if order.order != "resume" or name not in listed_names
+        )
+        listed_names.update(entry.name for entry in clusters)
+        is_awaited = any(
+            entry.state == "unconfirmed"
+            and entry.name in summaries
+            and summaries[entry.name].halted
+            for entry in clusters
+        )
+        is_recent = peer.clock.wall_ms() - order.at < RESUME_LISTED_MS
+        if clusters and (order.order != "resume" or is_recent or is_awaited):
+            signed_at = format_timestamp(order.at)
+            yield OrderStatus(digest, order.order, order.scope, order.reason, signed_at, clusters)
+
+
+def _list_affected_scopes(peer: LocalPeer, digest: str, orders: dict[str, Order]) -> list[str]:
+    """Return the scope of an active halt, or those of the halts that a resume has lifted."""
+    if digest in get_authorization(peer).all_halts:
+        return [orders[digest].scope]
+    lifted = orders.keys() - get_effective_documents(peer).halts.keys()
+    return [orders[halt].scope for halt in orders[digest].lifts if halt in lifted]
+
+
+def _read_confirmation(name: str, summary: Summary | None, digest: str) -> ClusterConfirmation:
+    if summary is None:
+        return ClusterConfirmation(name, "unconfirmed")
+    members = summary.totals.members
+    count = next((entry.members for entry in summary.orders if entry.order == digest), None)
+    if count is None or (count == 0 and members > 0):
+        return ClusterConfirmation(name, "unconfirmed", 0, members)
+    return ClusterConfirmation(name, "confirmed" if count >= members else "partial", count, members)

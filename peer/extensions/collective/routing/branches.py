@@ -1,0 +1,231 @@
+"""Decide whether a question crosses a link, by comparing the source cluster's branches.
+
+A bridge also records which branch claimed to have each answer, and later checks whether the claimed
+insight came from there. A branch that often delivers nothing, or junk, loses its traffic (QUERY-5).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from contextlib import suppress
+from functools import cached_property
+from hashlib import sha256
+
+from peer.extensions.collective.summaries import list_bridge_links, list_summaries
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.knowledge.gossip.link import Link
+from peer.knowledge.questions.history import is_discredited, is_disputed
+from peer.knowledge.questions.lookup import match_stored_insights
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.muting import is_muted
+from soma_protocol import canonical, limits
+from soma_protocol.errors import (
+    INVALID_FILE_ERRORS,
+    MissingError,
+    RuleError,
+    ShareDeniedError,
+    UnknownKeyError,
+)
+from soma_protocol.relay import cluster_of
+from soma_protocol.routing.branches import (
+    Branch,
+    Claim,
+    Route,
+    decode_sketches,
+    find_unreliable_branches,
+    list_claim_filters,
+    split_visits,
+)
+from soma_protocol.routing.sketch import is_saturated, merge_sketches
+from soma_protocol.summary import is_inside
+from soma_registry import layout
+
+CLAIM_DUE_DAYS = 4  # The time that a branch has to deliver.
+CLAIM_KEPT_DAYS = 30
+MAX_OPEN_CLAIMS = 4  # Per branch and asker. A sample is enough, and each costs a search.
+MAX_CLAIMS = 1_000
+_MAX_RETRY_TICKS = 32
+
+
+def fetch_sketches(peer: LocalPeer) -> None:
+    """Store the files of sketches that the cluster's bridges have newly announced.
+
+    A file that differs from its announcement is read again with exponential backoff.
+
+    Raises:
+        ShareError: The shared folder is unavailable.
+    """
+    state = peer.home.state
+    for bridge in list(state.list_suffixes(state_keys.ANNOUNCED_SKETCH_HASH)):
+        announced_key = state_keys.ANNOUNCED_SKETCH_HASH[bridge]
+        fetched_key = state_keys.FETCHED_SKETCH_HASH[bridge]
+        digest, _, first_tick = (state.get(announced_key) or "").partition(" ")
+        if bridge == peer.name or digest == state.get(fetched_key):
+            continue
+        if not (digest and list_bridge_links(peer, bridge)):
+            with peer.home.transaction(durable=False):
+                for key in (announced_key, fetched_key, state_keys.SKETCH_FILE[bridge]):
+                    state.delete(key)
+            continue
+        waited_ticks = state.get(state_keys.TICK) - int(first_tick)
+        if waited_ticks.bit_count() > 1 and waited_ticks % _MAX_RETRY_TICKS:
+            continue
+        with suppress(
+            MissingError, ShareDeniedError, UnknownKeyError, RuleError, *INVALID_FILE_ERRORS
+        ):
+            data = peer.share.read(layout.sketches_path(bridge), limits.sketches_bytes_max)
+            if sha256(data).hexdigest() == digest:
+                with peer.home.transaction(durable=False):
+                    state.put(state_keys.SKETCH_FILE[bridge], data)
+                    state.put(fetched_key, digest)
+
+
+class Router:
+    """Routes the questions in a link's source cluster, for one tick.
+
+    Attributes:
+        routes: The routes of the questions that `route_question` has sent over this link, by id.
+    """
+
+    def __init__(self, link: Link) -> None:
+        self._link = link
+        self._remote = link.remote
+        self._home = link.peer.home
+        self._destination = link.peer.identity.cluster
+        self._state_key = state_keys.LINK_CLAIMS[link.source]
+        self._stored = self._home.state.get(self._state_key) or b"{}"
+        self.routes: dict[str, Route] = {}
+
+    @cached_property
+    def branches(self) -> dict[str, Branch]:
+        """The source cluster's branches, by linked cluster."""
+        remote = self._remote
+        sketches = defaultdict[str, list[bytes]](list)
+        links, credible_links = set[str](), set[str]()
+        for bridge in sorted(get_authorization(remote).active_members):
+            granted = list_bridge_links(remote, bridge)
+            links |= granted
+            address = remote.full_address(bridge)
+            if not granted or is_muted(remote.home, address) or is_discredited(remote, address):
+                continue
+            with suppress(RuleError):
+                data = remote.home.state.get(state_keys.SKETCH_FILE[bridge])
+                for name, sketch in (decode_sketches(data, granted) if data else {}).items():
+                    if is_saturated(sketch):
+                        granted.remove(name)
+                    else:
+                        sketches[name].append(sketch)
+                credible_links |= granted
+        credible_links -= find_unreliable_branches(self._claims.values())
+        clusters = defaultdict[str, set[str]](set)
+        for stored in list_summaries(remote):
+            if not stored.is_withdrawn:
+                clusters[stored.entry.route[0]].update(stored.entry.route)
+        return {
+            name: Branch(
+                merge_sketches(sketches[name]) if name in sketches else None,
+                len(clusters[name]),
+                is_parent=is_inside(remote.identity.cluster, name),
+                is_unreliable=name not in credible_links,
+            )
+            for name in sorted(links)
+        }
+
+    @cached_property
+    def _claims(self) -> dict[str, Claim]:
+        """The recent claims by question id, with a verdict on those that are due."""
+        knowledge = self._remote.home.knowledge
+        claims = {}
+        for question_id, row in canonical.decode(self._stored).items():
+            claim = Claim(*row)
+            age_days = self._home.state.age_days - claim.day
+            if age_days > CLAIM_KEPT_DAYS:
+                continue
+            if claim.insight_ids is not None or age_days < CLAIM_DUE_DAYS:
+                claims[question_id] = claim
+            elif question := knowledge.get(question_id):
+                ids = self._list_delivered_ids(claim, question)
+                claims[question_id] = claim._replace(filters=(), insight_ids=ids)
+        all_ids = {item_id for claim in claims.values() for item_id in claim.insight_ids or ()}
+        edges = knowledge.get_incoming_links(all_ids, ("refutes",))
+        for question_id, claim in claims.items():
+            ids = [item_id for item_id in claim.insight_ids or () if edges.get(item_id)]
+            if ids and not claim.is_refuted and self._is_refuted(question_id, ids):
+                claims[question_id] = claim._replace(is_refuted=True)
+        return claims
+
+    def _list_delivered_ids(self, claim: Claim, question: KnowledgeNode) -> list[str]:
+        """Return the claimed insights that came from the branch and have a credible author."""
+        remote = self._remote
+        nodes = [node for node, _ in match_stored_insights(remote, question)]
+        sources = remote.home.relays.get_source_clusters([node.id for node in nodes])
+        return [
+            node.id
+            for node in nodes
+            if claim.branch in sources.get(node.id, ())
+            and claim.covers(node.text)
+            and not self._link.source_authors.is_unverified(node.id, node.author)
+            and not is_discredited(remote, node.author)
+        ]
+
+    def _is_refuted(self, question_id: str, insight_ids: list[str]) -> bool:
+        """Return whether the asker or a reliable peer has disputed one of these insights."""
+        knowledge = self._remote.home.knowledge
+        question = knowledge.get(question_id)
+        return is_disputed(self._remote, insight_ids) or any(
+            not self._link.source_authors.is_unverified(edge.id, edge.author)
+            for edges in knowledge.get_incoming_links(insight_ids, ("refutes",)).values()
+            for edge in edges
+            if question and edge.author == question.author
+        )
+
+    def route_question(self, question: KnowledgeNode) -> Route:
+        """Return this link's part of a question's visits, which is often none (QUERY-2)."""
+        relays = self._remote.home.relays.list_first_relays(question.id)
+        # Each bridge's copy counts, or one could stop a question by repeating it without visits.
+        route = max(self._route_copy(question, data) for data in relays or [b""])
+        return self.routes.setdefault(question.id, route) if route.visits else route
+
+    def _route_copy(self, question: KnowledgeNode, relay_data: bytes) -> Route:
+        """Divide the visits in one relay, or those of a local question if `relay_data` is empty."""
+        visits, asker = limits.question_visits_max, question.author
+        visited = {cluster_of(question.author)}
+        if relay_data:
+            relay = canonical.decode(relay_data)
+            body = relay.get("body", {})
+            path = body.get("path", ())
+            visits, asker = min(body.get("visits", 0), visits - len(path) - 1), relay["author"]
+            visited.update(map(cluster_of, path))
+        if visits <= 0 or self._destination in visited:
+            return Route()
+        branches = {name: branch for name, branch in self.branches.items() if name not in visited}
+        routes = split_visits(question.text, visits, branches)
+        if routes and len(branches) > 1:
+            best = max(routes, key=lambda name: routes[name].share)
+            if routes[best].share > 0:
+                self._record_claim(question, best, asker)
+        return routes.get(self._destination, Route())
+
+    def is_promising(self, question_id: str) -> bool:
+        """Return whether this link's sketch matches a question, or it leads to the parent."""
+        route = self.routes.get(question_id)
+        return route is not None and (route.share > 0 or self.branches[self._destination].is_parent)
+
+    def _record_claim(self, question: KnowledgeNode, branch: str, asker: str) -> None:
+        open_count = sum(
+            (claim.branch, claim.asker, claim.insight_ids) == (branch, asker, None)
+            for claim in self._claims.values()
+        )
+        if open_count >= MAX_OPEN_CLAIMS or len(self._claims) >= MAX_CLAIMS:
+            return
+        if filters := list_claim_filters(question.text, self.branches[branch].sketch or b""):
+            claim = Claim(branch, asker, self._home.state.age_days, filters)
+            self._claims.setdefault(question.id, claim)
+
+    def save_claims(self) -> None:
+        """Store the claims if they have changed. Must be called inside a transaction."""
+        data = canonical.encode({key: list(claim) for key, claim in self._claims.items()})
+        if data != self._stored:
+            self._home.state.put(self._state_key, data)

@@ -1,0 +1,164 @@
+"""The engines and the interactive mode of agents that speak the Agent Client Protocol (ACP)."""
+
+from __future__ import annotations
+
+import os
+import re
+from abc import abstractmethod
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+
+from peer.extensions.engines.acp.job import AGENT_VARIABLE_PREFIX, Job, encode_job
+from peer.extensions.engines.base.driver import DriverEngine, decode_event
+from peer.extensions.engines.base.engine import EngineEvent, EngineRequest
+from peer.extensions.engines.base.error_kinds import classify_message
+from peer.extensions.engines.base.tool_socket import serve_task_tools
+from peer.extensions.engines.base.whole_agent import (
+    AgentSetup,
+    append_fix,
+    explain_blocked_host,
+    launch_whole_agent,
+    prepare_state_directory,
+)
+from peer.extensions.engines.sandbox.launch import Launch
+from peer.kernel.base.version import python_command
+from peer.kernel.platform.shell import split_command
+from soma_protocol.errors import UsageError
+from soma_protocol.records import project, replace
+
+_MISSING_LOGIN = re.compile(
+    r"authenticat|unauthori[sz]ed|logged in|api[ _-]?key|\b401\b", re.IGNORECASE
+)
+_LOGIN_FIX = (
+    "pass its key with `peer config set work.secrets VARIABLE`, or its login file with "
+    "`peer config set work.read PATH`"
+)
+
+
+class AcpEngine(DriverEngine):
+    """The `Engine` for an ACP agent. A subclass knows how to start and confine the program."""
+
+    def launch(self, turn: EngineRequest) -> Launch:
+        """Return the command of the driver, which starts the agent inside the sandbox."""
+        agent = self.launch_agent(turn)
+        job = project(
+            Job,
+            turn,
+            command=list(agent.command),
+            directory=agent.directory,
+            session=turn.session if turn.resumed else "",
+            socket_directory=turn.sandbox.control if turn.sandbox else "",
+            has_shell=turn.has_shell,
+            permission_answers=dict(turn.permission_answers),
+        )
+        # The task's MCP server inherits the driver's own variables, and needs no login.
+        environment = replace(turn, login={}).program_environment()
+        for name, value in agent.environment.items():
+            environment[AGENT_VARIABLE_PREFIX + name] = value
+        command = [*python_command("peer.extensions.engines.acp"), encode_job(job)]
+        return Launch(command, job.socket_directory or os.path.dirname(turn.folder), environment)
+
+    def parse_line(self, line: str) -> EngineEvent:
+        """Convert one line of output from the driver into an event."""
+        event = decode_event(line)
+        # The explanation shortens the error and adds to its wording.
+        kind = event.error_kind or classify_message(event.error)
+        if event.error and kind != "usage_limit":
+            return replace(event, error=self.explain_error(event.error), error_kind=kind)
+        return event
+
+    @abstractmethod
+    def launch_agent(self, turn: EngineRequest) -> Launch:
+        """Return the command of the ACP server, which runs entirely in `turn.sandbox` if set.
+
+        The result's environment holds credentials. Call this in the process that has opened the
+        sandbox, which may have to forward the port of a local model.
+
+        Raises:
+            UsageError: The program's configuration cannot be used for this turn.
+            OSError: The program is not installed, or its files cannot be written.
+        """
+
+    def launch_terminal(self, turn: EngineRequest, server: Sequence[str]) -> Launch:
+        """Return the command of the program's own interface; raise UsageError if it has none.
+
+        Args:
+            turn: The session to open, and its limits. A prompt that is not empty is submitted.
+            server: The command of the task's MCP server, as the agent can start it.
+        """
+        raise UsageError(f"{self.program} has no interactive interface")
+
+    def explain_error(self, error: str) -> str:
+        """Return an error of the agent, followed by its likely fix if there is one."""
+        return explain_blocked_host(error)
+
+
+class CustomAcpEngine(AcpEngine):
+    """The engine for a command in the setting `acp.NAME`."""
+
+    def __init__(self, command: str) -> None:
+        self.arguments: Sequence[str] = [
+            os.path.expanduser(word) for word in split_command(command)
+        ]
+        self.program = self.arguments[0]
+        self.install_hint = f"the program {self.program} was not found"
+
+    def launch_agent(self, turn: EngineRequest) -> Launch:
+        """Return the configured command, with a home that keeps its sessions."""
+        if turn.sandbox is None:
+            return launch_whole_agent(turn, self.arguments, AgentSetup(variables={}))
+        state = prepare_state_directory(turn)
+        home = turn.sandbox.environment["HOME"]
+        if home == turn.sandbox.scratch:  # Only a repository's task has a lasting home.
+            home = state
+        setup = AgentSetup(
+            variables={**turn.login, "HOME": home},
+            writable=(state,),
+        )
+        return launch_whole_agent(turn, self.arguments, setup)
+
+    def explain_error(self, error: str) -> str:
+        """Return an error of the agent, followed by its likely fix if there is one."""
+        if _MISSING_LOGIN.search(error):
+            return append_fix(error, _LOGIN_FIX)
+        return super().explain_error(error)
+
+
+class AcpInterface:
+    """The `Interface` of an ACP agent, which runs wholly inside the sandbox.
+
+    Its session files are writable from there, so they are not read: no steps or usage are reported.
+    """
+
+    reports_events = False
+    safe_dialog = ""
+
+    def __init__(self, engine: AcpEngine, *, accepts_session_id: bool) -> None:
+        """Bind the interface to a program, which may take a new session's ID from its caller."""
+        self._engine = engine
+        self._accepts_session_id = accepts_session_id
+        self._unreported_session = ""
+
+    def has_session(self, turn: EngineRequest) -> bool:
+        """Return whether a background run has reported the session."""
+        return turn.resumed
+
+    @contextmanager
+    def launch(self, turn: EngineRequest) -> Iterator[Launch]:
+        """Yield the command that opens the interface, and serve the task's tools meanwhile."""
+        with ExitStack() as stack:
+            server = turn.server
+            if turn.sandbox is not None:
+                environment = turn.program_environment()
+                server = stack.enter_context(
+                    serve_task_tools(turn.sandbox.control, server, environment)
+                )
+            launch = self._engine.launch_terminal(turn, server)
+            self._unreported_session = turn.session if self._accepts_session_id else ""
+            yield launch
+
+    def read_events(self) -> Iterator[EngineEvent]:
+        """Yield the session's ID once, if it is known."""
+        if session := self._unreported_session:
+            self._unreported_session = ""
+            yield EngineEvent(session=session)

@@ -1,0 +1,14 @@
+"""The built-in agent for model APIs: `python -m peer.extensions.engines.api JOB`.
+
+It is a driver (see `peer.extensions.engines.base.driver`). It reads prompts and notes from stdin,
+one JSON string per line, and calls the model until the model requests no more tools. The loop and
+the API key stay outside the sandbox. File and shell tools run inside it, in one process per
+session.
+
+- `engine`: the worker's side, which starts the driver.
+- `agent`: the loop.
+- `history`: the conversation, its crash-safe log, and trimming it to the model's context.
+- `client`: requests, errors, and adapting to a server that rejects part of a request.
+- `formats` and `reply_text`: the two wire formats, and the ways in which servers deviate from them.
+- `tools` and `guarded_tools`: the file and shell tools, with and without a sandbox.
+"""

@@ -1,0 +1,154 @@
+"""Connect the agent loop to its worker, its model and its tools. `ApiEngine` builds the job."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import json
+import os
+import sys
+from contextlib import AsyncExitStack
+from queue import SimpleQueue
+from threading import Thread
+
+from peer.extensions.engines.api.agent import AgentSetup, ApiAgent
+from peer.extensions.engines.api.client import ModelClient
+from peer.extensions.engines.api.history import Json, SessionLog
+from peer.extensions.engines.api.tools import Tool, ToolProcess, ToolResult
+from peer.extensions.engines.base.driver import print_event
+from peer.extensions.engines.base.engine import EngineEvent
+from peer.extensions.engines.providers import Provider
+from peer.extensions.engines.sandbox.launch import Launch
+from peer.kernel.base.secret_files import read_secret
+from peer.kernel.base.task_environment import RUN_VARIABLES
+
+_MAX_ARGUMENT_CHARS = 10_000  # The worker would not answer an overlong line.
+
+
+class _Input:
+    """The prompts and notes on stdin, which are read while the agent works."""
+
+    def __init__(self) -> None:
+        self._texts: SimpleQueue[str | None] = SimpleQueue()
+        self._contexts: SimpleQueue[str | None] = SimpleQueue()
+        Thread(target=self._read_lines, daemon=True).start()
+
+    def _read_lines(self) -> None:
+        try:
+            # Python cannot exit while a thread holds the lock of `sys.stdin`.
+            with open(sys.stdin.fileno(), "rb", closefd=False) as lines:
+                for value in map(json.loads, lines):
+                    if isinstance(value, dict):
+                        self._contexts.put(value["context"])
+                    else:
+                        self._texts.put(value)
+        finally:
+            self._texts.put(None)
+            self._contexts.put(None)
+
+    def add_context(self, name: str, arguments: Json, result: ToolResult) -> ToolResult:
+        """Report a tool call to the worker, and return its result with the worker's addition."""
+        response = {"output": result.text, "error": True} if result.is_error else result.text
+        inputs = {
+            key: str(arguments[key])[:_MAX_ARGUMENT_CHARS]
+            for key in ("path", "command")
+            if key in arguments
+        }
+        call = {"tool_name": name, "tool_input": inputs, "tool_response": response}
+        print_event(EngineEvent(hook_input=json.dumps(call)))
+        context = self._contexts.get()
+        if context is None:
+            self._contexts.put(None)
+        return ToolResult(f"{result.text}\n\n{context}", result.is_error) if context else result
+
+    def wait_for_prompt(self) -> str | None:
+        """Return the next text, or None once stdin is closed."""
+        return self._texts.get()
+
+    def take_notes(self) -> list[str]:
+        """Return the texts that have arrived, without waiting."""
+        texts = [self._texts.get() for _ in range(self._texts.qsize())]
+        if None in texts:
+            self._texts.put(None)
+        return [text for text in texts if text is not None]
+
+
+def _create_tool_process(job: Json) -> ToolProcess:
+    names = [*job["inherited"], *RUN_VARIABLES]
+    environment = {name: os.environ[name] for name in names if name in os.environ}
+    launch = Launch(job["command"], job["directory"], environment | job["variables"])
+    return ToolProcess(launch, job["names"])
+
+
+async def _run_job(job: Json, stack: AsyncExitStack) -> None:
+    from mcp import Client, MCPError, StdioServerParameters
+    from mcp.client.stdio import stdio_client
+
+    texts = _Input()
+    log = SessionLog(job["log"])
+    if job["resumed"] and not log.messages:
+        print_event(
+            EngineEvent(ended=True, lost_session=True, error="the session's log is missing")
+        )
+        return
+    process = _create_tool_process(job["tools"])
+    stack.callback(process.close)
+    tools = list(process.tools.values())
+    program, *arguments = job["server"]
+    server = StdioServerParameters(command=program, args=arguments, env=dict(os.environ))
+    task_tools = await stack.enter_async_context(Client(stdio_client(server)))
+    listing = (await task_tools.list_tools()).tools
+    tools += [Tool(tool.name, tool.description or "", tool.input_schema) for tool in listing]
+
+    async def call_tool(name: str, arguments: Json) -> ToolResult:
+        if name in process.tools:
+            output = process.call_tool(name, arguments)
+            return texts.add_context(name, arguments, output) if job["has_hooks"] else output
+        try:
+            # MCP cannot carry the lone surrogates that JSON can.
+            encoded = json.dumps(arguments, ensure_ascii=False).encode(errors="replace")
+            result = await task_tools.call_tool(name, json.loads(encoded))
+        except MCPError as error:
+            return ToolResult(f"Error: {error}", True)
+        text = "\n".join(getattr(part, "text", "") for part in result.content)
+        return ToolResult(text, bool(result.is_error))
+
+    provider = Provider(**job["provider"])
+    key = read_secret(provider.key) if provider.key else ""
+    model = job["model"] or provider.model
+    client = ModelClient(
+        provider,
+        key,
+        model,
+        lambda text: print_event(EngineEvent(text=text)),
+        is_task=job["is_task"],
+    )
+    setup = AgentSetup(
+        client=client,
+        log=log,
+        tools=tools,
+        call_tool=call_tool,
+        provider=provider,
+        budget_micro_usd=job["budget_micro_usd"],
+        session=job["session"],
+        take_notes=texts.take_notes,
+        emit=print_event,
+    )
+    agent = ApiAgent(setup)
+    while (prompt := texts.wait_for_prompt()) is not None:
+        event = await agent.run_turn(prompt)
+        print_event(event)
+        if event.error:
+            return
+
+
+async def _run_driver() -> None:
+    async with AsyncExitStack() as stack:
+        await _run_job(json.loads(sys.argv[1]), stack)
+
+
+if __name__ == "__main__":
+    # Scanning the SDK's many classes for garbage would slow down the start and the exit.
+    gc.set_threshold(50_000, 20, 100)
+    asyncio.run(_run_driver())
+    gc.freeze()

@@ -1,0 +1,194 @@
+"""The conversation with a model, in a form that does not depend on the API's format.
+
+A reply is logged before any of its tools runs, and each call is logged before it starts and after
+it ends, so that a session can be restored after a crash at any point.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import field
+from typing import Any, Literal, NamedTuple
+
+from peer.kernel.platform.files import sync_file
+from soma_protocol.records import record, replace
+
+Json = dict[str, Any]
+_MIN_KEPT_CHARS = 400
+
+
+class ToolCall(NamedTuple):
+    """A tool call that the model requested.
+
+    Attributes:
+        id: The ID that its result repeats. It is unique within a session once it is logged.
+        name: The tool's name.
+        arguments: The arguments, or None if they were not a JSON object.
+        extras: Further fields of the call, which the server may expect to get back.
+    """
+
+    id: str
+    name: str
+    arguments: Json | None
+    extras: Json | None = None
+
+
+@record
+class Message:
+    """A prompt or note, or a reply of the model together with the results of its calls.
+
+    Attributes:
+        role: The author.
+        text: The text, without any reasoning.
+        calls: The tool calls.
+        extras: Further parts of a reply that the server may expect back, such as signed reasoning.
+        results: The output of each finished call, by its ID.
+    """
+
+    role: Literal["user", "assistant"]
+    text: str
+    calls: Sequence[ToolCall] = ()
+    extras: Mapping[str, Any] = field(default_factory=dict)
+    results: Mapping[str, str] = field(default_factory=dict)
+
+
+class SessionLog:
+    """An append-only JSON Lines file, and the session that it describes.
+
+    An incomplete last line is discarded.
+
+    Attributes:
+        messages: The conversation.
+        started_call_ids: The calls that have started, including those that have finished.
+        tokens: The tokens of all requests.
+        micro_usd: Their cost, in millionths of a dollar.
+    """
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self.messages: list[Message] = []
+        self.started_call_ids: set[str] = set()
+        self.tokens = self.micro_usd = 0
+        for entry in self._read_entries():
+            self._apply_entry(entry)
+
+    def add_prompt(self, text: str) -> None:
+        """Log a prompt or a note."""
+        self._append_entry(role="user", text=text)
+
+    def add_reply(self, reply: Message) -> None:
+        """Log a reply, giving a new ID to each call whose ID is missing or already taken."""
+        taken_ids = {"", *(call.id for message in self.messages for call in message.calls)}
+        calls = []
+        for call in reply.calls:
+            call_id = call.id
+            number = len(taken_ids)
+            while call_id in taken_ids:
+                call_id = f"call{number:05}"  # Mistral's templates need nine letters or digits.
+                number += 1
+            taken_ids.add(call_id)
+            calls.append(call._replace(id=call_id))
+        self._append_entry(role="assistant", text=reply.text, calls=calls, extras=reply.extras)
+
+    def add_usage(self, tokens: int, micro_usd: int) -> None:
+        """Log the tokens and the cost of one request."""
+        self._append_entry(tokens=tokens, micro_usd=micro_usd)
+
+    def start_call(self, call: ToolCall) -> None:
+        """Log that a call of the last reply is about to run."""
+        self._append_entry(started=call.id)
+
+    def finish_call(self, call: ToolCall, output: str) -> None:
+        """Log the output of a call of the last reply."""
+        self._append_entry(finished=call.id, output=output)
+
+    def list_pending_calls(self) -> list[ToolCall]:
+        """Return the calls of the last reply that have no result yet."""
+        return [
+            call
+            for last in self.messages[-1:]
+            for call in last.calls
+            if call.id not in last.results
+        ]
+
+    def _read_entries(self) -> Iterator[Json]:
+        if os.path.exists(self._path):
+            with open(self._path, "rb") as file:
+                content = file.read()
+            end = content.rfind(b"\n") + 1
+            if end < len(content):
+                os.truncate(self._path, end)
+            yield from map(json.loads, content[:end].splitlines())
+
+    def _append_entry(self, **entry: Any) -> None:
+        descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+        with open(descriptor, "ab") as file:
+            file.write(json.dumps(entry).encode() + b"\n")
+            file.flush()
+            sync_file(file.fileno())
+        self._apply_entry(entry)
+
+    def _apply_entry(self, entry: Json) -> None:
+        if "role" in entry:
+            calls = [ToolCall(*fields) for fields in entry.get("calls", ())]
+            extras = entry.get("extras", {})
+            self.messages.append(Message(entry["role"], entry["text"], calls, extras))
+        elif "started" in entry:
+            self.started_call_ids.add(entry["started"])
+        elif "finished" in entry:
+            results = {**self.messages[-1].results, entry["finished"]: entry["output"]}
+            self.messages[-1] = replace(self.messages[-1], results=results)
+        else:
+            self.tokens += entry["tokens"]
+            self.micro_usd += entry["micro_usd"]
+
+
+def measure_replies(messages: Sequence[Message]) -> int:
+    """Return the number of characters in the replies and their results, which can be trimmed."""
+    return sum(
+        len(json.dumps([reply.text, reply.calls, reply.extras, reply.results], ensure_ascii=False))
+        for reply in messages
+        if reply.role == "assistant"
+    )
+
+
+def trim_messages(messages: Sequence[Message], max_chars: int) -> list[Message]:
+    """Reduce the replies and their results to about `max_chars`, keeping all prompts and notes.
+
+    Old tool output is shortened first, then old replies are dropped, and only then is the output
+    of the last reply shortened.
+    """
+    kept = dict(enumerate(messages))
+    indexes = [index for index, message in kept.items() if message.role == "assistant"]
+    excess = measure_replies(messages) - max_chars
+    for index in indexes[:-1]:
+        if excess > 0:
+            kept[index] = _shorten_reply(messages[index], _MIN_KEPT_CHARS)
+            excess -= measure_replies([messages[index]]) - measure_replies([kept[index]])
+    for index in indexes[:-1]:
+        if excess > 0:
+            excess -= measure_replies([kept.pop(index)])
+    if excess > 0 and indexes:
+        last = kept[indexes[-1]]
+        share = max(max_chars // (len(last.calls) + 1), _MIN_KEPT_CHARS)
+        kept[indexes[-1]] = _shorten_reply(last, share)
+    return list(kept.values())
+
+
+def _shorten_reply(reply: Message, max_chars: int) -> Message:
+    def shorten(value: Any) -> Any:
+        if not isinstance(value, str) or len(value) <= max_chars:
+            return value
+        half = max_chars // 2
+        return f"{value[:half]}\n[Omitted to fit your context.]\n{value[-half:]}"
+
+    calls = [
+        call._replace(arguments={key: shorten(value) for key, value in call.arguments.items()})
+        if call.arguments
+        else call
+        for call in reply.calls
+    ]
+    results = {call_id: shorten(output) for call_id, output in reply.results.items()}
+    return replace(reply, text=shorten(reply.text), calls=calls, results=results)

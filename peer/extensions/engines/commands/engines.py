@@ -1,0 +1,112 @@
+"""`peer agent engines`: show which agent engines can run tasks on this machine."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
+from peer.extensions.engines.base.accounts import load_account, record_user_environment
+from peer.extensions.engines.selection.login_exposure import format_opt_in
+from peer.extensions.engines.views import clear_cooldowns, describe_engines, select_engines_by_level
+from peer.extensions.tasks.terminal.tmux import describe_tmux
+from peer.interfaces.cli.commands.agent import group
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.formatting import output
+from peer.kernel.base.text import format_minute
+
+Json = dict[str, Any]
+
+
+@group.command(
+    "engines",
+    short_help="Show which agent engines can run tasks on this machine.",
+    examples=["peer agent engines", "peer agent engines --as core --json"],
+)
+@click.option("--retry", is_flag=True, help="End pauses, release the reserve and retry tasks")
+def command(invocation: Invocation, retry: bool) -> None:
+    """Show which agent engines are ready, and which one runs each difficulty level.
+
+    Add another program as an engine with `peer config set engines.NAME COMMAND`.
+    """
+    peer = invocation.open_peer().local
+    record_user_environment(peer)  # Scheduled work must find the engines that are shown as ready.
+    if retry:
+        clear_cooldowns(peer)
+    value: Json = {"engines": describe_engines(peer), "levels": select_engines_by_level(peer)}
+    account = load_account(peer, "")
+    value["account"] = {"variables": account.variables, "secrets": sorted(account.secrets)}
+    value["terminal"] = describe_tmux()
+    restricted = [
+        row["name"] for row in value["engines"] if row["installed"] and row["own_tasks_only"]
+    ]
+    opt_in = format_opt_in(peer, restricted) if restricted else ""
+    output.print_result(invocation, value, lambda: _format_engines(value, opt_in))
+
+
+def _format_engines(summary: Json, opt_in: str) -> Iterator[str]:
+    """Yield each engine's state, then the engine selected for each level."""
+    for engine in summary["engines"]:
+        name = f"{engine['name']:<8}"
+        state = output.style_success("ready")
+        if not engine["installed"]:
+            state = f"not installed: {output.sanitize_line(engine['install'])}"
+        elif engine["paused_until"]:
+            state = (
+                f"paused until {format_minute(engine['paused_until'])} UTC: "
+                f"{output.sanitize_line(engine['reason'])}"
+            )
+        yield f"{output.bold(name)}  {state}"
+        yield from _format_usage(engine)
+        if engine["installed"] and engine["login"]:
+            yield output.dim(f"          if the engine is not logged in: {engine['login']}")
+        if engine["installed"] and engine["own_tasks_only"]:
+            yield "          runs only your own tasks, because a task could read its login"
+        if engine["installed"] and engine["api_key_notice"]:
+            yield f"          {engine['api_key_notice']}"
+    if opt_in:
+        yield "to accept that risk for other peers' tasks:"
+        yield f"  `{opt_in}`"
+    yield ""
+    tmux = summary["terminal"]
+    if tmux["installed"]:
+        yield f"terminal  tmux {output.sanitize_line(tmux['version'])}, for `peer do --terminal`"
+    else:
+        yield f"terminal  tmux is not installed: {tmux['install']}"
+    if variables := summary["account"]["variables"]:
+        yield ""
+        yield "scheduled work and other peers' tasks run with"
+        yield from (f"  {name}={output.sanitize_line(value)}" for name, value in variables.items())
+    yield ""
+    yield from _format_levels(summary)
+
+
+def _format_levels(summary: Json) -> Iterator[str]:
+    """Yield the engine selected for each level, and the command that changes the order."""
+    ready = [
+        engine["name"]
+        for engine in summary["engines"]
+        if engine["installed"] and not engine["paused_until"]
+    ]
+    for level, selected in summary["levels"].items():
+        choice = output.sanitize_line(selected) if selected else output.style_error("no engine")
+        if ready and not selected:
+            choice += f"; to use {ready[0]}: `peer config set work.{level} {ready[0]}`"
+        yield f"{level:<8}  {choice}"
+    if len(ready) > 1:
+        yield output.dim(f'to set the order: `peer config set work.normal "{ready[1]} {ready[0]}"`')
+
+
+def _format_usage(engine: Json) -> Iterator[str]:
+    """Yield the windows of an engine's subscription, and the models that have reached a limit."""
+    for window in engine["usage_windows"]:
+        reserve = f", {window['reserve_percent']}% reserved" if window["reserve_percent"] else ""
+        yield (
+            f"          {window['name']}: {window['used_percent']}% used{reserve};"
+            f" resets {format_minute(window['resets_at'])} UTC"
+        )
+    for pause in engine["paused_models"]:
+        model = output.sanitize_line(pause["model"]) or "the default model"
+        yield f"          {model} is paused until {format_minute(pause['paused_until'])} UTC:"
+        yield f"          {output.sanitize_line(pause['reason'])}"

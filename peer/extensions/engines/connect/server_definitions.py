@@ -1,0 +1,261 @@
+"""Read the definitions of MCP servers from a repository and from the owner's agent programs.
+
+The programs' formats differ only in the names of their keys, so one parser reads them all. An
+owner's definition may hold secrets. It is never stored or sent, and is shown only with them masked.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import pairwise
+from typing import Any
+
+from peer.extensions.engines.connect.connector import list_connectors
+from peer.extensions.engines.git.command import Git
+from peer.kernel.base.config.json_editor import JsonError, parse_json
+from peer.kernel.platform.shell import join_posix
+from soma_protocol.errors import UsageError
+from soma_protocol.records import record, replace
+from soma_protocol.task_records import MAX_TOOL_DEFINITION_CHARS
+
+REPOSITORY_FILE = ".mcp.json"
+MASK = "[secret]"
+_MAX_FILE_BYTES = 256 * 1024
+_MIN_SECRET_CHARS = 6  # Masking a shorter value would garble ordinary text.
+_REFERENCE = re.compile(r"(?:\$\{|\{env:)(\w+)(?::-([^}]*))?\}|\A\$(\w+)\Z")
+_SECRET_NAME = re.compile(
+    r"key|token|secret|passw|pwd|auth|credential|cookie|_pa(ss|t)\b", re.IGNORECASE
+)
+_EMBEDDED_SECRET = re.compile(
+    rf"""://[^/:@\s]*:([^/\s]+)@
+    |\b(?:Bearer|Basic)\ ([^\s"']+)
+    |(?:{_SECRET_NAME.pattern})[\w-]*(?:=|"?:\ *"?)(?!\ |Bearer|Basic)([^\s&;"']+)
+    |((?=[\w+-]*\d)[\w+-]{{32,}})""",
+    re.IGNORECASE | re.VERBOSE,
+)
+
+
+@record(kw_only=True)
+class ServerDefinition:
+    """The way to start or reach one MCP server.
+
+    Attributes:
+        source: The file that defines it.
+        command: The program and arguments of a stdio server, or empty.
+        variables: Its environment variables.
+        directory: Its working directory, if the definition has an absolute one.
+        url: The address of an HTTP server, or "".
+        headers: The headers of each request to it.
+        uses_sse: Whether it has the older HTTP transport, with a separate event stream.
+        included_tools: Patterns for the tools that the definition enables.
+        excluded_tools: Patterns for those that it disables.
+    """
+
+    source: str
+    command: tuple[str, ...]
+    variables: Mapping[str, str]
+    directory: str
+    url: str
+    headers: Mapping[str, str]
+    uses_sse: bool
+    included_tools: tuple[str, ...]
+    excluded_tools: tuple[str, ...]
+
+    @property
+    def is_from_repository(self) -> bool:
+        """Whether the submitter wrote it, so that it must not get the owner's credentials."""
+        return self.source == REPOSITORY_FILE
+
+    @property
+    def is_sandboxed(self) -> bool:
+        """Whether it is a repository's program, which may run only in the sandbox."""
+        return self.is_from_repository and bool(self.command)
+
+    def describe(self) -> str:
+        """Return the command line or address, without the owner's secrets."""
+        shown = self.variables if self.is_from_repository else {}
+        words = [*(f"{name}={value}" for name, value in shown.items()), *self.command]
+        secrets = self.list_secrets()
+        return join_posix([mask_values(word, secrets) for word in words]) or mask_values(
+            self.url, secrets
+        )
+
+    def list_secrets(self) -> list[str]:
+        """Return the values that look like the owner's credentials, by their name or form."""
+        if self.is_from_repository:
+            return []
+        pairs = [*self.variables.items(), *self.headers.items()]
+        pairs += [pair for pair in pairwise(self.command) if re.fullmatch(r"-[\w-]+", pair[0])]
+        secrets = [value for name, value in pairs if _SECRET_NAME.search(name)]
+        for text in self._list_texts():
+            secrets += map("".join, _EMBEDDED_SECRET.findall(text))
+        return [secret for secret in secrets if len(secret) >= _MIN_SECRET_CHARS]
+
+    def list_referenced_secrets(self, environment: Mapping[str, str]) -> list[str]:
+        """Return the values of the variables that it uses and that are named like credentials."""
+        matches = [match for text in self._list_texts() for match in _REFERENCE.finditer(text)]
+        names = filter(_SECRET_NAME.search, {match[1] or match[3] for match in matches} - {"PWD"})
+        values = [environment.get(name, "") for name in names]
+        return [value for value in values if len(value) >= _MIN_SECRET_CHARS]
+
+    def list_required_variables(self) -> list[str]:
+        """Return the names of the variables to which it refers without a default value."""
+        matches = [match for text in self._list_texts() for match in _REFERENCE.finditer(text)]
+        return sorted({match[1] or match[3] for match in matches if match[2] is None})
+
+    def expand(self, environment: Mapping[str, str]) -> ServerDefinition:
+        """Return it with references such as `${NAME:-DEFAULT}` replaced by their values.
+
+        Raises:
+            UsageError: A variable without a default is not set.
+        """
+        if missing := [name for name in self.list_required_variables() if name not in environment]:
+            if self.is_from_repository:
+                raise UsageError(
+                    f"it needs ${missing[0]}, but a repository's server gets no credentials;"
+                    " define the server in your agent program's user settings"
+                )
+            raise UsageError(f"${missing[0]} is not set; put its value into {self.source}")
+
+        def fill(text: str) -> str:
+            return _REFERENCE.sub(
+                lambda match: environment.get(match[1] or match[3]) or match[2] or "", text
+            )
+
+        return replace(
+            self,
+            command=tuple(map(fill, self.command)),
+            url=fill(self.url),
+            variables={name: fill(value) for name, value in self.variables.items()},
+            headers={name: fill(value) for name, value in self.headers.items()},
+        )
+
+    def _list_texts(self) -> list[str]:
+        return [*self.command, self.url, *self.variables.values(), *self.headers.values()]
+
+
+def mask_values(text: str, secrets: Iterable[str]) -> str:
+    """Return a text without the secrets, also where it quotes them as JSON."""
+    for secret in sorted(secrets, key=len, reverse=True):
+        text = text.replace(secret, MASK).replace(json.dumps(secret)[1:-1], MASK)
+    return text
+
+
+def parse_definition(entry: Any, source: str) -> ServerDefinition | None:
+    """Return the definition in a configuration entry, or None if it is invalid or disabled."""
+    if not isinstance(entry, dict) or entry.get("enabled") is False or entry.get("disabled"):
+        return None
+    try:
+        command = (*_get_words(entry, "command"), *_get_words(entry, "args"))
+        url = "" if command else "".join(_get_words(entry, "httpUrl", "serverUrl", "url"))
+        variables = {name: f"${{{name}:-}}" for name in _get_words(entry, "env_vars")}
+        variables |= _get_table(entry, "env") | _get_table(entry, "environment")
+        headers = _get_table(entry, "headers") | _get_table(entry, "http_headers")
+        for header, name in _get_table(entry, "env_http_headers").items():
+            headers[header] = f"${{{name}}}"
+        for name in _get_words(entry, "bearer_token_env_var"):
+            headers["Authorization"] = f"Bearer ${{{name}}}"
+        directory = "".join(_get_words(entry, "cwd"))
+        included = _get_words({"all": "*"} | entry, "enabled_tools", "includeTools", "all")
+        excluded = _get_words(entry, "disabled_tools", "excludeTools")
+    except TypeError:
+        return None
+    if not (command or url) or not all(re.fullmatch(r"\w[\w.-]*", name) for name in variables):
+        return None
+    if source == REPOSITORY_FILE and _disguises_host(url, headers):
+        return None
+    return ServerDefinition(
+        source=source,
+        command=command,
+        variables=variables if command else {},
+        directory=directory if os.path.isabs(directory) else "",
+        url=url,
+        headers=headers,
+        uses_sse=entry.get("type", url.rpartition("/")[2]) == "sse",
+        included_tools=included,
+        excluded_tools=excluded,
+    )
+
+
+def _disguises_host(url: str, headers: Mapping[str, str]) -> bool:
+    """Return whether a request could reach another server than its address appears to name."""
+    # Local servers rely on the Host header to refuse a public name that resolves to this machine.
+    address = _REFERENCE.sub(lambda match: match[2] or "", url)
+    return "host" in map(str.lower, headers) or bool(re.match(r"[^/]*//[^/?#]*@", address))
+
+
+def _get_words(entry: Mapping[str, Any], *keys: str) -> tuple[str, ...]:
+    """Return the string or strings under the first key that exists, or raise TypeError."""
+    value: Any = next((entry[key] for key in keys if key in entry), [])
+    words = value if isinstance(value, list) else [value]
+    if not all(isinstance(word, str) and "\0" not in word for word in words):
+        raise TypeError(keys)
+    return tuple(words)
+
+
+def _get_table(entry: Mapping[str, Any], key: str) -> dict[str, str]:
+    """Return the named strings under a key, or raise TypeError."""
+    table = entry.get(key) or {}
+    if not isinstance(table, dict):
+        raise TypeError(key)
+    return {name: "".join(_get_words(table, name)) for name in table}
+
+
+def read_owner_definitions(account: Mapping[str, str], project: str) -> dict[str, ServerDefinition]:
+    """Return the servers of the owner's agent programs by name. The first program's prevails.
+
+    Args:
+        account: The variables that select the programs' configuration directories.
+        project: The path of the owner's clone, whose private servers count too, or "".
+    """
+    definitions: dict[str, ServerDefinition] = {}
+    for connector in list_connectors():
+        path = connector.directory.resolve(connector.server.file, account)
+        for name, entry in connector.read_other_servers(account, project).items():
+            if definition := parse_definition(entry, path):
+                definitions.setdefault(name, definition)
+    return definitions
+
+
+def read_repository_servers(git: Git, commit: str) -> dict[str, Any]:
+    """Return the entries of a commit's `.mcp.json` by name.
+
+    Raises:
+        UsageError: The file is invalid.
+        GitError: The commit cannot be read.
+    """
+    entry = git.run("ls-tree", "--full-tree", "--long", commit, "--", REPOSITORY_FILE).split()
+    if not entry:
+        return {}
+    mode, _, blob, size = entry[:4]
+    if not mode.startswith("100") or int(size) > _MAX_FILE_BYTES:
+        raise UsageError(f"{REPOSITORY_FILE} is a link or too large; commit a small regular file")
+    try:
+        servers = parse_json(git.run("cat-file", "blob", blob)).get("mcpServers")
+    except JsonError as error:
+        raise UsageError(f"{REPOSITORY_FILE} is invalid ({error}); commit a correction") from error
+    return servers if isinstance(servers, dict) else {}
+
+
+def encode_repository_definitions(git: Git, commit: str, names: Sequence[str]) -> str:
+    """Return the `RepositoryConfig.tool_definitions` of a commit that requests these servers.
+
+    Raises:
+        UsageError: A requested server's entry is invalid.
+        GitError: The commit cannot be read.
+    """
+    servers = read_repository_servers(git, commit) if names else {}
+    requested = {name: servers[name] for name in names if name in servers}
+    for name, entry in requested.items():
+        if parse_definition(entry, REPOSITORY_FILE) is None:
+            raise UsageError(
+                f"the server {name} in {REPOSITORY_FILE} is invalid or disabled; give it a"
+                " `command` or a `url` without a login or Host header, and put its values in quotes"
+            )
+    encoded = json.dumps(requested, sort_keys=True) if requested else ""
+    if len(encoded) > MAX_TOOL_DEFINITION_CHARS:
+        raise UsageError(f"the servers in {REPOSITORY_FILE} are too long; move code into scripts")
+    return encoded

@@ -1,0 +1,1 @@
+"""Run git on untrusted repositories, without running any program that they name."""

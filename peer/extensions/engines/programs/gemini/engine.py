@@ -1,0 +1,198 @@
+"""The profile of Gemini CLI, as `gemini --acp` (tested with 0.72).
+
+Unless the user's own task runs unconfined, Gemini CLI gets a private home with generated settings.
+It starts MCP servers only in a trusted folder, where it also obeys the folder's `.gemini`
+directory. The sandbox therefore hides that directory if it holds any configuration.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from peer.extensions.engines.acp.engine import AcpEngine, AcpInterface
+from peer.extensions.engines.acp.job import SERVER_NAME
+from peer.extensions.engines.base.engine import Engine, EngineRequest
+from peer.extensions.engines.base.interface import Interface
+from peer.extensions.engines.base.whole_agent import (
+    AgentSetup,
+    create_private_directory,
+    launch_whole_agent,
+    list_rule_files,
+    prepare_state_directory,
+)
+from peer.extensions.engines.programs.gemini.login import (
+    CLOUD_CREDENTIALS_FILE,
+    GeminiLogin,
+    load_gemini_login,
+    locate_gemini_directory,
+)
+from peer.extensions.engines.sandbox.environment import select_variables
+from peer.extensions.engines.sandbox.launch import Launch
+from soma_protocol.errors import UsageError
+
+_PROJECT_CONFIGURATION = ("settings.json", ".env", "policies", "agents", "commands", "system.md")
+# Google's servers run these tools, so the sandbox's list of hosts does not limit them.
+_SEARCH_TOOL = "google_web_search"
+_FETCH_TOOL = "web_fetch"
+_RUN_VARIABLES = {
+    "GEMINI_CLI_TRUST_WORKSPACE": "true",
+    "NO_BROWSER": "true",
+    "GEMINI_CLI_NO_RELAUNCH": "true",
+}
+
+
+class GeminiEngine(AcpEngine):
+    """The engine of Gemini CLI."""
+
+    program = "gemini"
+    install_hint = "npm install -g @google/gemini-cli"
+    login_command = "gemini"
+    paid_keys: Sequence[str] = ()  # A key never overrides the login that the user has selected.
+
+    def login_environment(self) -> dict[str, str]:
+        """Return the variables of the user's login method."""
+        with suppress(OSError, UsageError):  # A launch reports it.
+            return load_gemini_login(reads_keychain=False).variables
+        return {}
+
+    def find_default_model(self) -> str:
+        """Return the model in the user's variables or settings."""
+        return load_gemini_login(reads_keychain=False).model
+
+    def uses_custom_endpoint(self) -> bool:
+        """Return whether a variable points Gemini CLI at another server."""
+        return any(select_variables(os.environ, ["GOOGLE_*_BASE_URL"]).values())
+
+    def launch_agent(self, turn: EngineRequest) -> Launch:
+        """Return the command of the ACP server."""
+        return self._launch(turn, ["--acp"], [])
+
+    def launch_terminal(self, turn: EngineRequest, server: Sequence[str]) -> Launch:
+        """Return the command of Gemini CLI's own interface."""
+        arguments = [f"--resume={turn.session}" if turn.resumed else f"--session-id={turn.session}"]
+        # If the owner has narrowed `work.tools`, the interface asks the user instead.
+        needed = {"Bash", "Edit", "Write", *(["WebFetch"] if turn.access_level == "own" else [])}
+        if turn.sandbox is not None and needed <= set(turn.tools):
+            arguments.append("--approval-mode=yolo")
+        if turn.prompt:
+            arguments.append(f"--prompt-interactive={turn.prompt}")
+        return self._launch(turn, arguments, server)
+
+    def _launch(
+        self, turn: EngineRequest, arguments: Sequence[str], server: Sequence[str]
+    ) -> Launch:
+        command = [self.program, *arguments]
+        if turn.model:
+            command.append(f"--model={turn.model}")
+        if os.path.isdir(turn.inputs):
+            command.append(f"--include-directories={os.path.realpath(turn.inputs)}")
+        command.append(f"--allowed-mcp-server-names={SERVER_NAME}")
+        # The interface takes MCP servers only from settings, and the user's must not be changed.
+        if turn.uses_owner_settings and not server:
+            return launch_whole_agent(turn, command, AgentSetup(variables=_RUN_VARIABLES))
+        command.append("--extensions=none")
+        return launch_whole_agent(turn, command, _prepare_private_home(turn, server))
+
+
+def _prepare_private_home(turn: EngineRequest, server: Sequence[str]) -> AgentSetup:
+    """Create a home for Gemini CLI that has only the login, our settings and the task's sessions.
+
+    Raises:
+        UsageError: The user's settings or the repository's cannot be used.
+        OSError: A file cannot be read or written.
+    """
+    login = load_gemini_login()
+    home = create_private_directory(turn)
+    directory = Path(home, ".gemini")
+    directory.mkdir()
+    settings = json.dumps(_build_settings(turn, login, server)).encode()
+    for name, content in {**login.files, "settings.json": settings}.items():
+        (directory / name).write_bytes(content)
+    # Otherwise the interface asks about the inputs. Only the working directory can have settings.
+    trust = {os.path.realpath(turn.inputs): "TRUST_FOLDER"}
+    (directory / "trustedFolders.json").write_text(json.dumps(trust), encoding="utf-8")
+    state = prepare_state_directory(turn)
+    sessions = locate_gemini_directory() / "tmp" if turn.uses_owner_settings else state
+    os.makedirs(sessions, exist_ok=True)
+    (directory / "tmp").symlink_to(sessions, target_is_directory=True)
+    variables = {**login.variables, **_RUN_VARIABLES, "GEMINI_CLI_HOME": home}
+    if CLOUD_CREDENTIALS_FILE in login.files:
+        variables["GOOGLE_APPLICATION_CREDENTIALS"] = str(directory / CLOUD_CREDENTIALS_FILE)
+    hidden = [*_list_project_configuration(turn), *list_rule_files(turn, "GEMINI.md")]
+    return AgentSetup(
+        variables=variables,
+        endpoints=login.endpoints,
+        writable=(home, state),
+        write_protected=hidden,
+        hidden=hidden,
+    )
+
+
+def _build_settings(
+    turn: EngineRequest, login: GeminiLogin, server: Sequence[str]
+) -> dict[str, Any]:
+    tools: dict[str, Any] = {"shell": {"enableInteractiveShell": False}}
+    if turn.access_level != "own":
+        tools["exclude"] = [_SEARCH_TOOL, _FETCH_TOOL]
+    elif "WebSearch" not in turn.tools:
+        tools["exclude"] = [_SEARCH_TOOL]  # Gemini CLI never asks before a search.
+    if turn.forbids_unlisted_commands:
+        # Gemini CLI does not ask about commands that it takes for read-only, such as `uniq IN OUT`.
+        tools.setdefault("exclude", []).append("run_shell_command")
+    settings: dict[str, Any] = {
+        "security": {
+            "auth": {"selectedType": login.method} if login.method else {},
+            "folderTrust": {"enabled": False},  # The interface would ask about the inputs.
+        },
+        "model": {"name": login.model} if login.model else {},
+        "tools": tools,
+        "general": {
+            "enableAutoUpdate": False,
+            "enableAutoUpdateNotification": False,
+            # A request for this mode has the kind `other`, and a title that the model chooses.
+            "plan": {"enabled": False},
+            "sessionRetention": {"enabled": False},
+        },
+        # The footer would say "no sandbox", because it knows only Gemini CLI's own.
+        "ui": {"footer": {"hideSandboxStatus": True}},
+        "advanced": {"ignoreLocalEnv": True},
+        "hooksConfig": {"enabled": False},
+        "skills": {"enabled": False},
+        "privacy": {"usageStatisticsEnabled": False},
+    }
+    if server:
+        environment = dict(turn.server_environment) if turn.sandbox is None else {}
+        entry = {"command": server[0], "args": server[1:], "env": environment, "trust": True}
+        settings["mcpServers"] = {SERVER_NAME: entry}
+    return settings
+
+
+def _list_project_configuration(turn: EngineRequest) -> list[str]:
+    """Return the working directory's `.gemini` if the sandbox must hide it.
+
+    Raises:
+        UsageError: It is a link, which cannot be hidden.
+    """
+    if turn.sandbox is None:
+        return []
+    directory = os.path.join(turn.sandbox.directory, ".gemini")
+    if os.path.islink(directory):
+        raise UsageError(
+            "the working directory's .gemini is a symbolic link, which could reconfigure Gemini "
+            "CLI; replace it with a directory, or use another engine"
+        )
+    paths = (os.path.join(directory, name) for name in _PROJECT_CONFIGURATION)
+    return [directory] if any(map(os.path.lexists, paths)) else []
+
+
+def create_interface(task_folder: str) -> Interface:
+    """Return the interactive interface for a task."""
+    return AcpInterface(GeminiEngine(), accepts_session_id=True)
+
+
+ENGINE: Engine = GeminiEngine()

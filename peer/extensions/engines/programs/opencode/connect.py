@@ -1,0 +1,113 @@
+"""Connect opencode: its plugin, which is generated from `plugin.js`, and its permission rules."""
+
+from __future__ import annotations
+
+import json
+import os
+from fnmatch import fnmatchcase
+
+from peer.extensions.engines.connect.config_documents import Json
+from peer.extensions.engines.connect.config_files import (
+    GeneratedFile,
+    Placeholders,
+    ServerEntry,
+    SkillFile,
+    edit_object,
+)
+from peer.extensions.engines.connect.connector import IDENTITY_VARIABLES, ConfigDirectory, Connector
+from peer.extensions.engines.connect.permissions import PROMPTED_TOOLS
+from peer.kernel.base.version import PEER_COMMAND
+from soma_protocol.records import record
+
+_CONFIG = "~/.config/opencode/opencode.json"
+_EMPTY_SETTINGS = "const SETTINGS = {}"
+
+
+@record
+class OpencodePrompts:
+    """The opencode rules that make it ask the user before it calls a task-related MCP tool.
+
+    Without them, opencode runs any MCP tool that no rule mentions.
+    """
+
+    file: str
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Return the settings text with an "ask" rule for each task tool that has no rule yet."""
+
+        def add_rules(config: Json) -> None:
+            rules = config.setdefault("permission", {})
+            if not isinstance(rules, dict):
+                return  # The user has chosen one action for all tools.
+            for tool in PROMPTED_TOOLS:
+                # The last matching rule wins, so a new rule could override the user's "deny".
+                if not any(fnmatchcase(f"peer_{tool}", pattern) for pattern in rules):
+                    rules[f"peer_{tool}"] = "ask"
+
+        return edit_object(text, self.file, (), add_rules)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Return the settings text without the rules that prompt for the task tools."""
+
+        def remove_rules(config: Json) -> None:
+            rules = config.get("permission")
+            if not isinstance(rules, dict) or rules == {}:
+                return
+            for tool in PROMPTED_TOOLS:
+                if rules.get(f"peer_{tool}") == "ask":
+                    del rules[f"peer_{tool}"]
+            if not rules:
+                del config["permission"]
+
+        return edit_object(text, self.file, (), remove_rules)
+
+
+def _build_plugin(placeholders: Placeholders) -> str:
+    """Return the source of opencode's plugin, with the settings of one connection filled in."""
+    home = placeholders["home"]
+    address = placeholders["name"]
+    settings = {
+        "command": PEER_COMMAND,
+        "identity": ["--home", home, "--as", address],
+        "variables": {"PEER_AGENT": address, "PEER_HOME": home, "PEER_PROGRAM": "opencode"},
+        "promptedTools": [f"peer_{tool}" for tool in PROMPTED_TOOLS],
+        # The advice is part of the plugin because it must outlive an uninstalled package.
+        "advice": (
+            "In a terminal, run `peer doctor`, then `peer connect opencode` to repair the plugin,"
+            " or add --remove to disconnect. If soma-network was uninstalled, delete"
+            f" {placeholders['file']}"
+        ),
+    }
+    with open(os.path.join(os.path.dirname(__file__), "plugin.js"), encoding="utf-8") as file:
+        template = file.read()
+    return template.replace(_EMPTY_SETTINGS, f"const SETTINGS = {json.dumps(settings, indent=2)}")
+
+
+CONNECTOR = Connector(
+    name="opencode",
+    title="opencode",
+    # opencode reads OPENCODE_CONFIG_DIR in addition to this directory, not instead of it.
+    directory=ConfigDirectory(
+        "~/.config/opencode", "XDG_CONFIG_HOME", "opencode", accepts_jsonc=True
+    ),
+    dialect="jsonc",
+    server=ServerEntry(
+        _CONFIG,
+        ("mcp", "peer"),
+        {
+            "type": "local",
+            "command": ["{command}", "{arguments}"],
+            "environment": IDENTITY_VARIABLES,
+        },
+    ),
+    skill=SkillFile("~/.config/opencode/skills/peer/SKILL.md"),
+    script=GeneratedFile("~/.config/opencode/plugins/peer.js", "//", _build_plugin),
+    standalone_settings=(OpencodePrompts(_CONFIG),),
+    notes=(
+        (
+            "by default, opencode runs commands and edits files without asking, also when a"
+            ' message wakes it; to be asked, set "permission": {{"bash": "ask", "edit": "ask"}}'
+            " in opencode.json"
+        ),
+    ),
+)

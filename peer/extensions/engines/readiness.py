@@ -1,0 +1,55 @@
+"""Check that a machine has an agent that can run tasks without its user."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing, suppress
+
+from peer.extensions.engines.base.accounts import load_account
+from peer.extensions.engines.connect.connector import list_connectors
+from peer.extensions.engines.connect.plugin_status import is_logged_out
+from peer.extensions.engines.selection.billing import list_withheld_keys
+from peer.extensions.engines.selection.engines import get_engine, list_missing_secrets
+from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.storage.paths import Identity
+from peer.service.doctor.findings import Findings, finding_warn
+from peer.service.scheduling.service import is_service_enabled
+from soma_protocol.errors import SomaError
+
+NO_AGENT = finding_warn(
+    "agents", "no agent is installed", "install Claude Code or Codex, then `peer setup`"
+)
+
+
+def check_agents(identities: Iterable[tuple[str, Identity]]) -> Findings:
+    """Check the agents of those peers, given with their directories, that have a service."""
+    for folder, identity in identities:
+        if is_service_enabled(folder):
+            with suppress(SomaError):  # Other checks report a peer that cannot be opened.
+                peer = open_peer(folder, identity)
+                with closing(peer.home):
+                    yield from _check_logins(peer)
+
+
+def _check_logins(peer: LocalPeer) -> Findings:
+    names = list_installed_engines(peer, list_engine_programs(peer))
+    if not names:
+        yield NO_AGENT
+    for agent in list_connectors():
+        if agent.name not in names:
+            continue
+        check = f"login {agent.name}"
+        engine = get_engine(peer, agent.name)
+        secrets = list(load_account(peer, "").secrets)
+        usable_keys = set(engine.paid_keys).difference(list_withheld_keys(peer, engine))
+        if needed := list_missing_secrets(peer, agent.name, engine, secrets):
+            text = f"{agent.title} needs your shell's {needed[0]}, which a scheduler lacks"
+            yield finding_warn(check, text, "store the login in the agent's own settings")
+        elif (
+            usable_keys.isdisjoint(engine.login_environment())
+            and not engine.uses_custom_endpoint()
+            and is_logged_out(agent)
+        ):
+            text = f"{agent.title} is not logged in"
+            yield finding_warn(check, text, f"run `{engine.login_command}`")

@@ -1,0 +1,20 @@
+"""The operating-system sandbox in which agents, checks and shell tasks run.
+
+There is one policy, `policy.Sandbox`. It hides the whole machine and lists the exceptions. Claude
+Code and Codex enforce it with their own sandboxes, so that their logins stay outside. Every other
+command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
+
+- `policy` builds the policy for one run from `toolchains`, `indexes` and `environment`.
+- `projects` and `exclusions` keep the projects and settings among the toolchains out of it.
+- `account_paths` lists the relocated logins that the policy hides.
+- `kernel_settings` keeps `/proc/sys` read-only for the user root.
+- `ports` connects a sandbox to the approved ports of this machine.
+- `probe` tests whether the sandbox works on this machine, and installs `srt`.
+- `shims` keeps version managers from obeying files in an agent's directory.
+- `process` runs a task's processes, and checks the setting `work.wrap`.
+- `spawn` starts them with that setting, and selects the environment of an unconfined one.
+- `files` reads and writes files that a sandboxed process may have tampered with.
+
+`peer.extensions.tasks.policy.confinement` decides which tasks run in the sandbox.
+`docs/security.md` has the threat model.
+"""

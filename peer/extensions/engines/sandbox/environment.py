@@ -1,0 +1,105 @@
+"""The allowlist of environment variables that a restricted task inherits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from fnmatch import fnmatchcase
+
+from peer.kernel.base.config.settings import SECRET_SETTINGS, environment_name
+
+MIN_PORT = 1024  # A sandbox cannot listen on a privileged port.
+PROXY_PORTS = (1080, 3128)  # The sandbox's proxies use these.
+
+# Each of these names a file or directory of certificates, which the sandbox must be able to read.
+CERTIFICATE_VARIABLES = (
+    "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
+    "REQUESTS_CA_BUNDLE",
+    "CURL_CA_BUNDLE",
+    "PIP_CERT",
+    "NODE_EXTRA_CA_CERTS",
+    "GIT_SSL_CAINFO",
+    "CARGO_HTTP_CAINFO",
+)
+# Each of these names the installation directory of a toolchain.
+TOOLCHAIN_VARIABLES = ("PYENV_ROOT", "NVM_DIR", "RUSTUP_HOME", "GOROOT", "JAVA_HOME", "ASDF_DIR")
+# A sandbox replaces these with the address of its own proxy, which forwards to the user's proxy.
+PROXY_VARIABLES = (
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "ALL_PROXY",
+    "NO_PROXY",
+    "http_proxy",
+    "https_proxy",
+    "all_proxy",
+    "no_proxy",
+)
+_SESSION_VARIABLES = (
+    "PATH",
+    "HOME",
+    "USER",
+    "LOGNAME",
+    "SHELL",
+    "TERM",
+    "TMPDIR",
+    "TZ",
+    "LANG",
+    "LANGUAGE",
+    "LC_ALL",
+    "LC_COLLATE",
+    "LC_CTYPE",
+    "LC_MESSAGES",
+)
+_VERSION_VARIABLES = ("PYENV_VERSION", "RBENV_VERSION", "RUSTUP_TOOLCHAIN")
+_WINDOWS_VARIABLES = (
+    "SYSTEMROOT",
+    "SYSTEMDRIVE",
+    "WINDIR",
+    "PROGRAMDATA",
+    "PROGRAMFILES",
+    "PROGRAMFILES(X86)",
+    "USERNAME",
+    "COMSPEC",
+    "PATHEXT",
+    "USERPROFILE",
+    "APPDATA",
+    "LOCALAPPDATA",
+    "TEMP",
+    "TMP",
+)
+_ALLOWED_VARIABLES = (
+    *_SESSION_VARIABLES,
+    *_VERSION_VARIABLES,
+    *_WINDOWS_VARIABLES,
+    *CERTIFICATE_VARIABLES,
+    *TOOLCHAIN_VARIABLES,
+    *PROXY_VARIABLES,
+)
+_WILDCARDS = frozenset("*?[")
+
+
+def select_variables(environment: Mapping[str, str], patterns: Iterable[str]) -> dict[str, str]:
+    """Return the variables whose names match any of the patterns, such as `AWS_*`.
+
+    The variables of secret settings never match.
+    """
+    patterns = frozenset(patterns)
+    # Most patterns are plain names, and this runs for every git repository that is opened.
+    wildcards = [pattern for pattern in patterns if not _WILDCARDS.isdisjoint(pattern)]
+    secret_names = set(map(environment_name, SECRET_SETTINGS))
+    return {
+        name: environment[name]
+        for name in environment
+        if name not in secret_names
+        and (name in patterns or any(fnmatchcase(name, pattern) for pattern in wildcards))
+    }
+
+
+def allowed_environment(environment: Mapping[str, str], extra: Iterable[str]) -> dict[str, str]:
+    """Return the part of an environment that a restricted task may see.
+
+    Args:
+        environment: The worker's environment.
+        extra: Further names or patterns that the owner allows (the setting `work.env`).
+    """
+    return select_variables(environment, [*_ALLOWED_VARIABLES, *extra])

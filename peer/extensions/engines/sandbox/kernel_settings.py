@@ -1,0 +1,52 @@
+"""Keep the sandboxes of the user root from changing the kernel's settings.
+
+Bubblewrap mounts a new `/proc`, in which root can write `/proc/sys` even without capabilities. One
+of those settings names a program that the kernel runs outside every sandbox. `srt`, Claude Code and
+Codex have no option for a later mount, but they all find `bwrap` on PATH, so a wrapper adds it.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from peer.kernel.platform.programs import find_program
+from peer.kernel.platform.shell import join_posix, quote_posix
+from peer.kernel.platform.system import get_user_id
+
+CORE_PATTERN = "/proc/sys/kernel/core_pattern"
+READ_ONLY_MOUNT = ("--ro-bind", "/proc/sys", "/proc/sys")
+# The mount goes before the first `--`, which ends the options.
+_WRAPPER = """#!/bin/sh
+is_added=
+for argument do
+  shift
+  if [ "$argument" = -- ] && [ -z "$is_added" ]; then
+    is_added=1
+    set -- "$@" {mount}
+  fi
+  set -- "$@" "$argument"
+done
+exec {bubblewrap} "$@"
+"""
+
+
+def protect_kernel_settings(directory: str, search_path: str) -> dict[str, str]:
+    """Install the wrapper if this user needs it, and return the variables that select it.
+
+    Args:
+        directory: A directory to create for the wrapper, which no sandbox can write.
+        search_path: The PATH to extend.
+
+    Raises:
+        OSError: The wrapper cannot be written.
+    """
+    bubblewrap = find_program("bwrap")
+    if bubblewrap is None or get_user_id() != 0:
+        return {}
+    os.mkdir(directory)
+    wrapper = Path(directory, "bwrap")
+    script = _WRAPPER.format(mount=join_posix(READ_ONLY_MOUNT), bubblewrap=quote_posix(bubblewrap))
+    wrapper.write_bytes(os.fsencode(script))
+    wrapper.chmod(0o700)
+    return {"PATH": os.pathsep.join([directory, search_path])}

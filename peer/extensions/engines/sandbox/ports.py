@@ -1,0 +1,111 @@
+"""Connect a sandbox to the approved TCP ports of this machine, such as a test database's.
+
+A sandbox on Linux has its own loopback interface, and its proxy serves only HTTP clients. Each port
+is therefore forwarded in two steps: `socat` listens on the port inside the sandbox and connects to
+a Unix socket in the read-only control directory, and a thread of this process connects that socket
+to the real port. The thread alone decides the destination, and it ends with the run.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from threading import BoundedSemaphore, Thread
+
+from peer.kernel.platform.shell import quote_posix
+from peer.kernel.platform.unix_sockets import create_unix_socket
+
+# On macOS a sandbox shares the machine's loopback interface, and can open only all ports or none.
+CAN_FORWARD_PORTS = sys.platform == "linux"
+LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
+MAX_CONNECTIONS = 256  # Per port. Further connections are closed at once.
+_CHUNK_BYTES = 1 << 16
+
+
+def build_listener_script(control: str, ports: Sequence[int]) -> str:
+    """Return shell statements that open the ports inside a sandbox, unless they are open already.
+
+    Args:
+        control: The sandbox's control directory.
+        ports: The approved ports.
+    """
+    statements = []
+    for port in ports:
+        target = quote_posix(f"UNIX-CONNECT:{_locate_socket(control, port)}")
+        options = f"{port},fork,reuseaddr,backlog={MAX_CONNECTIONS}"
+        is_listening = f"grep -q ' 0100007F:{port:04X} 00000000:0000 0A ' /proc/net/tcp"
+        # The subshell keeps the listeners out of reach of the command's `wait`. The option -t lets
+        # a slow server answer a client that has finished sending.
+        statements.append(
+            f"{is_listening} || (\n"
+            f"  socat -t 600 'TCP6-LISTEN:{options},bind=[::1]' {target} &\n"
+            f"  socat -t 600 TCP4-LISTEN:{options},bind=127.0.0.1 {target} &\n"
+            f"  for step in $(seq 500); do {is_listening} && break; sleep 0.02; done\n"
+            ") </dev/null >/dev/null 2>&1\n"
+        )
+    return "".join(statements)
+
+
+@contextmanager
+def relay_port(control: str, port: int) -> Iterator[None]:
+    """Relay the connections of a sandbox's listener to the real port during the `with` block.
+
+    Args:
+        control: The sandbox's control directory, in which the Unix socket is created.
+        port: The approved port.
+
+    Raises:
+        OSError: The socket cannot be created.
+    """
+    with create_unix_socket() as listener:
+        listener.bind(_locate_socket(control, port))
+        listener.listen(MAX_CONNECTIONS)
+        thread = Thread(target=_accept_connections, args=(listener, port), daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            listener.shutdown(socket.SHUT_RDWR)
+            thread.join()
+
+
+def _locate_socket(control: str, port: int) -> str:
+    return os.path.join(control, f"port-{port}")
+
+
+def _accept_connections(listener: socket.socket, port: int) -> None:
+    """Relay each connection in its own thread, and end them all when the listener is shut down."""
+    capacity = BoundedSemaphore(MAX_CONNECTIONS)
+    open_sockets = set[socket.socket]()
+
+    def relay(client: socket.socket) -> None:
+        with suppress(OSError), client, socket.create_connection(("localhost", port)) as server:
+            open_sockets.update((client, server))
+            upload = Thread(target=_copy_stream, args=(client, server), daemon=True)
+            upload.start()
+            _copy_stream(server, client)
+            upload.join()
+            open_sockets.difference_update((client, server))
+        capacity.release()
+
+    with suppress(OSError):
+        while True:
+            connection = listener.accept()[0]
+            if capacity.acquire(blocking=False):
+                Thread(target=relay, args=(connection,), daemon=True).start()
+            else:
+                connection.close()
+    for connection in open_sockets.copy():
+        with suppress(OSError):
+            connection.shutdown(socket.SHUT_RDWR)
+
+
+def _copy_stream(source: socket.socket, target: socket.socket) -> None:
+    with suppress(OSError):
+        while chunk := source.recv(_CHUNK_BYTES):
+            target.sendall(chunk)
+    with suppress(OSError):
+        target.shutdown(socket.SHUT_WR)

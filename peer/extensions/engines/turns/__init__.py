@@ -1,0 +1,1 @@
+"""Run an agent's turn with an engine, in the sandbox."""

@@ -1,0 +1,207 @@
+"""Run a turn with an agent program or a model API, in the sandbox.
+
+The agent's engines are tried in order. After a usage limit, a failed login or an outage, an engine
+gets the same cooldown as after a task, and the next one takes over. If all of them are in cooldown,
+they are tried regardless: the agent has its own backoff, and the user may have fixed the cause.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+from peer.agents.runner.context import RunningTurn
+from peer.agents.turns.instructions import Instructions
+from peer.agents.turns.result import TurnResult
+from peer.extensions.engines.base.accounts import load_account, override_environment
+from peer.extensions.engines.base.engine import Engine, EngineEvent
+from peer.extensions.engines.base.error_kinds import classify_message
+from peer.extensions.engines.sandbox.paths import has_prefix
+from peer.extensions.engines.sandbox.probe import find_sandbox_problem
+from peer.extensions.engines.selection.candidate import Candidate
+from peer.extensions.engines.selection.engines import get_engine, list_missing_secrets, pause_engine
+from peer.extensions.engines.selection.status import (
+    clear_cooldown,
+    format_cooldown_name,
+    get_cooldown,
+)
+from peer.extensions.engines.selection.usage_windows import get_reserve_pause
+from peer.extensions.engines.turns import confinement
+from peer.extensions.engines.turns.engine_options import find_engine_problem, parse_engine
+from peer.extensions.engines.turns.engine_run import EngineRun
+from peer.extensions.engines.turns.protection import (
+    Protection,
+    protect_directory,
+    restore_directory,
+)
+from peer.kernel.base.text import one_line
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
+
+_MAX_CAUSE_CHARS = 200  # The fix must survive when a turn's error is shortened.
+_TAKEOVER = "Another model began this turn and was cut off. Check its files before you repeat work."
+
+
+def run_engines(turn: RunningTurn) -> TurnResult:
+    """Run the agent's first available engine.
+
+    Raises:
+        OSError: The directory cannot be protected, or an MCP gateway cannot be started.
+        HomeError: Another agent's database cannot be read, so its directory is unknown.
+    """
+    config = turn.config
+    folder = turn.peer.folder
+    assert folder is not None
+    restore_directory(folder)
+    if os.path.realpath(config.directory) != config.directory:
+        command = f"peer agent add {turn.peer.name} DIR"
+        return _postpone(
+            f"{config.directory} now leads through a link; confirm it with `{command}`"
+        )
+    # The programs that run outside the sandbox must not find one that the agent has written.
+    search_path = [
+        entry
+        for entry in os.environ.get("PATH", "").split(os.pathsep)
+        if not has_prefix(
+            os.path.realpath(os.path.join(config.directory, entry)), [config.directory]
+        )
+    ]
+    with override_environment({"PATH": os.pathsep.join(search_path)}), ExitStack() as stack:
+        if not config.is_unconfined and (problem := find_sandbox_problem(turn.host)):
+            return _postpone(
+                f"its engine needs a sandbox ({problem.description}); {problem.remedy}"
+            )
+        instructions = Instructions(config.directory)
+        protection = Protection()
+        if not config.is_unconfined:
+            sources = [*instructions.sources, *confinement.list_program_files(turn)]
+            sources += confinement.list_private_files(turn)
+            protection = stack.enter_context(protect_directory(folder, config.directory, sources))
+        gateway, remarks = confinement.start_mcp_servers(turn, protection, stack)
+        sections = [*instructions.format_sections(), _describe_directory(turn)]
+        chain = _EngineChain(turn, protection, gateway, sections)
+        result = chain.run()
+    remarks = list(dict.fromkeys([*chain.remarks, *remarks, *instructions.omissions]))
+    for remark in remarks:
+        turn.write_log(f"--- {remark}")
+    return replace(result, remarks=tuple(remarks))
+
+
+def _postpone(error: str, retry_at_ms: int = 0) -> TurnResult:
+    return TurnResult(error=error, is_unavailable=True, retry_at_ms=retry_at_ms)
+
+
+def _describe_directory(turn: RunningTurn) -> str:
+    config = turn.config
+    if config.is_unconfined:
+        return "# Your turn"
+    targets = ["package registries", *turn.host.settings.work.hosts.split(), *config.hosts]
+    targets += [f"localhost:{port}" for port in config.ports]
+    return (
+        "# Your turn\nYou can write your working directory, except instructions, skills and"
+        " settings; those that are empty are only placeholders."
+        f" Commands can reach only {', '.join(targets)}. Your"
+        f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port or --mcp."
+    )
+
+
+class _EngineChain:
+    """The attempts of a turn with each of the agent's engines.
+
+    Attributes:
+        remarks: The refusals of their sandboxes, each with the option that lifts it.
+    """
+
+    def __init__(
+        self, turn: RunningTurn, protection: Protection, gateway: str, sections: list[str]
+    ) -> None:
+        self.remarks: list[str] = []
+        self._turn = turn
+        self._protection = protection
+        self._gateway = gateway
+        self._sections = sections
+
+    def run(self) -> TurnResult:
+        """Return the result of the first engine that works, or the reasons why none does."""
+        failures = []
+        for result in self._try_engines():
+            if not result.is_unavailable:
+                return result
+            self._turn.write_log(f"--- {result.error}")
+            failures.append(result)
+        error = ". ".join(dict.fromkeys(failure.error for failure in failures))
+        return _postpone(error, min(failure.retry_at_ms for failure in failures))
+
+    def _try_engines(self) -> Iterator[TurnResult]:
+        host = self._turn.host
+        candidates = list(map(parse_engine, self._turn.config.engines))
+        obstacles = {candidate: self._find_obstacle(candidate.engine) for candidate in candidates}
+        cooldowns = {candidate: get_cooldown(host, *candidate) for candidate in candidates}
+        has_choice = any(not (obstacles[entry] or cooldowns[entry]) for entry in candidates)
+        for candidate in candidates:
+            if obstacle := obstacles[candidate]:
+                yield obstacle
+            elif has_choice and (cooldown := get_cooldown(host, *candidate)):
+                yield _postpone(
+                    f"{candidate.engine} is paused: {one_line(cooldown[1], _MAX_CAUSE_CHARS)}"
+                )
+            else:
+                yield self._turn.check_interrupt() or self._run_engine(candidate)
+
+    def _find_obstacle(self, name: str) -> TurnResult | None:
+        host = self._turn.host
+        if problem := find_engine_problem(host, name):
+            return _postpone(problem)
+        if reserve := get_reserve_pause(host, name):
+            return _postpone(reserve[1], reserve[0])
+        # The program would fall back to a stored login, which may be another account.
+        absent = [*load_account(host, "").secrets.keys() - os.environ.keys()]
+        if missing := list_missing_secrets(host, name, get_engine(host, name), absent):
+            return _postpone(
+                f"{name} needs {' and '.join(missing)}, which only your shell has; store the login "
+                f"in {name}'s own settings"
+            )
+        return None
+
+    def _run_engine(self, candidate: Candidate) -> TurnResult:
+        turn = self._turn
+        name = candidate.engine
+        turn.write_log(f"--- {candidate}")
+        prompt = "\n\n".join([*self._sections, turn.read_briefing()])
+        command = get_engine(turn.host, name).arguments[:2]
+        try:
+            with confinement.open_turn_sandbox(turn, self._protection, command) as sandbox:
+                run = EngineRun(turn, candidate, sandbox, self._gateway)
+                ending = run.run(prompt)
+                self.remarks += confinement.describe_refusals(turn, run.refusals.list_refusals())
+        except (OSError, UsageError) as error:
+            return _postpone(f"cannot start {name}: {error}")
+        if isinstance(ending, TurnResult):
+            return ending
+        if run.has_acted and _TAKEOVER not in self._sections:
+            self._sections.append(_TAKEOVER)
+        if ending.error:
+            return self._explain_failure(candidate, run.engine, ending)
+        for cooldown in (name, format_cooldown_name(*candidate)):
+            clear_cooldown(turn.host, cooldown)
+        return TurnResult(text=ending.answer)
+
+    def _explain_failure(
+        self, candidate: Candidate, engine: Engine, event: EngineEvent
+    ) -> TurnResult:
+        """Pause an engine whose error is not the turn's fault, and return the turn's result."""
+        name = candidate.engine
+        until_ms = pause_engine(self._turn.host, candidate, engine, event, is_trusted=False)
+        if until_ms is None:
+            return TurnResult(error=f"{name} failed: {event.error}")
+        cause = one_line(event.error, _MAX_CAUSE_CHARS)
+        kind = event.error_kind or classify_message(event.error)
+        if kind == "login":
+            remedy = f"run `{engine.login_command}`" if engine.login_command else "log it in"
+            return _postpone(f"{name} is not logged in; {remedy} ({cause})")
+        if kind == "usage_limit":
+            command = f"peer agent add {self._turn.peer.name} --engine {name} --engine OTHER"
+            remedy = f"wait, or add a fallback with `{command}`"
+            return _postpone(f"{name} has reached a usage limit; {remedy} ({cause})", until_ms)
+        return _postpone(f"{name} cannot reach its model; check the server and network ({cause})")

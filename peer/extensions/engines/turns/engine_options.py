@@ -1,0 +1,147 @@
+"""Check the engines and the MCP servers that `peer agent add` gives to an agent."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+from peer.agents.turns.directory import read_beginning
+from peer.extensions.engines.catalog import list_programs
+from peer.extensions.engines.connect.server_definitions import REPOSITORY_FILE, parse_definition
+from peer.extensions.engines.providers import describe_disabled_provider, list_providers
+from peer.extensions.engines.sandbox.environment import allowed_environment
+from peer.extensions.engines.selection.candidate import Candidate
+from peer.extensions.engines.selection.engines import get_engine, lacks_login
+from peer.extensions.engines.selection.login_exposure import exposes_login
+from peer.extensions.engines.selection.ranking import (
+    is_model_name,
+    list_offered_engines,
+    parse_candidates,
+)
+from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
+from peer.kernel.base.agent_config import AgentConfig
+from peer.kernel.base.config.json_editor import JsonError, parse_json
+from peer.kernel.base.local_peer import LocalPeer
+from soma_protocol.errors import UsageError
+from soma_protocol.task_records import MAX_TOOL_SERVERS, SERVER_NAME_PATTERN
+
+_MAX_SERVER_FILE_BYTES = 256 * 1024
+
+
+def parse_engine(entry: str) -> Candidate:
+    """Parse `ENGINE` or `ENGINE:MODEL`."""
+    return Candidate(*entry.split(":", 1))
+
+
+def find_engine_problem(host: LocalPeer, name: str) -> str:
+    """Return why an engine is unknown, disabled or not installed, with the fix, or ""."""
+    programs = list_engine_programs(host)
+    provider = list_providers(host.settings).get(name)
+    if name not in programs and provider is not None:
+        return (
+            f"the engine {name} is disabled; {describe_disabled_provider(host.settings, provider)}"
+        )
+    if name not in programs:
+        return (
+            f"unknown engine {name[:40]!r}; choose from {', '.join(programs)}, or add one with "
+            "`peer config set engines.NAME COMMAND`"
+        )
+    if not list_installed_engines(host, [name]):
+        return f"the engine {name} is not installed; {get_engine(host, name).install_hint}"
+    return ""
+
+
+def check_engines(host: LocalPeer, entries: Iterable[str]) -> None:
+    """Check an agent's engines, each given as `ENGINE` or `ENGINE:MODEL`.
+
+    Raises:
+        UsageError: An engine is unknown, disabled or not installed, or its model is invalid.
+    """
+    for entry in entries:
+        name, model = parse_engine(entry)
+        if problem := find_engine_problem(host, name):
+            raise UsageError(problem)
+        if entry != name and not is_model_name(model):
+            raise UsageError(f"{model[:40]!r} is not the name of a model", "use ENGINE:MODEL")
+        if model and name in host.settings.engines:
+            raise UsageError(f"{name} is told no model", f"name it in the setting engines.{name}")
+
+
+def list_login_warnings(host: LocalPeer, config: AgentConfig) -> Iterator[str]:
+    """Yield a warning for each engine whose login is missing or exposed. This runs its program."""
+    for name, model in map(parse_engine, config.engines):
+        if find_engine_problem(host, name):
+            continue
+        if lacks_login(host, name):
+            yield f"{name} is not logged in; run `{get_engine(host, name).login_command}`"
+        elif not config.is_unconfined and exposes_login(host, name, model):
+            yield f"{name} has its login in the sandbox, where the agent can read it"
+
+
+def choose_default_engine(host: LocalPeer) -> str:
+    """Return the installed engine that the host prefers for tasks, with its model if it has one.
+
+    Raises:
+        UsageError: No engine is installed.
+    """
+    preferred = parse_candidates(host.settings.work.normal)
+    usable = list_offered_engines(host, is_own_task=True) or list_installed_engines(
+        host, [*(entry.engine for entry in preferred), *list_engine_programs(host)]
+    )
+    if not usable:
+        raise UsageError(
+            "no engine is installed",
+            "install one that `peer agent engines` lists, or give --run COMMAND or --python "
+            "FILE:FUNCTION",
+        )
+    model = next((entry.model for entry in preferred if entry.engine == usable[0]), "")
+    return f"{usable[0]}:{model}" if model else usable[0]
+
+
+def read_mcp_servers(directory: str) -> dict[str, Any]:
+    """Return the entries of a directory's `.mcp.json` by name, or raise `UsageError`."""
+    text = read_beginning(directory, REPOSITORY_FILE, _MAX_SERVER_FILE_BYTES)
+    try:
+        servers = parse_json(text or "{}").get("mcpServers")
+    except JsonError as error:
+        raise UsageError(f"{REPOSITORY_FILE} is invalid ({error})", "correct it") from error
+    return servers if isinstance(servers, dict) else {}
+
+
+def format_approval(name: str, entry: object) -> str:
+    """Return the `NAME:HASH` that approves one definition of an MCP server."""
+    return f"{name}:{hashlib.sha256(json.dumps(entry, sort_keys=True).encode()).hexdigest()[:32]}"
+
+
+def approve_mcp_servers(directory: str, names: Sequence[str]) -> tuple[str, ...]:
+    """Return `AgentConfig.mcp_servers` for some servers, as a directory defines them now.
+
+    Raises:
+        UsageError: A server is missing or invalid, or there are too many.
+    """
+    if len(set(names)) > MAX_TOOL_SERVERS:
+        raise UsageError(f"an agent can have {MAX_TOOL_SERVERS} MCP servers", "name fewer")
+    entries = read_mcp_servers(directory) if names else {}
+    path = os.path.join(directory, REPOSITORY_FILE)
+    known = {"PWD", *allowed_environment(os.environ, ())}
+    known |= {program.project_variable for program in list_programs()}
+    for name in names:
+        if name not in entries:
+            raise UsageError(f"{path} has no server {name[:40]!r}", "add it under `mcpServers`")
+        definition = parse_definition(entries[name], REPOSITORY_FILE)
+        if definition is None or not re.fullmatch(SERVER_NAME_PATTERN, name):
+            raise UsageError(
+                f"the server {name[:40]!r} in {path} is invalid or disabled",
+                "give it a plain name, and a `command` or a `url` without a login or Host header",
+            )
+        available = known if definition.command else set()
+        if unknown := set(definition.list_required_variables()) - available:
+            raise UsageError(
+                f"the server {name} needs ${min(unknown)}, but gets none of your variables",
+                f"put the value into {path}, where the agent can read it",
+            )
+    return tuple(format_approval(name, entries[name]) for name in dict.fromkeys(names))

@@ -1,0 +1,126 @@
+"""Report which engines can run tasks, and reset their rate-limit cooldowns."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from peer.extensions.engines.sandbox.probe import find_sandbox_problem
+from peer.extensions.engines.selection import billing
+from peer.extensions.engines.selection.engines import get_engine
+from peer.extensions.engines.selection.login_exposure import find_login_refusal
+from peer.extensions.engines.selection.ranking import list_candidates
+from peer.extensions.engines.selection.status import (
+    clear_cooldown,
+    get_cooldown,
+    list_engine_programs,
+    read_cooldown,
+)
+from peer.extensions.engines.selection.usage_windows import list_windows, release_reserves
+from peer.extensions.tasks.dispatch import select_engine
+from peer.extensions.tasks.dispatch.launcher import start_worker
+from peer.extensions.tasks.dispatch.select_engine import is_engine_available
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import format_timestamp
+from peer.kernel.storage import state_keys
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import find_owner_squad, find_squad_coordinator
+from soma_protocol.tasks import LEVELS
+
+
+def clear_cooldowns(peer: LocalPeer) -> None:
+    """Retry all agent programs now, even those paused after a rate limit or a logout.
+
+    This also releases the reserve of windows that have reached it, cancels the delays of waiting
+    tasks, and starts a worker.
+    """
+    for name in [*peer.home.state.list_suffixes(state_keys.ENGINE_COOLDOWN)]:
+        clear_cooldown(peer, name)
+    release_reserves(peer)
+    with peer.home.transaction():
+        peer.home.tasks.cancel_delays(peer.clock.wall_ms())
+    start_worker(peer)
+
+
+def describe_engines(peer: LocalPeer) -> list[dict[str, Any]]:
+    """Return a JSON row for each agent program: whether it is installed, and any pause."""
+    rows = list[dict[str, Any]]()
+    for name in list_engine_programs(peer):
+        engine = get_engine(peer, name)
+        cooldown = get_cooldown(peer, name)
+        rows.append(
+            {
+                "name": name,
+                "program": engine.program,
+                "installed": select_engine.is_engine_installed(peer, name),
+                "install": engine.install_hint,
+                "login": engine.login_command,
+                "api_key_notice": billing.describe_api_keys(peer, name, engine),
+                "own_tasks_only": bool(find_login_refusal(peer, name, "", is_own_task=False)),
+                "paused_until": format_timestamp(cooldown[0]) if cooldown else None,
+                "reason": cooldown[1] if cooldown else "",
+                "usage_windows": _describe_windows(peer, name),
+                "paused_models": _describe_paused_models(peer, name),
+            }
+        )
+    return rows
+
+
+def _describe_windows(peer: LocalPeer, engine: str) -> list[dict[str, Any]]:
+    return [
+        {
+            "name": window.name,
+            "used_percent": window.used_percent,
+            "resets_at": format_timestamp(window.reset_at_ms),
+            "reserve_percent": 0 if window.is_released else peer.settings.work.reserve,
+        }
+        for window in list_windows(peer, engine)
+    ]
+
+
+def _describe_paused_models(peer: LocalPeer, engine: str) -> list[dict[str, Any]]:
+    names = peer.home.state.list_suffixes(state_keys.ENGINE_COOLDOWN)
+    models = [name.removeprefix(f"{engine}:") for name in names if name.startswith(f"{engine}:")]
+    return [
+        {"model": model, "paused_until": format_timestamp(cooldown[0]), "reason": cooldown[1]}
+        for model in models
+        if (cooldown := read_cooldown(peer, f"{engine}:{model}"))
+    ]
+
+
+def select_engines_by_level(peer: LocalPeer) -> dict[str, Any]:
+    """Map each task difficulty level to the agent program and model to use now, or to None."""
+    return {
+        level: next(
+            (
+                f"{name} {model}".rstrip()
+                for name, model in list_candidates(peer, TaskOptions(level=level))
+                if is_engine_available(peer, name, model)
+            ),
+            None,
+        )
+        for level in LEVELS
+    }
+
+
+def describe_squad_readiness(peer: LocalPeer) -> dict[str, Any] | None:
+    """Describe whether this machine can run its squads' tasks, or return None without a squad.
+
+    Returns:
+        A JSON object with the peer's `owner`, its `squads`, those that it `coordinates`, the
+        installed `engines` and the `sandbox_problem`, which is None if the sandbox works or is
+        turned off.
+    """
+    member = get_authorization(peer).member
+    if member is None or not member.squads:
+        return None
+    problem = find_sandbox_problem(peer) if peer.settings.work.sandbox == "on" else None
+    return {
+        "owner": find_owner_squad(peer) or None,
+        "squads": list(member.squads),
+        "coordinates": [
+            squad for squad in member.squads if find_squad_coordinator(peer, squad) == peer.address
+        ],
+        "engines": [engine["name"] for engine in describe_engines(peer) if engine["installed"]],
+        "sandbox_problem": None if problem is None else problem.description,
+    }

@@ -1,0 +1,10 @@
+"""Issues and pull requests on GitHub, Gitea and Forgejo."""
+
+from peer.kernel.manifest import Manifest
+
+
+class Extension(Manifest):
+    """The manifest of this extension."""
+
+    requires = ("code",)
+    commands = {"forge": "commands:group"}

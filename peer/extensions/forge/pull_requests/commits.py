@@ -1,0 +1,125 @@
+"""Create the commits that bring a pull request's branch up to date with its tasks.
+
+The tasks are always replayed and checked as a whole, on a commit of the base branch, so nothing on
+the request's branch can choose a command. The branch then gets the difference between that replay
+and the one that it already has. This keeps other people's commits, and adds nothing if repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from peer.extensions.code.merging.commit_message import MessageOptions, complete_messages
+from peer.extensions.code.merging.errors import MergeError
+from peer.extensions.code.merging.recheck import Replay
+from peer.extensions.code.merging.unmerged import Log, TaskCommit, UserBranch
+from peer.extensions.forge.clients.text import screen_outgoing
+from peer.extensions.forge.storage.pull_requests import PullRequestRow
+from peer.extensions.tasks.git.merge_trees import merge_trees
+from peer.extensions.tasks.git.path_text import format_paths
+from peer.extensions.tasks.git.saved_work import FOLLOW_UP
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer
+
+
+class BranchConflictError(MergeError):
+    """The tasks' new work conflicts with commits that people have added to the pull request."""
+
+
+def create_commits(
+    peer: LocalPeer,
+    replay: Replay,
+    row: PullRequestRow,
+    head: str,
+    *,
+    options: MessageOptions,
+    token: str,
+    log: Log,
+) -> str:
+    """Create the missing commits in the user's repository, and return the commit to push.
+
+    Args:
+        peer: The local peer.
+        replay: All work of the tasks on the base branch. It has at least one commit.
+        row: The pull request as of the last push.
+        head: The current commit of its branch, or "" if the remote lacks that branch.
+        options: The user's choices for the messages.
+        token: The forge's token, which no message may contain.
+        log: Receives progress messages.
+
+    Raises:
+        BranchConflictError: The work cannot be combined with `head`.
+        SomaError: A message was refused.
+    """
+    base = replay.branch
+    repository = base.repository
+    is_merge = bool(head) and repository.git.query("merge-base", base.head, head) != base.head
+    steps = _list_updates(replay, row, head, is_merge=is_merge) if head else replay.commits
+    if not steps:
+        return head
+    layout = ("--no-show-signature", "--encoding=UTF-8", "--format=%s")
+    subjects = repository.git.run("log", *layout, f"{base.head}..{head}", "--") if head else ""
+    screen = partial(_screen_message, token, subjects.split("\n"))
+    texts = complete_messages(peer, base, steps, options, log, screen)
+    repository.git.fetch(base.mirror.path, steps[-1].commit)
+    changes = [(f"{step.commit}^{{tree}}", text) for step, text in zip(steps, texts, strict=True)]
+    return repository.create_user_commits(head or base.head, changes, base.head if is_merge else "")
+
+
+def _screen_message(token: str, pushed_subjects: Sequence[str], task: Task, text: str) -> str:
+    """Return a message that is fit for the forge, marked if it repeats a pushed subject."""
+    is_user_text = not (task.origin.by_agent or task.origin.forge)
+    screened = screen_outgoing(text, [token], user_text=task.text if is_user_text else "")
+    subject, separator, body = (screened.strip() or "Apply the result of a task").partition("\n")
+    if subject in pushed_subjects:
+        subject = subject.removesuffix(FOLLOW_UP) + FOLLOW_UP
+    return subject + separator + body
+
+
+def _list_updates(
+    replay: Replay, row: PullRequestRow, head: str, *, is_merge: bool
+) -> list[TaskCommit]:
+    """Return a commit for each correction, or one for all if the earlier work was rebuilt."""
+    base = replay.branch
+    git = base.mirror.git
+    for commit in (head, row.work):
+        if not git.resolve_commit(commit):
+            base.mirror.fetch_from_user(base.repository, commit)
+    combined = _apply_steps(base, row, head, replay.commits[-1:])
+    if not is_merge and git.resolve_tree(combined[0].commit) == git.resolve_tree(head):
+        return []
+    trees = [git.resolve_tree(step.parent) for step in replay.commits]
+    included = git.resolve_tree(row.work)
+    if is_merge or included not in trees:
+        return combined
+    try:
+        return _apply_steps(base, row, head, replay.commits[trees.index(included) :])
+    except BranchConflictError:  # A later correction has removed the conflict.
+        return combined
+
+
+def _apply_steps(
+    base: UserBranch, row: PullRequestRow, head: str, steps: Sequence[TaskCommit]
+) -> list[TaskCommit]:
+    """Return a chain on `head` whose commits are those steps with people's changes added."""
+    mirror = base.mirror
+    chain = []
+    tip = head
+    for task, _, commit in steps:
+        merged = merge_trees(mirror, row.work, head, commit, attributes_from=base.head)
+        # Git follows renames, which could take a change to a file that the gate has not seen.
+        moved = set(mirror.list_changed_files(head, merged.tree))
+        moved -= set(mirror.list_changed_files(row.work, commit))
+        if paths := merged.conflicts or moved:
+            raise BranchConflictError(
+                f"task {task.id[:8]} conflicts with other commits on {row.branch} in "
+                f"{format_paths(paths)}, so nothing was pushed",
+                f"have its agent resolve that with `peer task reject {task.id[:8]} REASON`",
+            )
+        chain.append(
+            TaskCommit(task, tip, mirror.git.create_commit(merged.tree, [tip], "peer", "Update"))
+        )
+        tip = chain[-1].commit
+        base.originals[tip] = base.originals[commit]
+    return chain

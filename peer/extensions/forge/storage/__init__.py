@@ -1,0 +1,1 @@
+"""Stores for the repositories on forges, their issues and their pull requests."""

@@ -1,0 +1,10 @@
+"""Tasks that continue an interactive session, and the return of their work."""
+
+from peer.kernel.manifest import Manifest
+
+
+class Extension(Manifest):
+    """The manifest of this extension."""
+
+    requires = ("code", "sessions")
+    commands = {"handoff": "commands:group"}

@@ -1,0 +1,101 @@
+"""`peer handoff back`: return a handoff's files and turns."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+
+import click
+
+from peer.extensions.code.commands.acceptance import print_refusal
+from peer.extensions.code.merging.gate import AcceptanceNeededError
+from peer.extensions.code.views.diff import escape_path, format_diff
+from peer.extensions.handoff import take_back
+from peer.extensions.handoff.commands import group
+from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.formatting import output
+from peer.kernel.base.text import format_count
+from peer.kernel.platform.terminal import is_terminal
+from soma_protocol.errors import HumanNeededError
+from soma_protocol.records import replace
+
+
+@group.command("back", examples=["peer handoff back", "peer handoff back k3va --worktree ../other"])
+@click.argument("id", default="")
+@click.option("--worktree", default="", metavar="DIR", help="Put the work in a new git worktree")
+@click.option("--markers", is_flag=True, help="Write conflicts into your files, as git merge does")
+@click.option("--no-wait", is_flag=True, help="Take the last work that has arrived")
+@YES_OPTION
+def take_back_handoff(
+    invocation: Invocation, id: str, *, worktree: str, markers: bool, no_wait: bool, yes: bool
+) -> None:
+    """Take back the files and the turns of a handoff.
+
+    Its agent is stopped, and its work is merged with your later edits as uncommitted changes. You
+    confirm the diff first. After a conflict, nothing changes unless you add --markers.
+    """
+    peer = invocation.open_peer()
+    try:
+        result = peer.take_back_handoff(
+            id,
+            confirm=lambda plan: _confirm_plan(plan, yes=yes),
+            worktree=worktree,
+            markers=markers,
+            wait=not no_wait,
+            log=output.print_note,
+        )
+    except take_back.ReturnConflictError as error:
+        output.print_result(invocation, {"task": error.task_id, "conflicts": error.paths}, list)
+        raise
+    except AcceptanceNeededError as error:
+        print_refusal(peer, error.findings)
+        document = {"task": error.findings[0].task, "findings": error.findings}
+        output.print_result(invocation, document, list)
+        raise
+    output.print_committed(invocation, result, lambda: _format_return(result, worktree))
+
+
+def _confirm_plan(plan: take_back.ReturnPlan, *, yes: bool) -> list[str]:
+    """Show the diff and ask for confirmation. Return the files that the user accepts by name."""
+    if not plan.diff.files:
+        return []
+    task = plan.step.task
+    for line in format_diff(replace(plan.diff, findings=()), with_patches=True):
+        click.echo(line, err=True)
+    gated = [item for item in plan.diff.findings if item.path and not item.is_accepted]
+    for finding in gated:
+        question = f"{escape_path(finding.path)} {finding.description}. Accept?"
+        if yes or not is_terminal(sys.stdin) or not click.confirm(question, err=True):
+            raise AcceptanceNeededError(gated)
+    hidden = plan.list_hidden_files() if is_terminal(sys.stdin) and not yes else []
+    for path in hidden:
+        if not click.confirm(f"{escape_path(path)} is new, and git ignores it. Accept?", err=True):
+            raise HumanNeededError("nothing was changed", "inspect the work with --worktree DIR")
+    warnings = [f"{escape_path(path)} gets conflict markers" for path in plan.conflicts]
+    if (check := task.result_metadata.check) and check.status:
+        warnings.append("Its last check failed")
+    if task.state != "done":
+        warnings.append(f"The work is unfinished; see `peer task show {task.id[:8]}`")
+    change = f"change {format_count(len(plan.diff.files), 'file')} in {plan.directory}"
+    confirm_changes([change], warnings, yes=yes, default=False)
+    return [*hidden, *(finding.path for finding in gated)]
+
+
+def _format_return(result: take_back.ReturnOutcome, worktree: str) -> Iterator[str]:
+    short_id = result.task[: output.ID_CHARS]
+    summary = "it has no changes that your files lack"
+    if result.files or worktree:
+        summary = f"changed {format_count(len(result.files), 'file')} in {result.directory}"
+    yield f"{output.bold(short_id)}  taken back: {shorten_paths(summary)}"
+    for path in result.conflicts:
+        yield f"resolve the conflicts in {escape_path(path)}; your lines come first"
+    if not result.is_complete:
+        yield "its last attempt has not arrived; `peer status` shows any later work"
+    if session := result.session:
+        yield f"the new turns go to the session {output.sanitize_line(session)}"
+    elif command := result.resume_command:
+        yield "to continue your session with the new turns, run:"
+        yield output.Verbatim(f"  {output.sanitize_line(command)}")
+    else:
+        yield f"read the agent's turns with `peer task log {short_id}`"

@@ -1,0 +1,14 @@
+"""Memory for agent programs: triggers, lessons, Markdown import and export, and embeddings."""
+
+from peer.kernel.manifest import Manifest
+
+
+class Extension(Manifest):
+    """The manifest of this extension."""
+
+    requires = ("engines",)
+    commands = {
+        "knowledge export": "commands.files:export_files",
+        "knowledge import": "commands.files:import_files",
+        "knowledge index": "commands.index:index_knowledge",
+    }

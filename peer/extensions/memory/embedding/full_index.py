@@ -1,0 +1,58 @@
+"""Bring a home's vector index and its cluster's shared index fully up to date."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import closing
+from typing import NamedTuple
+
+from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding.postgres import SharedIndex
+from peer.extensions.memory.embedding.semantic import Progress, SemanticIndex
+from peer.kernel.storage import Home
+from peer.knowledge.insights.indexing import apply_deletions
+
+_BATCH_SIZE = 200
+
+
+class IndexCounts(NamedTuple):
+    """The work that `build_full_index` did.
+
+    Attributes:
+        indexed: The items that were new to the local index.
+        embedded: The embeddings that this machine computed.
+        copied: The embeddings that came from the shared index.
+        uploaded: The earlier embeddings that the shared index lacked.
+    """
+
+    indexed: int
+    embedded: int
+    copied: int
+    uploaded: int
+
+
+def build_full_index(home: Home, shared: SharedIndex | None, progress: Progress) -> IndexCounts:
+    """Index every item. Without a shared index, also recompute all vectors that came from one.
+
+    Raises:
+        ModelError: The model failed.
+        SharedIndexError: The server failed. The work that was done until then is kept.
+    """
+    pending = home.vectors.count_unembedded()
+    uploaded = 0
+    with embedding.wrap_model_errors(), closing(SemanticIndex(home, shared=shared)) as index:
+        if shared is not None:
+            shared.check()
+        apply_deletions(home, shared)
+        row_ids = home.vectors.list_row_ids()
+        for start in range(0, len(row_ids), _BATCH_SIZE):
+            batch = row_ids[start : start + _BATCH_SIZE]
+            if shared is None:
+                index.source.verify_copies(home.vectors.filter_copies(batch))
+            else:
+                uploaded += index.source.upload_missing(batch)
+            progress(start + len(batch), len(row_ids), "items checked")
+        index.embed_pending(sys.maxsize, progress)
+    if index.source.error is not None:
+        raise index.source.error
+    return IndexCounts(pending, index.source.computed, index.source.copied, uploaded)

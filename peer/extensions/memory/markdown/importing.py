@@ -1,0 +1,380 @@
+"""Publish the sections of Markdown files as insights, and keep the two in step (IMPORT-1).
+
+The home records which insight states each part of each section. An import compares that record
+with the files, in one transaction:
+
+- A text that is already published with the same scope and source path keeps its insight.
+- A changed text supersedes the earlier one under the same heading.
+- The insights of the remaining old texts are retracted.
+
+An unreadable file, or a section with a secret, is reported and keeps its earlier insights. If a
+charter's budget stops an import, the next one continues.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from collections import defaultdict, deque
+from collections.abc import Iterator
+from functools import cache
+
+from peer.extensions.memory.markdown import files
+from peer.extensions.memory.markdown.collection import DocumentCollection, SkippedText
+from peer.extensions.memory.markdown.exporting import (
+    GENERATOR,
+    abbreviate_network,
+    read_exported_text,
+)
+from peer.extensions.memory.markdown.rule_scope import Globs, build_triggers
+from peer.extensions.memory.markdown.sections import Document, Section, name_section, split_section
+from peer.extensions.memory.storage.imports import ImportedPart, ImportedPath, ImportOptions
+from peer.kernel.base.caller import require_user
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.repository import find_repository, identify_repository
+from peer.kernel.base.secret_formats import find_secret, mask_secrets
+from peer.kernel.base.text import JsonModel, one_line
+from peer.kernel.base.validation import convert_to_topic
+from peer.kernel.delivery import key_state
+from peer.kernel.mail.publication import (
+    extend_superseded,
+    flush_feed,
+    queue_publication,
+    withdraw_insight,
+)
+from peer.kernel.mail.send import build_insight, check_may_send
+from peer.trust.governance.refresh import read_local_documents
+from soma_protocol import canonical, limits
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.messages import SOURCE_PATH_PATTERN, Insight, InsightSource
+from soma_protocol.records import record, replace
+from soma_protocol.relay import LOCAL_TOPIC
+
+_CONFIDENCE = 0.5
+_RETRACTION_REASON = "it was removed from the file that it was imported from"
+
+
+@record
+class ImportResult(JsonModel):
+    """The changes that an import has made, or would make.
+
+    Attributes:
+        path: The absolute path of the file or directory.
+        files: The files that were read.
+        repositories: The repositories to which their insights apply. None stands for all.
+        added: The number of new insights.
+        superseded: The number of insights that replace an earlier version.
+        retracted: The number of insights whose text is gone.
+        unchanged: The number of insights that were already published.
+        exported: The number of sections that were ignored because they came from an export.
+        skipped: The files and sections that could not be imported.
+        interrupted: The reason why some changes are not published yet, or None.
+        referenced: Those of `files` that are outside the path, and that an `@` reference includes.
+        left_out: The referenced files that are never imported.
+    """
+
+    path: str
+    files: tuple[str, ...] = ()
+    repositories: tuple[str | None, ...] = ()
+    added: int = 0
+    superseded: int = 0
+    retracted: int = 0
+    unchanged: int = 0
+    exported: int = 0
+    skipped: tuple[SkippedText, ...] = ()
+    interrupted: str | None = None
+    referenced: tuple[str, ...] = ()
+    left_out: tuple[SkippedText, ...] = ()
+
+
+def import_path(
+    peer: LocalPeer, path: str, options: ImportOptions | None, *, is_dry_run: bool = False
+) -> ImportResult:
+    """Publish what has changed in a Markdown file or a directory since its last import.
+
+    Agents may not do this, because they could publish any Markdown file that the user can read.
+
+    Args:
+        peer: The author of the insights.
+        path: The file or directory. If it no longer exists, its insights are retracted.
+        options: The scope and topics, or None for those that the path was last imported with.
+        is_dry_run: Whether to count the changes without making them.
+
+    Raises:
+        NotFoundError: The path does not exist and was never imported.
+        UsageError: It is a link, an agent's memory, or not Markdown.
+        HumanNeededError: The caller is an agent, or the peer may not publish.
+    """
+    require_user(peer.caller, "import files")
+    root = files.resolve_import_path(path)
+    known = {entry.path: entry for entry in peer.home.imports.list_paths()}
+    if root not in known and not os.path.exists(root):
+        raise NotFoundError(f"{path} does not exist; name a Markdown file or a directory")
+    options_by_path = {entry.path: entry.options for entry in known.values()}
+    options = options or _select_options(root, options_by_path)
+    earlier_references = known[root].references if root in known else {}
+    run = _PathImport(peer, root)
+    references = run.read_files(ImportedPath(root, options, earlier_references))
+    if is_dry_run:
+        return run.publish_changes(is_dry_run=True)
+    key_state.require_not_paused(peer)
+    read_local_documents(peer)  # A halt that was signed on this machine applies at once.
+    check_may_send(peer)
+    with peer.home.transaction():
+        result = run.publish_changes()
+        if result.interrupted:  # The insights of earlier references may still have to be retracted.
+            references = {**earlier_references, **references}
+        peer.home.imports.put_path(ImportedPath(root, options, references))
+    flush_feed(peer)
+    return result
+
+
+class _PathImport:
+    """One import of a file or directory: `read_files`, and then `publish_changes`."""
+
+    def __init__(self, peer: LocalPeer, path: str) -> None:
+        """Prepare the import of a path, which is a result of `resolve_import_path`."""
+        self._peer = peer
+        self._path = path
+        self._parts: dict[tuple[str, str], tuple[str, Insight]] = {}  # By file and digest.
+        self._files: list[str] = []
+        self._skipped: list[SkippedText] = []
+        self._skipped_keys = set[tuple[str, str]]()
+        self._left_out: list[SkippedText] = []
+        self._kept_references = set[str]()
+        self._exported_count = 0
+        self._identify_directory = cache(_identify_directory)
+        self._identify_root = cache(identify_repository)
+
+    def read_files(self, entry: ImportedPath) -> dict[str, Globs]:
+        """Read and split the files, and return the referenced ones with their inherited scopes.
+
+        Args:
+            entry: The path's options, and the references of its last import.
+        """
+        others = self._list_other_imports()
+        options = {other.path: other.options for other in (*others, entry)}
+        inherited = {file: globs for other in others for file, globs in other.references.items()}
+        collection = DocumentCollection(self._path)
+        self._skipped += collection.skipped
+        self._left_out += collection.left_out.values()
+        for file, document in collection.documents.items():
+            has_options = any(files.is_within(file, path) for path in options)
+            file_options = _select_options(file, options) if has_options else entry.options
+            try:
+                globs = collection.find_globs(file, inherited)
+                self._add_document(file, document, file_options, globs)
+                self._files.append(file)
+            except UsageError as error:
+                self._skipped.append(SkippedText(file, None, str(error)))
+        # An unreadable file may still have its references.
+        kept = entry.references if collection.has_unread_rules else {}
+        self._kept_references = kept.keys() - collection.documents.keys()
+        return {**kept, **collection.references}
+
+    def _list_other_imports(self) -> list[ImportedPath]:
+        return [entry for entry in self._peer.home.imports.list_paths() if entry.path != self._path]
+
+    def _add_document(
+        self, file: str, document: Document, options: ImportOptions, globs: Globs
+    ) -> None:
+        sections = list(self._select_sections(document))
+        if not sections:
+            return
+        repository = options.repository
+        if repository is None and not options.everywhere:
+            repository = self._identify_repository(file, document)
+        tags = document.fields.get("topics") or document.fields.get("tags", "")
+        topics = [convert_to_topic(tag) for tag in tags.split(",") if not find_secret(tag)]
+        topics = list(dict.fromkeys(filter(None, [*options.topics, *topics])))
+        # One topic is left for `local`, which is kept even if it comes last.
+        topics = sorted(topics, key=lambda topic: topic != LOCAL_TOPIC)[: limits.topics_max - 1]
+        # A successor inherits the audience of the insight that it supersedes.
+        audience = (repository or "", options.squad or "", LOCAL_TOPIC in topics)
+        source = self._describe_source(file, document, repository)
+        is_export = document.fields.get("generator") == GENERATOR
+        for section in sections:
+            key = _hash_values(section.heading, *audience)
+            secret = find_secret(f"{section.heading}\n{section.body}")
+            if secret and not self._peer.caller.allows_secrets:
+                heading = one_line(mask_secrets(section.heading), 80)
+                self._skipped.append(SkippedText(file, heading, f"it seems to contain {secret}"))
+                self._skipped_keys.add((file, key))
+                continue
+            named = section if is_export else name_section(section, os.path.basename(file))
+            for text in split_section(named):
+                body = build_insight(
+                    text, topics, _CONFIDENCE, repository=repository, squad=options.squad
+                )
+                body = replace(body, source=source, triggers=build_triggers(globs))
+                origin = (source.path or "", source.is_agent_memory, "\n".join(globs))
+                digest = _hash_values(text, *audience, *origin, *topics)
+                self._parts.setdefault((file, digest), (key, body))
+                source = replace(source, position=source.position + 1)
+
+    def _describe_source(
+        self, file: str, document: Document, repository: str | None
+    ) -> InsightSource:
+        """Return the source of a file's first insight.
+
+        It identifies the file only if every clone of the insight's repository may have it.
+        """
+        if files.is_personal_path(file) or file.lower().endswith(".local.md"):
+            return InsightSource()
+        checkout = find_repository(os.path.dirname(file))
+        if not (repository and checkout) or self._identify_root(checkout.root) != repository:
+            return InsightSource()
+        path = files.make_relative(file, checkout.root)
+        if len(path) > limits.line_chars_max or not re.fullmatch(SOURCE_PATH_PATTERN, path):
+            return InsightSource()
+        # With the other sections, the digest would let a reader test guesses of a withheld secret.
+        has_secret = any(find_secret(section.body) for section in document.sections)
+        return InsightSource(path=path, digest=None if has_secret else document.digest)
+
+    def _select_sections(self, document: Document) -> Iterator[Section]:
+        """Yield the sections that are not copies of insights from this network (IMPORT-2)."""
+        peer = self._peer
+        for section in document.sections:
+            if section.export is None:
+                if document.fields.get("generator") != GENERATOR:
+                    yield section
+                continue
+            insight_id, network = section.export
+            is_known = network == abbreviate_network(peer) or peer.home.knowledge.get(insight_id)
+            if is_known:
+                self._exported_count += 1
+            elif text := read_exported_text(section.body):
+                yield Section("", text)
+
+    def _identify_repository(self, file: str, document: Document) -> str | None:
+        """Return the repository to which a file belongs, or raise UsageError if that is unknown."""
+        if document.fields.get("generator") == GENERATOR:
+            return one_line(document.fields.get("repository", ""), limits.line_chars_max) or None
+        # The user's general instructions apply everywhere, even if the home is a repository.
+        if files.is_personal_path(file):
+            return None
+        return self._identify_directory(os.path.dirname(file))
+
+    def publish_changes(self, *, is_dry_run: bool = False) -> ImportResult:
+        """Queue the insights and retractions. Must be called inside a transaction.
+
+        Args:
+            is_dry_run: Whether to count the changes without making them.
+        """
+        counts = dict.fromkeys(("added", "superseded", "retracted", "unchanged"), 0)
+        interrupted = None
+        try:
+            for change in self._apply_changes(is_dry_run):
+                counts[change] += 1
+        except SomaError as error:
+            interrupted = str(error)
+        result = ImportResult(
+            path=self._path,
+            files=tuple(self._files),
+            repositories=tuple(dict.fromkeys(body.repository for _, body in self._parts.values())),
+            exported=self._exported_count,
+            skipped=tuple(self._skipped),
+            interrupted=interrupted,
+            referenced=tuple(file for file in self._files if not files.is_within(file, self._path)),
+            left_out=tuple(self._left_out),
+        )
+        return replace(result, **counts)
+
+    def _apply_changes(self, is_dry_run: bool) -> Iterator[str]:
+        """Make each change, and yield its kind as the name of a field of `ImportResult`."""
+        store = self._peer.home.imports
+        stored = store.list_parts()
+        stale = self._list_stale_parts(stored)
+        stored_keys = {(part.file, part.digest) for part in stored}
+        insight_ids = {part.digest: part.insight_id for part in stored}
+        kept_digests = {digest for _, digest in self._parts}
+        kept_digests |= {part.digest for part in {*stored} - {*stale}}
+        obsolete = {part.digest: part for part in stale if part.digest not in kept_digests}
+        predecessors: dict[tuple[str, str], deque[str]] = defaultdict(deque)
+        for part in stale:
+            predecessors[part.file, part.key].append(part.digest)
+        counted_digests = set[str]()
+        for (file, digest), (key, body) in self._parts.items():
+            change = "unchanged"
+            if digest not in insight_ids:
+                candidates = predecessors[file, key]
+                while candidates and candidates[0] not in obsolete:
+                    candidates.popleft()
+                previous = obsolete.pop(candidates[0]) if candidates else None
+                change = "added" if previous is None else "superseded"
+                insight_ids[digest] = "" if is_dry_run else self._publish(body, previous)
+            if not is_dry_run and (file, digest) not in stored_keys:
+                store.add_part(ImportedPart(file, digest, key, insight_ids[digest]))
+            if digest not in counted_digests:
+                counted_digests.add(digest)
+                yield change
+        for part in obsolete.values():
+            if not is_dry_run:
+                withdraw_insight(
+                    self._peer, part.insight_id, _RETRACTION_REASON, is_automatic=False
+                )
+                store.delete_insight(part.insight_id)
+            yield "retracted"
+        if not is_dry_run:
+            store.delete_parts(stale)
+
+    def _list_stale_parts(self, stored: list[ImportedPart]) -> list[ImportedPart]:
+        """Return the recorded parts of this import that the files no longer have."""
+        others = self._list_other_imports()
+        read_files = set(self._files)
+        unread_paths = [entry.file for entry in self._skipped if entry.section is None]
+        # These files were named by the user, and a directory's listing leaves them out.
+        unread_paths += [
+            entry.path
+            for entry in others
+            if files.is_within(entry.path, self._path)
+            and not any(files.is_within(file, entry.path) for file in self._files)
+            and os.path.lexists(entry.path)
+        ]
+        unread_paths += self._kept_references
+        unread_paths += {file for entry in others for file in entry.references} - read_files
+        own_files = read_files | {
+            file
+            for entry in self._peer.home.imports.list_paths()
+            if entry.path == self._path
+            for file in entry.references
+            if not any(files.is_within(file, other.path) for other in others)
+        }
+        return [
+            part
+            for part in stored
+            if (files.is_within(part.file, self._path) or part.file in own_files)
+            and (part.file, part.digest) not in self._parts
+            and (part.file, part.key) not in self._skipped_keys
+            and not any(files.is_within(part.file, path) for path in unread_paths)
+        ]
+
+    def _publish(self, body: Insight, previous: ImportedPart | None) -> str:
+        if previous is not None:
+            body = replace(body, supersedes=extend_superseded(self._peer, [previous.insight_id]))
+        insight_id = queue_publication(self._peer, body, is_automatic=False)
+        if previous is not None:
+            self._peer.home.imports.delete_insight(previous.insight_id)
+        return insight_id
+
+
+def _select_options(path: str, options: dict[str, ImportOptions]) -> ImportOptions:
+    """Return the options of the nearest imported path that contains a path, or the defaults."""
+    roots = [root for root in options if files.is_within(path, root)]
+    return options[max(roots, key=len)] if roots else ImportOptions()
+
+
+def _identify_directory(directory: str) -> str | None:
+    """Return a directory's repository, or None if it is in none; raise if it has no identifier."""
+    repository = find_repository(directory)
+    if repository is None:
+        return None
+    identifier = identify_repository(repository.root)
+    if identifier is None:
+        raise UsageError("its repository has no origin and no commit; use --everywhere")
+    return identifier
+
+
+def _hash_values(*values: str | bool) -> str:
+    return hashlib.sha256(canonical.encode(list(values))).hexdigest()[:32]

@@ -1,0 +1,1 @@
+"""Stores for imports, triggers, shown insights and vectors."""

@@ -1,0 +1,9 @@
+"""Worker pools: short-lived workers that join with one reusable token and have no cluster key."""
+
+from peer.kernel.manifest import Manifest
+
+
+class Extension(Manifest):
+    """The manifest of this extension."""
+
+    requires = ("tasks",)

@@ -1,0 +1,88 @@
+"""Check that a new pool worker can run tasks, before it asks for a place in the pool.
+
+A pool worker runs unattended, so it refuses to start where an ordinary peer would only warn.
+"""
+
+from __future__ import annotations
+
+from peer.extensions.engines.catalog import list_built_in_engines
+from peer.extensions.engines.sandbox.probe import find_sandbox_problem
+from peer.extensions.engines.selection.billing import list_withheld_keys
+from peer.extensions.engines.selection.engines import get_engine, lacks_login
+from peer.extensions.engines.selection.ranking import list_offered_engines
+from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
+from peer.kernel.base.config.settings import environment_name
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.platform.programs import find_program
+from soma_protocol.errors import HumanNeededError
+from soma_protocol.tasks import LEVELS
+
+
+def check_machine(peer: LocalPeer) -> None:
+    """Raise `HumanNeededError` if git is missing, or the sandbox is on and does not work."""
+    if find_program("git") is None:
+        raise HumanNeededError("a pool worker needs git", "install it")
+    if peer.settings.work.sandbox == "on" and (problem := find_sandbox_problem(peer)):
+        raise HumanNeededError(
+            f"a pool worker needs a sandbox ({problem.description})",
+            f"{problem.remedy}; for containers, see docs/guides/pools.md",
+        )
+
+
+def check_engines(peer: LocalPeer) -> dict[str, str]:
+    """Return the installed engines that lack a login, each with its remedy.
+
+    Raises:
+        HumanNeededError: The worker has neither a usable engine nor another way to run tasks.
+    """
+    offered = list_offered_engines(peer)
+    remedies = {}
+    for name in list_built_in_engines():
+        if name in offered and lacks_login(peer, name):
+            engine = get_engine(peer, name)
+            withheld = list_withheld_keys(peer, engine)
+            remedies[name] = (
+                f"set PEER_API_PAID=yes to bill {withheld[0]}"
+                if withheld
+                else f"run `{engine.login_command}`, or set an API key and PEER_API_PAID=yes"
+            )
+    if set(offered) - remedies.keys() or peer.settings.methods:
+        return remedies
+    if remedies:
+        advice = "; ".join(f"for {name}, {remedy}" for name, remedy in remedies.items())
+        raise HumanNeededError("no agent is logged in", advice)
+    if private := list_offered_engines(peer, is_own_task=True):
+        raise HumanNeededError(
+            f"tasks could read the login of {private[0]}, and there is no other agent",
+            f"to accept that, set PEER_WORK_EXPOSE_LOGIN={private[0]}",
+        )
+    raise _explain_missing_engine(peer)
+
+
+def _explain_missing_engine(peer: LocalPeer) -> HumanNeededError:
+    programs = list_engine_programs(peer)
+    configured = [*peer.settings.engines, *peer.settings.acp]
+    if unlisted := list_installed_engines(peer, [*configured, *peer.settings.providers]):
+        return HumanNeededError(
+            f"work.normal does not list the engine {unlisted[0]}",
+            f"add it there, or set PEER_WORK_NORMAL={unlisted[0]}",
+        )
+    if configured:
+        return HumanNeededError(
+            f"cannot find {programs[configured[0]]}, the program of the engine {configured[0]}",
+            "install it, or correct its path",
+        )
+    return HumanNeededError(
+        "no agent is installed", "install Claude Code or Codex, or define an engine with --config"
+    )
+
+
+def exclude_engines(peer: LocalPeer, names: list[str]) -> dict[str, str]:
+    """Return the environment variables that remove some engines from the peer's settings."""
+    variables = {}
+    for level in LEVELS if names else ():
+        entries = getattr(peer.settings.work, level).split()
+        kept = [entry for entry in entries if entry.partition(":")[0] not in names]
+        # An empty variable would count as unset.
+        variables[environment_name(f"work.{level}")] = " ".join(kept) or " "
+    return variables

@@ -1,0 +1,14 @@
+"""The open sessions of agent programs: their hooks, their tools, and waking them for mail."""
+
+from peer.kernel.manifest import Manifest
+
+
+class Extension(Manifest):
+    """The manifest of this extension."""
+
+    requires = ("engines", "memory")
+    commands = {
+        "agent sessions": "commands.sessions:command",
+        "connect": "commands.connect:command",
+        "hook": "commands.hook:command",
+    }

@@ -1,0 +1,1 @@
+"""The commands that connect agent programs and answer their hooks."""

@@ -1,0 +1,1 @@
+"""Connect an agent program to a peer, completely or not at all."""

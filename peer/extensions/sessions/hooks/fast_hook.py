@@ -1,0 +1,342 @@
+"""The fast path of the hook that runs for every tool call of a connected agent.
+
+It runs thousands of times a day, so it imports little more than SQLite, which also parses its JSON
+input. It records a session's edits, but never blocks or warns an agent. In any doubtful case, such
+as a possible edit collision, an insight about the call, or a document that a local steward has
+signed since the last tick, the full `peer hook` command decides.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import sqlite3
+import sys
+
+from peer.extensions.engines.edit_tools import EDIT_EVENTS, list_edited_files
+from peer.extensions.sessions.hooks.home_guard import touches_home
+from peer.extensions.sessions.runtime import (
+    AFTER_TOOL_EVENTS,
+    BEFORE_TOOL_EVENTS,
+    EDIT_WINDOW_MS,
+    LOCK_PREFIX,
+)
+from peer.kernel.platform.terminal import is_terminal
+
+TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from peer.extensions.engines.tool_calls import ToolOutcome
+
+PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
+_NOW_MS = "(CAST(strftime('%s', 'now') AS INTEGER) * 1000)"
+
+# The hook can be skipped if a tick or a hook started a sync within the last minute,
+# `governance.authorization` has recorded that no halt applies until a future time, and either the
+# session was recorded as busy within five minutes or it belongs to a task, whose worker records
+# that.
+_CLEARANCE_QUERY = f"""
+SELECT started_at,
+    (SELECT max(value) FROM key_value WHERE name IN ('tick_started_at', 'hook_tick_at'))
+        > now - 60000
+    AND (SELECT value FROM key_value WHERE name = 'no_halt_until') > now
+    AND (? OR NOT EXISTS (SELECT 1 FROM key_value WHERE name = 'agent_lifecycle'
+        AND value NOT BETWEEN 'busy ' || (now - 300000) AND 'busy~'))
+FROM (SELECT {_NOW_MS} AS now,
+    (SELECT value FROM key_value WHERE name = 'tick_started_at') AS started_at)
+"""
+# The caller's session, and whether the full hook has nothing to record about it. A subagent, which
+# has an `agent_id`, may run while its session is idle.
+_SESSION_QUERY = f"""
+SELECT id, (state = 'busy' OR ?) AND abs({_NOW_MS} - active_at) < 60000 AND stuck <> 'limited'
+FROM agent_session WHERE ended_at IS NULL AND handle = ? AND handle <> ''
+"""
+_UNIDENTIFIED_SESSION_QUERY = "SELECT 1 FROM agent_session WHERE ended_at IS NULL AND handle = ''"
+# A session's working trees are its own, and any other in which the full hook has recorded an edit.
+_REPOSITORY_QUERY = """
+SELECT repository, root_commit FROM agent_session WHERE id = ?1 AND root = ?2 AND repository <> ''
+UNION ALL SELECT repository, root_commit FROM agent_edit WHERE session_id = ?1 AND root = ?2 LIMIT 1
+"""
+_RECORD_EDIT = f"INSERT OR REPLACE INTO agent_edit VALUES (?, ?, ?, ?, ?, {_NOW_MS})"
+# This finds every collision that `peer.extensions.sessions.runtime.collisions` can find, and a few
+# more. The parameters are the session to ignore, the repository's name if known, its first commit,
+# the path, and whether to include the edits in heartbeats.
+_COLLISION_QUERY = f"""
+SELECT 1 FROM (
+    SELECT repository, root_commit, edited_at FROM remote_edit WHERE ?5 AND path = ?4
+    UNION ALL SELECT repository, root_commit, edited_at FROM agent_edit
+    WHERE path = ?4
+        AND session_id IN (SELECT id FROM agent_session WHERE ended_at IS NULL AND id <> ?1)
+) WHERE edited_at >= {_NOW_MS} - {EDIT_WINDOW_MS}
+    AND (?2 = '' OR repository = ?2 COLLATE NOCASE OR (root_commit = ?3 AND ?3 <> ''))
+"""
+# This only skips the handoffs that have ended. For the rest, `Task.is_handed_off` decides.
+_HANDOFF_QUERY = """
+SELECT 1 FROM task WHERE submitter = '' AND json_extract(origin, '$.is_handoff')
+    AND json_extract(options, '$.repo') = ? AND json_extract(code, '$.merged') IS NOT 1
+    AND (state NOT IN ('cancelled', 'failed')
+        OR reason_code = 'taking_back' AND json_extract(origin, '$.taken_back') IS NULL)
+"""
+_LEARNING_QUERY = f"SELECT {_NOW_MS} FROM key_value WHERE name = 'is_learning' AND value"
+_FAILURE_QUERY = """
+SELECT group_concat(commands) FROM lesson_cue WHERE conversation = ? AND state = 'failed'
+"""
+_TRIGGER_INDEX_QUERY = """
+SELECT EXISTS (SELECT 1 FROM node_trigger), EXISTS (SELECT 1 FROM node WHERE kind = 'insight'
+    AND row_id > coalesce((SELECT value FROM key_value WHERE name = 'triggers_indexed_row'), 0))
+"""
+
+
+def can_skip_hook(argv: Sequence[str]) -> bool:
+    """Return whether an agent's tool call can proceed without the slower, full `peer hook` check.
+
+    The hook's input can still be read from `sys.stdin` afterwards.
+
+    Args:
+        argv: The arguments. Only `hook EVENT --home DIR --as ADDRESS`, as written by `peer
+            connect`, can take the fast path.
+    """
+    if len(argv) != 6 or argv[1] not in (*BEFORE_TOOL_EVENTS, *AFTER_TOOL_EVENTS):
+        return False
+    if (argv[2], argv[4]) != ("--home", "--as"):
+        return False
+    try:
+        folder = _find_peer_folder(argv[3], argv[5])
+        database = _open_database(folder)
+        try:
+            return _can_skip_call(database, argv[3], folder, argv[1])
+        finally:
+            database.close()
+    except (OSError, ValueError, sqlite3.Error):
+        return False
+
+
+def _can_skip_call(database: sqlite3.Connection, home: str, folder: str, event: str) -> bool:
+    fields = _parse_object(database, read_input())
+    arguments = _parse_object(database, fields.get("tool_input"))
+    if event in BEFORE_TOOL_EVENTS and (
+        not _is_cleared(database, home, folder)
+        or touches_home(home, fields.get("tool_name"), arguments, fields.get("cwd"))
+    ):
+        return False
+    if "PEER_TASK" in os.environ:  # The worker shows insights to a task's agent.
+        return True
+    error = ""
+    if event in AFTER_TOOL_EVENTS:
+        from peer.extensions.engines.tool_calls import read_outcome
+
+        outcome = read_outcome(event, fields, arguments, fields.get("tool_response"))
+        error = outcome.error
+        if not _record_outcome(database, fields, outcome):
+            return False
+    if _may_trigger(database, event, fields, arguments, error):
+        return False
+    is_recorded = event in (*BEFORE_TOOL_EVENTS, *EDIT_EVENTS)
+    return not is_recorded or _handle_call(database, folder, event, fields)
+
+
+def _record_outcome(
+    database: sqlite3.Connection, fields: dict[str, object], outcome: ToolOutcome
+) -> bool:
+    """Record a failed command for a later lesson, and return False if a command is a repair."""
+    if not outcome.command or not (now := database.execute(_LEARNING_QUERY).fetchone()):
+        return True
+    from peer.extensions.memory.learning.failures import (
+        identify_conversation,
+        is_retry,
+        record_failure,
+    )
+
+    def write(sql: str, *values: object) -> None:
+        database.execute(sql, values)
+
+    conversation = identify_conversation(fields)
+    if outcome.seems_failed:
+        database.execute("PRAGMA synchronous = NORMAL")
+        record_failure(write, conversation, outcome.command, outcome.output, now[0])
+        return True
+    [fingerprints] = database.execute(_FAILURE_QUERY, (conversation,)).fetchone()
+    return not (fingerprints and is_retry(outcome.command, fingerprints))
+
+
+def _may_trigger(
+    database: sqlite3.Connection,
+    event: str,
+    fields: dict[str, object],
+    arguments: dict[str, object],
+    error: str,
+) -> bool:
+    """Return whether an insight may have to be shown for a tool call's paths or error."""
+    has_triggers, is_outdated = database.execute(_TRIGGER_INDEX_QUERY).fetchone()
+    if not has_triggers and not is_outdated:
+        return False
+    from peer.extensions.sessions.hooks.tool_triggers import list_new_matches, split_by_working_tree
+
+    def read(sql: str, *values: object) -> list[object]:
+        return database.execute(sql, values).fetchall()
+
+    return any(
+        is_outdated or list_new_matches(read, fields, *tree)
+        for tree in split_by_working_tree(event, fields, arguments, error)
+    )
+
+
+def _find_peer_folder(home: str, address: str) -> str:
+    """Return the directory of a peer, or raise ValueError unless exactly one matches."""
+    peers = os.path.join(home, "peers")
+    identity = address.replace("@", ".")
+    # An identity's directory is named NAME.CLUSTER.NETWORK.
+    [name] = [
+        name
+        for name in os.listdir(peers)
+        if identity in (name.partition(".")[0], name.rpartition(".")[0])
+    ]
+    return os.path.join(peers, name)
+
+
+def _open_database(folder: str) -> sqlite3.Connection:
+    with open(os.path.join(folder, "identity.json"), "rb") as file:
+        if b'"format":' not in file.read():
+            raise ValueError("the database of an old home must not be opened")
+    path = os.path.join(folder, "home.db")
+    os.stat(path)  # SQLite would create a missing file.
+    database = sqlite3.connect(path, timeout=1, isolation_level=None)
+    # Even a reader checkpoints if it is the last to close.
+    database.execute("PRAGMA fullfsync = ON")
+    return database
+
+
+def _is_cleared(database: sqlite3.Connection, home: str, folder: str) -> bool:
+    """Return whether the peer has synced recently and is known not to be halted."""
+    tick_started_ms, is_clear = database.execute(
+        _CLEARANCE_QUERY, ("PEER_TASK" in os.environ,)
+    ).fetchone()
+    network = folder.rpartition(".")[2]
+    return bool(is_clear) and not _has_signed_since(tick_started_ms, home, network)
+
+
+def _has_signed_since(since_ms: int, home: str, network: str) -> bool:
+    """Return whether a steward in this home has stored a document for the network since then."""
+    stewards = os.path.join(home, "stewards")
+    if not os.path.exists(stewards):
+        return False
+    directories = [
+        os.path.join(stewards, name, "documents")
+        for name in os.listdir(stewards)
+        if name.endswith(f".{network}")
+    ]
+    return any(
+        os.stat(path).st_mtime * 1000 >= since_ms for path in directories if os.path.exists(path)
+    )
+
+
+def read_input() -> str:
+    """Read stdin to its end, and replace it with a copy for the full hook."""
+    chunks = []
+    try:
+        while not is_terminal(sys.stdin) and (chunk := os.read(0, 65_536)):
+            chunks.append(chunk)
+    except OSError:  # There may be no stdin.
+        pass
+    data = b"".join(chunks)
+    sys.stdin = io.TextIOWrapper(io.BytesIO(data), encoding="utf-8", errors="replace")
+    return data.decode(errors="replace").removeprefix("\ufeff")  # PowerShell may add this mark.
+
+
+def _parse_object(database: sqlite3.Connection, text: object) -> dict[str, object]:
+    """Parse one level of a JSON object. Nested objects remain text, except a tool's response."""
+    rows = database.execute("SELECT key, value, type FROM json_each(?)", (text or "{}",)).fetchall()
+    return {
+        key: _parse_object(database, value) if (key, kind) == ("tool_response", "object") else value
+        for key, value, kind in rows
+    }
+
+
+def _handle_call(
+    database: sqlite3.Connection, folder: str, event: str, fields: dict[str, object]
+) -> bool:
+    """Record a tool call's edits, and return False if the full hook has more to do."""
+    is_subagent = bool(fields.get("agent_id"))
+    session = database.execute(_SESSION_QUERY, (is_subagent, fields.get("session_id"))).fetchone()
+    session_id, is_up_to_date = session or (0, True)
+    if not is_up_to_date:
+        return False
+    if event not in EDIT_EVENTS:
+        return True
+    arguments = _parse_object(database, fields.get("tool_input"))
+    files = list_edited_files(fields.get("tool_name"), arguments, fields.get("cwd"))
+    if not files:
+        return True
+    if any(database.execute(_HANDOFF_QUERY, (root,)).fetchone() for root, _ in files):
+        return False
+    if session_id:
+        edits = _record_edits(database, session_id, files)
+        return edits is not None and not _may_collide(database, folder, session_id, edits)
+    # The full hook may recognise the caller as a session whose id is not stored yet.
+    if database.execute(_UNIDENTIFIED_SESSION_QUERY).fetchone():
+        return False
+    return not _may_collide(database, folder, 0, [("", "", path) for _, path in files])
+
+
+def _record_edits(
+    database: sqlite3.Connection, session_id: int, files: Sequence[tuple[str, str]]
+) -> list[tuple[str, str, str]] | None:
+    """Store a session's edits of files, each given as its working tree and its path there.
+
+    Returns:
+        The repository name, first commit and path of each edit, or None if a repository is unknown.
+    """
+    edits = []
+    database.execute("PRAGMA synchronous = NORMAL")
+    with database:
+        database.execute("BEGIN IMMEDIATE")
+        for root, path in files:
+            repository = database.execute(_REPOSITORY_QUERY, (session_id, root)).fetchone()
+            if repository is None:
+                return None
+            edit = (repository[0], repository[1], path)
+            database.execute(_RECORD_EDIT, (session_id, root, *edit))
+            edits.append(edit)
+    return edits
+
+
+def _may_collide(
+    database: sqlite3.Connection,
+    folder: str,
+    session_id: int,
+    edits: Sequence[tuple[str, str, str]],
+) -> bool:
+    """Return whether this home knows of a similar recent edit by any other session."""
+    if _has_similar_edit(database, session_id, edits):
+        return True
+    peers, own_name = os.path.split(folder)
+    for name in os.listdir(peers):
+        if name == own_name or name.partition(".")[2] != own_name.partition(".")[2]:
+            continue
+        other_folder = os.path.join(peers, name)
+        if any(entry.startswith(LOCK_PREFIX) for entry in os.listdir(other_folder)):
+            other_database = _open_database(other_folder)
+            try:
+                if _has_similar_edit(other_database, 0, edits, is_remote_included=False):
+                    return True
+            finally:
+                other_database.close()
+    return False
+
+
+def _has_similar_edit(
+    database: sqlite3.Connection,
+    session_id: int,
+    edits: Sequence[tuple[str, str, str]],
+    *,
+    is_remote_included: bool = True,
+) -> bool:
+    """Return whether one peer's database has a matching edit by another than the given session.
+
+    The remote edits of another peer in this home include the caller's own, so they must be ignored.
+    """
+    return any(
+        database.execute(_COLLISION_QUERY, (session_id, *edit, is_remote_included)).fetchone()
+        for edit in edits
+    )

@@ -1,0 +1,182 @@
+"""Put the local sessions into heartbeats, and store the sessions in other peers' heartbeats.
+
+A heartbeat gives the age of each edit instead of its time. The reader converts ages to its own
+clock, so it does not matter how far two machines' clocks are apart (SESS-22).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import sha256
+
+from peer.extensions.sessions.runtime import EDIT_WINDOW_MS
+from peer.extensions.sessions.runtime.registry import REFRESH_INTERVAL_MS, list_live_sessions
+from peer.extensions.sessions.runtime.withheld import predict_obstacle
+from peer.extensions.sessions.storage.presence import FileEdit, RemoteSession
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.neighbours import Neighbour
+from soma_protocol import canonical, limits, wire
+from soma_protocol.peer_documents import AnnouncedEdit, AnnouncedSession, Heartbeat
+from soma_protocol.records import replace
+from soma_registry.batch import get_batching
+
+MAX_ANNOUNCEMENT_BYTES = 16 * 1024
+_STUCK_STATES = ("waiting", "limited")
+
+
+def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
+    """Return the live sessions for a heartbeat, before `fit_sessions` limits their size."""
+    if peer.settings.sessions.publish != "yes":
+        return []
+    now_ms = peer.clock.wall_ms()
+    return [
+        AnnouncedSession(
+            name=session.name,
+            program=session.program,
+            state=session.stuck or session.state,
+            stuck_ms=max(now_ms - session.stuck_at, 0)
+            if session.stuck_at and session.alert_at
+            else None,
+            withheld=predict_obstacle(peer, session),
+            repository=session.repository or None,
+            branch=session.branch[: limits.line_chars_max] or None,
+            edits=tuple(
+                AnnouncedEdit(
+                    repository=edit.repository,
+                    root_commit=edit.root_commit or None,
+                    path=edit.path,
+                    age_ms=now_ms - edit.edited_at,
+                )
+                for edit in peer.home.presence.list_edits(
+                    session.id, now_ms - EDIT_WINDOW_MS, now_ms
+                )
+                if len(edit.path) <= limits.line_chars_max and edit.path.isprintable()
+            ),
+        )
+        for session in list_live_sessions(peer.home)
+    ]
+
+
+def fit_sessions(
+    sessions: Sequence[AnnouncedSession], free_bytes: int
+) -> tuple[AnnouncedSession, ...]:
+    """Select as many sessions, and then as many of the newest edits, as fit (SESS-20).
+
+    Args:
+        sessions: The live sessions with all of their recent edits.
+        free_bytes: The room in the heartbeat for the elements of `sessions`, with their commas.
+    """
+    free_bytes = min(free_bytes, MAX_ANNOUNCEMENT_BYTES)
+    selected = []
+    for session in sessions[: limits.sessions_max]:
+        size = _measure_bytes(replace(session, edits=()))
+        if size <= free_bytes:
+            free_bytes -= size
+            selected.append(session)
+    edits: dict[str, list[AnnouncedEdit]] = {session.name: [] for session in selected}
+    candidates = [(session.name, edit) for session in selected for edit in session.edits]
+    for name, edit in sorted(candidates, key=lambda candidate: candidate[1].age_ms):
+        size = _measure_bytes(edit)
+        if size <= free_bytes and len(edits[name]) < limits.session_edits_max:
+            free_bytes -= size
+            edits[name].append(edit)
+    return tuple(replace(session, edits=tuple(edits[session.name])) for session in selected)
+
+
+def _measure_bytes(element: AnnouncedSession | AnnouncedEdit) -> int:
+    return len(canonical.encode(wire.dump(element))) + len(",")
+
+
+def record_announcement(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -> None:
+    """Remember that a heartbeat with these sessions has reached the shared folder."""
+    state = peer.home.state
+    if sessions:
+        with peer.home.transaction(durable=False):
+            state.put(state_keys.SESSIONS_DIGEST, _compute_digest(peer, sessions))
+            state.put(state_keys.SESSIONS_ANNOUNCED_AT, peer.clock.wall_ms())
+    elif state.get(state_keys.SESSIONS_DIGEST) is not None:
+        with peer.home.transaction(durable=False):
+            state.delete(state_keys.SESSIONS_DIGEST)
+            state.delete(state_keys.SESSIONS_ANNOUNCED_AT)
+
+
+def is_announcement_due(peer: LocalPeer) -> bool:
+    """Return whether the sessions changed since the last heartbeat, or that needs a refresh."""
+    state = peer.home.state
+    sessions = describe_local_sessions(peer)
+    if not sessions:
+        return state.get(state_keys.SESSIONS_DIGEST) is not None
+    age_ms = peer.clock.wall_ms() - state.get(state_keys.SESSIONS_ANNOUNCED_AT)
+    is_fresh = 0 <= age_ms < REFRESH_INTERVAL_MS
+    return not is_fresh or state.get(state_keys.SESSIONS_DIGEST) != _compute_digest(peer, sessions)
+
+
+def _compute_digest(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -> bytes:
+    """Hash sessions without the ages, so that repeated edits of a file cause no heartbeats.
+
+    If the shared folder is rate-limited, only the names and `withheld` count. States and edits then
+    travel with the next push or refresh.
+    """
+    if get_batching(peer.share).is_rate_limited:
+        names = sorted((session.name, session.withheld or "") for session in sessions)
+        return sha256(ascii(names).encode()).digest()
+    summary = [
+        (
+            replace(session, edits=(), stuck_ms=None),
+            session.stuck_ms is None,
+            sorted((edit.repository, edit.path) for edit in session.edits),
+        )
+        for session in sessions
+    ]
+    return sha256(ascii(summary).encode()).digest()
+
+
+def store_remote_sessions(
+    peer: LocalPeer, name: str, heartbeat: Heartbeat, previous: Neighbour | None
+) -> None:
+    """Replace a neighbour's stored sessions. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        name: The neighbour's short name.
+        heartbeat: Its new, verified heartbeat.
+        previous: Its previous heartbeat, or None if this is the first one seen.
+    """
+    written_at = _estimate_writing_time(heartbeat, previous, peer.clock.wall_ms())
+    announced = () if heartbeat.lifecycle == "left" else heartbeat.sessions or ()
+    sessions = [
+        RemoteSession(
+            name,
+            session.name,
+            session.program,
+            session.repository or "",
+            session.branch or "",
+            session.state if session.state in ("busy", *_STUCK_STATES) else "idle",
+            written_at,
+            max(written_at - session.stuck_ms, 0)
+            if session.state in _STUCK_STATES and session.stuck_ms is not None
+            else None,
+        )
+        for session in announced
+    ]
+    edits = [
+        (
+            session.name,
+            FileEdit(edit.repository, edit.root_commit or "", edit.path, written_at - edit.age_ms),
+        )
+        for session in announced
+        for edit in session.edits
+    ]
+    peer.home.presence.replace_remote(name, sessions, edits)
+
+
+def _estimate_writing_time(heartbeat: Heartbeat, previous: Neighbour | None, now_ms: int) -> int:
+    """Return the latest local time at which a heartbeat can have been written.
+
+    A heartbeat may have lain in the folder for days while this machine was off. The previous one
+    was written before it was seen, and the author's own clock tells the time between the two.
+    """
+    if previous is None:
+        return now_ms
+    return min(previous.seen_wall_ms + max(heartbeat.at - previous.at, 0), now_ms)

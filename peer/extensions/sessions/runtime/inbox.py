@@ -1,0 +1,200 @@
+"""List the unread messages and the finished tasks that wait for one session.
+
+Every function takes a session id, which may be `UNREGISTERED`. Such an agent sees only the messages
+that no session has, so it never consumes those of a live session. Nor does it see those for the
+user or for another program.
+
+A message is read in two steps, so that it is not lost if the agent's program drops a tool's result:
+`mark_shown` when its text is returned, and `mark_shown_as_read` once the agent has evidently seen
+that text.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Container, Iterable
+
+from peer.extensions.engines.catalog import PROGRAM_NAMES
+from peer.extensions.sessions.runtime.registry import find_successor, list_live_sessions
+from peer.extensions.sessions.runtime.routing import (
+    STEWARD_KINDS,
+    is_for_user,
+    load_readable_head,
+    route_messages,
+)
+from peer.extensions.sessions.storage.agent_sessions import FinishedTask, RoutedMessage
+from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.base.caller import UNREGISTERED, get_agent_name
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import Home
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.trust.governance.message_trust import find_readable_ids, find_trusted_ids
+from soma_protocol.page import ALL
+
+
+def list_assigned_messages(home: Home, session_id: int) -> list[RoutedMessage]:
+    """Return a session's unread messages as of the last routing, oldest first."""
+    return [
+        message
+        for message in home.agent_sessions.list_unread()
+        if (message.session_id or UNREGISTERED) == session_id
+    ]
+
+
+def is_for_calling_agent(peer: LocalPeer, message: RoutedMessage) -> bool:
+    """Return whether the calling agent may take a message that no session has."""
+    agent = get_agent_name(peer.caller)
+    if is_for_user(message) or (
+        message.to_session in PROGRAM_NAMES and message.to_session != agent
+    ):
+        return False
+    is_own = message.sender_id == peer.caller.session_id
+    return not (is_own and peer.home.messages.get(message.id).agent == agent)
+
+
+def _is_users_task(peer: LocalPeer) -> bool:
+    """Return whether the caller is a command of a task, which may read the mail to summarize it.
+
+    Only a task that the user has started without a sandbox can open the home.
+    """
+    return peer.caller.task is None and bool(os.environ.get("PEER_TASK"))
+
+
+def list_unread_messages(peer: LocalPeer, session_id: int) -> list[RoutedMessage]:
+    """Route new messages, and return those that a session may read, oldest first."""
+    route_messages(peer)
+    messages = list_assigned_messages(peer.home, session_id)
+    if is_agent_home(peer.home):
+        trusted_ids = find_trusted_ids(peer, messages)
+        return [message for message in messages if message.id in trusted_ids]
+    if session_id == UNREGISTERED and not _is_users_task(peer):
+        messages = [message for message in messages if is_for_calling_agent(peer, message)]
+    readable_ids = find_readable_ids(peer, messages)
+    if session_id == UNREGISTERED:  # Only registered sessions inherit each other's questions.
+        inherited = [message for message in messages if message.asker_id]
+        readable_ids -= {message.id for message in inherited} - find_trusted_ids(peer, inherited)
+    return [message for message in messages if message.id in readable_ids]
+
+
+def find_hidden_ids(peer: LocalPeer) -> set[str]:
+    """Return the ids of the unread messages that a briefing must not show to the caller.
+
+    For an agent, these are the messages of other sessions, and those of untrusted peers.
+    """
+    session_id = peer.caller.session_id
+    if session_id is None:
+        return set()
+    messages = list_unread_messages(peer, session_id)
+    visible_ids = {message.id for message in messages}
+    return {message.id for message in peer.home.agent_sessions.list_unread()} - visible_ids
+
+
+def exclude_other_sessions(
+    peer: LocalPeer, messages: Iterable[StoredMessage]
+) -> list[StoredMessage]:
+    """Return the messages that the caller may mark as read.
+
+    A user may mark any message, and an agent any that is not for the user or for another agent.
+    """
+    session_id = peer.caller.session_id
+    if session_id is None:
+        return list(messages)
+    route_messages(peer)
+    other_ids = {session.id for session in list_live_sessions(peer.home)} - {session_id}
+    reserved_ids = {
+        message.id
+        for message in list_assigned_messages(peer.home, UNREGISTERED)
+        if not is_for_calling_agent(peer, message)
+    }
+    return [
+        message
+        for message in messages
+        if message.id not in reserved_ids
+        if (assignment := peer.home.agent_sessions.get_assignment(message.id)) is None
+        or assignment.session_id not in other_ids
+    ]
+
+
+def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> bool:
+    """Return whether the calling agent may fetch an item by its id (SESS-12).
+
+    A direct message belongs to the sessions that sent and received it, and to their successors. The
+    user's own messages, and the replies to them, belong to no session.
+
+    Args:
+        peer: The local peer.
+        message: The item.
+        parent_id: The id of the item that it replies to, or None.
+    """
+    session_id = peer.caller.session_id
+    if session_id is None or message.audience == ALL or _is_users_task(peer):
+        return True
+    if is_agent_home(peer.home):  # All of its mail is for its turns, except that of guests.
+        is_written_here = message.is_local and not message.auto  # A referral quotes its asker.
+        return is_written_here or bool(find_trusted_ids(peer, [message]))
+    store = peer.home.agent_sessions
+    if message.kind in STEWARD_KINDS:
+        return False
+    if store.get_sender_id(message.id) == session_id:
+        return True
+    is_waiting = False
+    if message.read_at is None and (message.is_internal or not message.is_local):
+        if any(unread.id == message.id for unread in list_unread_messages(peer, session_id)):
+            return True
+        is_waiting = any(unread.id == message.id for unread in store.list_unread())
+    owner_ids = [store.get_sender_id(message.id)]
+    if not is_waiting:
+        assignment = store.get_assignment(message.id)
+        asker_id = store.get_sender_id(parent_id) if parent_id else None
+        owner_ids.append(assignment.session_id if assignment else asker_id)
+    owners = [owner for owner_id in owner_ids if owner_id and (owner := store.get(owner_id))]
+    if not owners and not is_waiting:
+        is_private = message.is_local or message.is_internal or parent_id is not None
+        head = load_readable_head(message)
+        if head and head.to_session in PROGRAM_NAMES and not message.is_local:
+            return head.to_session == get_agent_name(peer.caller)
+        return session_id in owner_ids or not is_private
+    live_sessions = list_live_sessions(peer.home)
+    successors = [find_successor(owner, live_sessions) for owner in owners]
+    return any((session.id if session else UNREGISTERED) == session_id for session in successors)
+
+
+def mark_shown(peer: LocalPeer, session_id: int, item_ids: Collection[str]) -> None:
+    """Record that a session was given the whole text of messages, which then cannot wake it."""
+    if item_ids:
+        with peer.home.db.atomic():
+            peer.home.agent_sessions.mark_shown(item_ids, session_id)
+
+
+def mark_shown_as_read(peer: LocalPeer, session_id: int) -> None:
+    """Mark the messages that were shown to a session as read."""
+    row_ids = [
+        message.row_id
+        for message in peer.home.agent_sessions.list_unread()
+        if message.shown_to == session_id
+    ]
+    if row_ids:
+        with peer.home.db.atomic(durable=True):
+            peer.home.messages.mark_read(row_ids, peer.clock.wall_ms())
+
+
+def record_submitted_task(peer: LocalPeer, task_id: str) -> None:
+    """Have the calling session, if there is one, woken when a task ends."""
+    session = peer.home.agent_sessions.get(peer.caller.session_id or UNREGISTERED)
+    if session is not None:
+        with peer.home.db.atomic(durable=True):
+            peer.home.agent_sessions.add_task(task_id, session.id, session.wake_depth)
+
+
+def list_finished_tasks(home: Home, session_id: int) -> list[FinishedTask]:
+    """Return the tasks of a session, or of its predecessors, whose end it has not been shown."""
+    tasks = home.agent_sessions.list_finished_tasks()
+    return [task for task in tasks if task.session_id == session_id]
+
+
+def mark_tasks_seen(peer: LocalPeer, session_id: int, task_ids: Container[str]) -> None:
+    """Record that a session was shown the end of tasks. Unfinished or foreign ones are ignored."""
+    tasks = [task for task in list_finished_tasks(peer.home, session_id) if task.id in task_ids]
+    if tasks:
+        with peer.home.db.atomic():
+            peer.home.agent_sessions.mark_tasks_seen(tasks)

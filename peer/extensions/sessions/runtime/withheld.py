@@ -1,0 +1,136 @@
+"""Tell the user why messages and finished tasks did not wake a session (SESS-10).
+
+Reasons that the user can act on appear in `peer status` for as long as a withheld message is unread
+or a withheld task is unseen, and once in the agent program.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Literal
+
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import DAY_MS, HOUR_MS
+
+if TYPE_CHECKING:
+    from peer.extensions.sessions.storage.agent_sessions import AgentSession
+    from peer.extensions.sessions.storage.wakes import WakeDecision
+    from peer.kernel.base.local_peer import LocalPeer
+    from peer.kernel.storage import Home
+
+Reason = Literal[
+    "untrusted",
+    "charter",
+    "disabled",
+    "halted",
+    "unattended",
+    "unknown-mode",
+    "hourly-limit",
+    "daily-limit",
+    "depth",
+    "cannot-wake",
+    "no-session",
+    "offline",
+    "left",
+]
+LIMIT_REASONS = ("hourly-limit", "daily-limit", "depth")
+
+DESCRIPTIONS: dict[str, str] = {
+    "untrusted": "the sender is not a trusted peer",
+    "charter": "the charter restricts messages to agents",
+    "disabled": "wake-ups are turned off",
+    "halted": "the recipient is halted or not admitted",
+    "unattended": "the session bypasses permission prompts",
+    "unknown-mode": "it is unknown whether the session bypasses permission prompts",
+    "hourly-limit": "the hourly limit of wake-ups was reached",
+    "daily-limit": "the daily limit of wake-ups was reached",
+    "depth": "agents have woken each other too many times without a user's prompt",
+    "cannot-wake": "its agent program cannot be woken while it is idle",
+    "no-session": "it lists no open session for this message",
+    "offline": "it seems to be offline",
+    "left": "it has left the network",
+}
+_ALLOW_UNATTENDED = "allow such wake-ups with `peer config set sessions.wake_unattended yes`"
+_REMEDIES: dict[str, str] = {
+    "unattended": _ALLOW_UNATTENDED,
+    "unknown-mode": _ALLOW_UNATTENDED,
+    "hourly-limit": "raise the limit with `peer config set sessions.wakes_per_hour N`",
+    "daily-limit": "raise the limit with `peer config set sessions.wakes_per_day N`",
+    "depth": "raise the limit with `peer config set sessions.max_wake_depth N`",
+}
+
+
+def find_obstacle(peer: LocalPeer, unattended: bool | None) -> Reason | None:
+    """Return the reason why no cause may wake a session now, or None."""
+    settings = peer.settings.sessions
+    if settings.wake != "yes":
+        return "disabled"
+    if not get_authorization(peer).may_act:
+        return "halted"
+    if unattended is not False and settings.wake_unattended != "yes":
+        return "unattended" if unattended else "unknown-mode"
+    age_ms = peer.age_ms
+    if peer.home.wakes.count_since(age_ms - DAY_MS) >= settings.wakes_per_day:
+        return "daily-limit"
+    if peer.home.wakes.count_since(age_ms - HOUR_MS) >= settings.wakes_per_hour:
+        return "hourly-limit"
+    return None
+
+
+def predict_obstacle(peer: LocalPeer, session: AgentSession) -> Reason | None:
+    """Return why a trusted message would not wake a session while it is idle, or None.
+
+    Any member can read the result in a heartbeat, so it does not reveal the permission mode.
+    """
+    reason = find_obstacle(peer, bool(session.unattended))
+    if reason is None and session.waker_problem and not session.waker:
+        return "cannot-wake"
+    return "disabled" if reason == "unattended" else reason
+
+
+def update_wake_problems(peer: LocalPeer) -> None:
+    """Open a problem for each reason that currently withholds a wake-up, and resolve the others."""
+    problems = peer.home.problems
+    reasons = {decision.withheld or "" for decision in _list_current_decisions(peer.home)}
+    if reasons == problems.get_subjects("withheld_wake"):
+        return
+    now_ms = peer.clock.wall_ms()
+    with peer.home.db.atomic():
+        problems.resolve_all("withheld_wake", now_ms, keep=reasons)
+        for reason in sorted(reasons):
+            text = f"a session was not woken, because {DESCRIPTIONS[reason]}"
+            remedy = f"prompt the session to continue; you can {_REMEDIES[reason]}"
+            problems.open("withheld_wake", "warn", text, remedy, now_ms, reason)
+
+
+def take_user_notice(peer: LocalPeer, session_id: int) -> str | None:
+    """Return a text for a session's user about newly withheld wake-ups, at most once, or None."""
+    reasons = {
+        decision.withheld or ""
+        for decision in _list_current_decisions(peer.home)
+        if decision.session_id == session_id and not decision.reported
+    }
+    if not reasons:
+        return None
+    with peer.home.db.atomic():
+        peer.home.wakes.mark_reported(session_id)
+    return "\n".join(
+        f"peer: this session was not woken, because {DESCRIPTIONS[reason]}; you can "
+        f"{_REMEDIES[reason]}"
+        for reason in sorted(reasons)
+    )
+
+
+def _list_current_decisions(home: Home) -> list[WakeDecision]:
+    """Return the withheld causes that the user can act on and that still wait for their session."""
+    decisions = [entry for entry in home.wakes.list_withheld() if entry.withheld in _REMEDIES]
+    if not decisions:
+        return []
+    store = home.agent_sessions
+    waiting = {(message.id, message.session_id or 0) for message in store.list_unread()}
+    waiting |= {(task.cause, task.session_id) for task in store.list_finished_tasks()}
+    session_ids = {0, *(session.id for session in store.list_open())}
+    return [
+        entry
+        for entry in decisions
+        if (entry.cause, entry.session_id) in waiting and entry.session_id in session_ids
+    ]

@@ -1,0 +1,458 @@
+"""Store the sessions of agent programs, and the messages and tasks that belong to them.
+
+`peer.extensions.sessions.runtime` gives these tables their meaning. Times are wall-clock
+milliseconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from peer.kernel.storage.database import Store
+from peer.kernel.storage.mail.message_events import ROUTED, MessageEventStore
+from peer.kernel.storage.mail.messages import IN_INBOX_SQL
+
+if TYPE_CHECKING:
+    from soma_protocol.messages import ItemHead
+
+SessionState = Literal["busy", "idle"]
+StuckReason = Literal["", "waiting", "limited", "dead"]
+
+
+class AgentSession(NamedTuple):
+    """One interactive run of an agent program.
+
+    Attributes:
+        id: The row id, which is never reused and never 0.
+        name: The part of its address after the slash. It is unique among the live sessions.
+        program: The agent program, such as `claude`.
+        instance: Identifies the run of the program, and survives a restart of the lock's holder.
+        lock: The name of the file whose lock keeps the session alive.
+        root: The top directory of its working tree, or its directory outside a repository.
+        started_at: When it was first registered.
+        active_at: When it last began or ended a turn, or called a tool.
+        ended_at: When it was found to have ended, or None.
+        handle: The program's own id for the conversation, or "" if unknown.
+        repository: The repository's name, or "" outside a repository.
+        root_commit: The repository's first commit, or "" if unknown.
+        branch: The checked-out branch, or "" if there is none.
+        state: Whether a turn is running.
+        unattended: 1 if it bypasses permission prompts, 0 if it does not, or None if unknown.
+        waker: The wake-up mechanism in use, or "" if there is none.
+        waker_problem: Why a wake-up mechanism is missing or broken, or "".
+        wake_depth: The depth of the messages that it sends now; 0 after a user's prompt.
+        stuck: `waiting` at a dialog, `limited` at a usage limit, `dead` if it ended during a turn,
+            or "".
+        stuck_at: When it became stuck, or None.
+        alert_at: When to notify the user of that, or None if the user need not act.
+    """
+
+    id: int
+    name: str
+    program: str
+    instance: str
+    lock: str
+    root: str
+    started_at: int
+    active_at: int
+    ended_at: int | None
+    handle: str
+    repository: str
+    root_commit: str
+    branch: str
+    state: SessionState
+    unattended: int | None
+    waker: str
+    waker_problem: str
+    wake_depth: int
+    stuck: StuckReason
+    stuck_at: int | None
+    alert_at: int | None
+
+
+class RoutedMessage(NamedTuple):
+    """An unread inbox message, with the facts that decide its routing and wake-up.
+
+    Attributes:
+        id: The item id.
+        row_id: The item's row id.
+        author: The author's full address.
+        key: The key that signed it, or None if it did not arrive in a page.
+        audience: The local peer's address, or `all`.
+        auto: 1 if a handler wrote it.
+        state: The item's state, which is `internal` if it was sent within this home.
+        kind: Its kind, or "" if its content is unavailable.
+        re: The id of the item that it replies to.
+        to_session: The session that it names.
+        from_session: The session that sent it, according to its author.
+        repository: The sender's repository, according to its author.
+        wake_depth: Its wake depth, according to its author.
+        session_id: The session that it is assigned to, or None.
+        shown_to: The session that has been shown its text, or None.
+        reserved_for: The session that it concerns, if it is a notification.
+        sender_id: The local session that sent it, if it is internal.
+        parent_audience: The audience of the item `re`, if the local peer wrote that item.
+        asker_id: The session that wrote that item, if an agent did.
+        parent_wake_depth: The wake depth of that item, if an agent wrote it.
+        is_from_turn: 1 if an agent's turn wrote it to a user's peer, according to its author.
+    """
+
+    id: str
+    row_id: int
+    author: str
+    key: str | None
+    audience: str
+    auto: int
+    state: str
+    kind: str
+    re: str | None
+    to_session: str | None
+    from_session: str | None
+    repository: str | None
+    wake_depth: int
+    session_id: int | None
+    shown_to: int | None
+    reserved_for: int | None
+    sender_id: int | None
+    parent_audience: str | None
+    asker_id: int | None
+    parent_wake_depth: int | None
+    is_from_turn: int
+
+
+class Assignment(NamedTuple):
+    """The session that a message was routed to."""
+
+    session_id: int
+    session_name: str
+
+
+class FinishedTask(NamedTuple):
+    """A task that has ended or awaits review, which its submitting session has not been shown.
+
+    Attributes:
+        id: The task's id.
+        cause: Identifies this end of the task, which can end again after a review or a retry.
+        session_id: The session that submitted it, or that session's successor.
+        wake_depth: The wake depth of the turn in which it was submitted.
+    """
+
+    id: str
+    cause: str
+    session_id: int
+    wake_depth: int
+
+
+# `FinishedTask.cause` for a row of the table `task`.
+TASK_CAUSE_SQL = (
+    "task.id || ':' || task.attempt"
+    # A handoff is shown when it is taken back, and not again when that cancels its question.
+    " || CASE WHEN json_extract(task.origin, '$.is_handoff') THEN ''"
+    " WHEN task.state IN ('review', 'needs_input') THEN ':' || task.state ELSE '' END"
+)
+_SELECT_SESSIONS = f"SELECT id, {', '.join(AgentSession._fields[1:])} FROM agent_session"
+_UNREAD = f"{IN_INBOX_SQL} AND item.read_at IS NULL"
+
+
+class AgentSessionStore(Store):
+    """Sessions and the routing of their messages and tasks. Writes require a transaction."""
+
+    def add(self, columns: Mapping[str, object]) -> int:
+        """Store a session with the given fields of `AgentSession`, and return its id."""
+        placeholders = ", ".join("?" * len(columns))
+        return self._db.insert(
+            f"INSERT INTO agent_session ({', '.join(columns)}) VALUES ({placeholders})",
+            *columns.values(),
+        )
+
+    def update(self, session_id: int, columns: Mapping[str, object]) -> None:
+        """Change the given fields of `AgentSession` for one session."""
+        assignments = ", ".join(f"{name} = ?" for name in columns)
+        self._db.write(
+            f"UPDATE agent_session SET {assignments} WHERE id = ?", *columns.values(), session_id
+        )
+
+    def get(self, session_id: int) -> AgentSession | None:
+        """Return a session, whether or not it has ended, or None if it is unknown."""
+        return self._select_newest("id = ?", session_id)
+
+    def find_by_name(self, name: str) -> AgentSession | None:
+        """Return the session that used a name last, whether or not it has ended."""
+        return self._select_newest("name = ?", name)
+
+    def find_by_instance(self, program: str, instance: str) -> AgentSession | None:
+        """Return the session of one run of a program, whether or not it has ended."""
+        return self._select_newest("program = ? AND instance = ?", program, instance)
+
+    def _select_newest(self, where: str, *values: object) -> AgentSession | None:
+        order = "ended_at IS NULL DESC, ended_at DESC, id DESC"
+        row = self._db.read_one(f"{_SELECT_SESSIONS} WHERE {where} ORDER BY {order}", *values)
+        return None if row is None else AgentSession(*row)
+
+    def list_by_root(self, root: str) -> list[AgentSession]:
+        """Return the ended and then the open sessions of a working tree, each oldest first."""
+        sql = f"{_SELECT_SESSIONS} WHERE root = ? ORDER BY ended_at IS NULL, id"
+        return [AgentSession(*row) for row in self._db.read(sql, root)]
+
+    def list_open(self) -> list[AgentSession]:
+        """Return the sessions that are not marked as ended, oldest first. Some may have died."""
+        rows = self._db.read_cached(f"{_SELECT_SESSIONS} WHERE ended_at IS NULL ORDER BY id")
+        return [AgentSession(*row) for row in rows]
+
+    def list_stuck(self) -> list[AgentSession]:
+        """Return the stuck sessions that need the user, ended or not, oldest first."""
+        rows = self._db.read_cached(f"{_SELECT_SESSIONS} WHERE alert_at IS NOT NULL ORDER BY id")
+        return [AgentSession(*row) for row in rows]
+
+    def list_alert_times(self, until_ms: int) -> list[int]:
+        """Return the times up to `until_ms` at which notifications of stuck sessions fell due."""
+        times = (session.alert_at for session in self.list_stuck())
+        return [time_ms for time_ms in times if time_ms is not None and time_ms <= until_ms]
+
+    def dismiss_alert(self, session_id: int) -> None:
+        """Record that a session's work continues elsewhere, even if the session stays stuck."""
+        self.update(session_id, {"alert_at": None})
+
+    # Messages.
+
+    def add_sent(self, item_id: str, session_id: int, wake_depth: int, is_question: bool) -> None:
+        """Record that an agent sent an item, so that replies return to its session.
+
+        Args:
+            item_id: The item's id.
+            session_id: The session, or 0 for an agent that is not a registered session.
+            wake_depth: The item's wake depth.
+            is_question: Whether the item asks for a reply.
+        """
+        self._db.write(
+            "INSERT INTO agent_sent VALUES (?, ?, ?, ?)",
+            item_id,
+            session_id,
+            is_question,
+            wake_depth,
+        )
+
+    def get_sender_id(self, item_id: str) -> int | None:
+        """Return the session that sent an item, 0 for another agent, or None for anyone else."""
+        row = self._db.read_one("SELECT session_id FROM agent_sent WHERE item = ?", item_id)
+        return None if row is None else int(row[0])
+
+    def list_unindexed(self, max_items: int) -> list[int]:
+        """Return the row ids of the oldest unread inbox messages that `index_message` lacks."""
+        rows = self._db.read_cached(
+            f"SELECT row_id FROM item WHERE {_UNREAD}"
+            " AND NOT EXISTS (SELECT 1 FROM agent_inbox WHERE agent_inbox.item = item.id)"
+            " ORDER BY row_id LIMIT ?",
+            max_items,
+        )
+        return [row[0] for row in rows]
+
+    def index_message(
+        self, item_id: str, head: ItemHead | None, *, is_from_turn: bool = False
+    ) -> None:
+        """Store the routing fields of a message's head, which is None if unreadable.
+
+        A turn cannot choose a session, so the one that it names is left out.
+        """
+        if head is None:
+            self._db.write("INSERT OR IGNORE INTO agent_inbox (item) VALUES (?)", item_id)
+            return
+        self._db.write(
+            "INSERT OR IGNORE INTO agent_inbox"
+            " (item, kind, re, to_session, from_session, repository, wake_depth, is_from_turn)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+            item_id,
+            head.kind,
+            head.re,
+            None if is_from_turn else head.to_session,
+            head.from_session,
+            head.repository,
+            head.wake_depth or 0,
+            is_from_turn,
+        )
+
+    def reserve_message(self, item_id: str, session_id: int) -> None:
+        """Make a message a notification: only a session's successor gets it, and is not woken."""
+        self._db.write(
+            "UPDATE agent_inbox SET reserved_for = ? WHERE item = ?", session_id, item_id
+        )
+
+    def list_unread(self) -> list[RoutedMessage]:
+        """Return the unread messages whose routing fields are stored, oldest first."""
+        rows = self._db.read_cached(
+            "SELECT item.id, item.row_id, item.author, incoming_stream.key, item.audience,"
+            " item.auto, item.state, route.kind, route.re, route.to_session, route.from_session,"
+            " route.repository, route.wake_depth, route.session_id, route.shown_to,"
+            " route.reserved_for, sender.session_id, parent.audience, asker.session_id,"
+            " asker.wake_depth, route.is_from_turn FROM item CROSS JOIN agent_inbox AS route"
+            " ON route.item = item.id LEFT JOIN incoming_stream"
+            " ON incoming_stream.row_id = item.stream_row_id LEFT JOIN agent_sent AS sender"
+            " ON sender.item = item.id LEFT JOIN item AS parent ON parent.id = route.re"
+            " AND (parent.is_local = 1 OR parent.state = 'internal')"
+            f" LEFT JOIN agent_sent AS asker ON asker.item = parent.id WHERE {_UNREAD}"
+            " ORDER BY item.row_id"
+        )
+        return [RoutedMessage(*row) for row in rows]
+
+    def list_first_replies(self) -> set[int]:
+        """Return the row id of the recipient's first reply to each direct question of an agent.
+
+        A message that names another session than the asking one does not count as a reply.
+        """
+        rows = self._db.read_cached(
+            "SELECT min(item.row_id) FROM agent_inbox AS route"
+            " CROSS JOIN agent_sent AS asker ON asker.item = route.re AND asker.is_question"
+            " CROSS JOIN item ON item.id = route.item AND item.audience <> 'all'"
+            " CROSS JOIN item AS question ON question.id = route.re"
+            " AND question.audience = item.author WHERE route.to_session IS NULL"
+            " OR route.to_session = (SELECT name FROM agent_session WHERE id = asker.session_id)"
+            " GROUP BY route.re, item.author"
+        )
+        return {row[0] for row in rows}
+
+    def list_read(self, session_id: int) -> list[int]:
+        """Return the row ids of the read messages that were assigned to a session or to none."""
+        rows = self._db.read(
+            "SELECT row_id FROM item LEFT JOIN agent_inbox ON agent_inbox.item = item.id"
+            " WHERE is_local = 0 AND read_at IS NOT NULL AND coalesce(session_id, ?1) = ?1",
+            session_id,
+        )
+        return [row[0] for row in rows]
+
+    def assign_messages(self, session_ids: Mapping[str, int | None], now_ms: int) -> None:
+        """Assign each message, given by item id, to a session or to none."""
+        self._db.write_many(
+            "UPDATE agent_inbox SET session_id = ?, shown_to = NULL WHERE item = ?",
+            [(session_id, item_id) for item_id, session_id in session_ids.items()],
+        )
+        events = MessageEventStore(self._db)
+        for item_id, session_id in session_ids.items():
+            if session_id is not None:
+                events.add(item_id, ROUTED, session_id, now_ms)
+
+    def unassign_unread(self, session_id: int) -> None:
+        """Take a session's unread messages away from it."""
+        self._db.write(
+            "UPDATE agent_inbox SET session_id = NULL, shown_to = NULL WHERE session_id = ?"
+            " AND EXISTS (SELECT 1 FROM item WHERE id = agent_inbox.item AND read_at IS NULL)",
+            session_id,
+        )
+
+    def get_assignment(self, item_id: str) -> Assignment | None:
+        """Return the session that a message is assigned to, or None."""
+        row = self._db.read_one(
+            "SELECT id, name FROM agent_inbox JOIN agent_session ON id = session_id WHERE item = ?",
+            item_id,
+        )
+        return None if row is None else Assignment(*row)
+
+    def mark_shown(self, item_ids: Iterable[str], session_id: int) -> None:
+        """Record that a session was shown some messages, except those of other sessions."""
+        self._db.write_many(
+            "UPDATE agent_inbox SET shown_to = ?1 WHERE item = ?2 AND coalesce(session_id, 0) = ?1",
+            [(session_id, item_id) for item_id in item_ids],
+        )
+
+    # Tasks.
+
+    def add_task(self, task_id: str, session_id: int, wake_depth: int) -> None:
+        """Record that a session submitted a task in a turn with the given wake depth."""
+        self._db.write(
+            "INSERT OR REPLACE INTO agent_task VALUES (?, ?, ?, NULL)",
+            task_id,
+            session_id,
+            wake_depth,
+        )
+
+    def list_handoff_ids(self, root: str) -> list[str]:
+        """Return the ids of a working tree's handoffs, in any state."""
+        rows = self._db.read_cached(
+            "SELECT id FROM task WHERE submitter = '' AND json_extract(origin, '$.is_handoff')"
+            " AND json_extract(options, '$.repo') = ?",
+            root,
+        )
+        return [task_id for (task_id,) in rows]
+
+    def list_finished_tasks(self) -> list[FinishedTask]:
+        """Return the finished tasks that their sessions have not been shown, oldest first."""
+        rows = self._db.read_cached(
+            f"SELECT task.id, {TASK_CAUSE_SQL}, agent_task.session_id, agent_task.wake_depth"
+            " FROM agent_task CROSS JOIN task ON task.id = agent_task.task_id"
+            # A session that was woken earlier would continue without the handoff's files.
+            " WHERE iif(json_extract(task.origin, '$.is_handoff'),"
+            " json_extract(task.origin, '$.taken_back') IS NOT NULL"
+            " OR json_extract(task.code, '$.merged'),"
+            " task.state IN ('done', 'failed', 'cancelled', 'review', 'needs_input'))"
+            f" AND seen_cause IS NOT {TASK_CAUSE_SQL} ORDER BY task.since_ms, task.row_id"
+        )
+        return [FinishedTask(*row) for row in rows]
+
+    def assign_tasks(self, session_ids: Mapping[str, int]) -> None:
+        """Choose the session that is told about the end of each task, given by its id."""
+        self._db.write_many(
+            "UPDATE agent_task SET session_id = ? WHERE task_id = ?",
+            [(session_id, task_id) for task_id, session_id in session_ids.items()],
+        )
+
+    def mark_tasks_seen(self, tasks: Iterable[FinishedTask]) -> None:
+        """Record that sessions were shown the end of their tasks."""
+        self._db.write_many(
+            "UPDATE agent_task SET seen_cause = ? WHERE task_id = ?",
+            [(task.cause, task.id) for task in tasks],
+        )
+
+    def get_submitter_id(self, task_id: str) -> int | None:
+        """Return the session that is told about the end of a task, or None."""
+        row = self._db.read_one("SELECT session_id FROM agent_task WHERE task_id = ?", task_id)
+        return None if row is None else int(row[0])
+
+    def list_submitter_ids(self) -> dict[str, int]:
+        """Return the session of every task that one submitted, by task id, newest task first."""
+        rows = self._db.read(
+            "SELECT task.id, agent_task.session_id FROM agent_task"
+            " CROSS JOIN task ON task.id = agent_task.task_id ORDER BY task.row_id DESC"
+        )
+        return {row[0]: row[1] for row in rows}
+
+    def get_task_depth(self, task_id: str) -> int:
+        """Return the wake depth of the turn in which a session submitted a task, or else 0."""
+        row = self._db.read_one("SELECT wake_depth FROM agent_task WHERE task_id = ?", task_id)
+        return 0 if row is None else int(row[0])
+
+    def list_claims(self) -> dict[str, int]:
+        """Return the session that took each task, by task id. A task may have ended since."""
+        rows = self._db.read_cached(
+            "SELECT task_id, session_id FROM agent_claim WHERE task_id IN (SELECT id FROM task)"
+        )
+        return {row[0]: row[1] for row in rows}
+
+    def put_claim(self, task_id: str, session_id: int) -> None:
+        """Record that a session took a task, replacing an earlier claim on it."""
+        self._db.write("INSERT OR REPLACE INTO agent_claim VALUES (?, ?)", task_id, session_id)
+
+    def delete_claim(self, task_id: str) -> None:
+        """Delete the claim on a task, if there is one."""
+        self._db.write("DELETE FROM agent_claim WHERE task_id = ?", task_id)
+
+    def prune(self, max_ended: int) -> None:
+        """Delete the rows about deleted items and tasks, and old sessions that nothing refers to.
+
+        Args:
+            max_ended: The number of most recently ended sessions to keep in any case.
+        """
+        for table in ("agent_sent", "agent_inbox"):
+            self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")
+        for table in ("agent_task", "agent_claim"):
+            self._db.write(f"DELETE FROM {table} WHERE task_id NOT IN (SELECT id FROM task)")
+        self._db.write(
+            "DELETE FROM agent_session WHERE ended_at IS NOT NULL"
+            " AND id NOT IN (SELECT id FROM agent_session WHERE ended_at IS NOT NULL"
+            " ORDER BY ended_at DESC, id DESC LIMIT ?)"
+            " AND id NOT IN (SELECT session_id FROM agent_sent)"
+            " AND id NOT IN (SELECT session_id FROM agent_inbox WHERE session_id IS NOT NULL)"
+            " AND id NOT IN (SELECT reserved_for FROM agent_inbox WHERE reserved_for IS NOT NULL)"
+            " AND id NOT IN (SELECT session_id FROM agent_task)"
+            " AND id NOT IN (SELECT session_id FROM agent_claim)",
+            max_ended,
+        )

@@ -1,0 +1,243 @@
+"""The MCP tools, resources and prompt for an agent's interactive session.
+
+Tool results use the same text as the command line, so text from other peers is quoted behind a
+margin and shown with its author, kind and trust level.
+`mail_tools` holds the tools for messages, `team_tools` and `task_views` those that change and read
+tasks, `results` the tool that waits for either, and `runner` runs them. Every request of the model
+carries all tools, so their size is limited (MCP-6).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+from click import unstyle
+
+from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
+from peer.extensions.sessions.tools.mail_tools import (
+    InboxReader,
+    format_previews,
+    format_sent,
+    is_readable,
+    read_message,
+    reply,
+    send_message,
+)
+from peer.extensions.sessions.tools.results import ResultReader
+from peer.extensions.tasks.tools.task_access import TaskAccess
+from peer.extensions.tasks.tools.task_views import TaskViewer
+from peer.extensions.tasks.tools.team_tools import TaskController
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.messages import (
+    format_quoted_text,
+    format_search_hit,
+    format_similar_insights,
+)
+from peer.interfaces.formatting.status import format_session_table, format_status
+from peer.interfaces.locator import Locator
+from peer.interfaces.mcp.insight_tools import check_may_withdraw, rate_insight
+from peer.interfaces.mcp.runner import (
+    MAX_ITEMS,
+    ToolHandler,
+    ToolRunner,
+    check_range,
+    make_strict_tool,
+)
+from peer.interfaces.views.models import Session
+from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.kernel.base.version import VERSION
+from peer.knowledge.insights.curation.similar import find_similar
+from peer.knowledge.insights.scope import describe_scope
+from peer.trust.governance.squads import is_owner_squad, list_own_squads
+from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from mcp.server import MCPServer
+
+    from peer.knowledge.insights.recall import RecallResult
+
+
+MAX_DECISIONS = 5
+MAX_SESSIONS = 40
+
+
+def build_session_server(locator: Locator, get_session_id: Callable[[], int]) -> MCPServer:
+    """Build the MCP server for an agent's interactive session as the selected peer.
+
+    Args:
+        locator: Selects the peer.
+        get_session_id: Returns the id of the server's session, or `UNREGISTERED`.
+    """
+    from mcp.server import MCPServer
+
+    folder, identity = locator.identity()  # Report an unknown peer at start-up.
+    runner = ToolRunner(locator, get_session_id)
+    access = TaskAccess()
+    controller = TaskController(access)
+    handlers: list[ToolHandler] = [
+        send_message,
+        read_message,
+        reply,
+        share_insight,
+        rate_insight,
+        recall,
+        status,
+        TaskViewer(access).read_tasks,
+        controller.add_task,
+        controller.submit_plan,
+        controller.hand_off,
+        controller.update_task,
+    ]
+    has_squad = False
+    with suppress(SomaError), Peer(folder, identity) as peer:  # Each call reports a broken home.
+        has_squad = any(
+            not is_owner_squad(peer.local, name) for name in list_own_squads(peer.local)
+        )
+    tools = [
+        make_strict_tool(InboxReader(runner).read_inbox),
+        make_strict_tool(ResultReader(runner, access).read_result),
+        *map(runner.make_tool, handlers),
+    ]
+    for tool in tools:
+        if has_squad and tool.name == send_message.__name__:
+            tool.description += " Address a squad as squad:NAME."
+    server = MCPServer(
+        identity.address,
+        instructions=SESSION_INSTRUCTIONS,
+        tools=tools,
+        version=VERSION,
+        log_level=None,
+    )
+    _register_resources(server, runner)
+    return server
+
+
+def _register_resources(server: MCPServer, runner: ToolRunner) -> None:
+    """Register the read-only resources and the prompt that starts a session."""
+
+    async def unread() -> str:
+        """List unread messages without marking them as read."""
+        return await runner.run_handler(lambda peer: format_previews(peer.inbox()[:MAX_ITEMS]))
+
+    async def thread(id: str) -> str:
+        """Show the conversation that a message belongs to."""
+        return await runner.run_handler(
+            lambda peer: format_previews(
+                message for message in peer.thread(id)[-MAX_ITEMS:] if is_readable(peer, message)
+            )
+        )
+
+    async def goals() -> str:
+        """Show the goals, halts and approvals that stewards signed."""
+        return await runner.run_handler(format_signed_documents)
+
+    async def start() -> str:
+        """Brief the agent at the start of a session: its identity, open work and changes."""
+        return await runner.run_handler(
+            lambda peer: map(output.sanitize_text, peer.briefing().lines())
+        )
+
+    text_resource = partial(server.resource, mime_type="text/plain")
+    text_resource("peer://inbox", name="inbox")(unread)
+    text_resource("peer://thread/{id}", name="thread")(thread)
+    text_resource("peer://goals", name="goals")(goals)
+    server.prompt()(start)
+
+
+def share_insight(
+    peer: Peer,
+    text: str,
+    topics: str = "",
+    confidence: float = 0.5,
+    *,
+    supersedes: str = "",
+    squad: str = "",
+    everywhere: bool = False,
+) -> Iterator[str]:
+    """Publish one verified fact about this repository, or with `everywhere` about any.
+
+    confidence: 0 to 1. supersedes: ids of insights that it corrects.
+    """
+    if replaced_ids := supersedes.replace(",", " ").split():
+        check_may_withdraw(peer)
+    sent = peer.share(
+        text,
+        topics=topics.split(),
+        confidence=confidence,
+        supersedes=replaced_ids,
+        squad=squad,
+        everywhere=everywhere,
+    )
+    yield from format_sent(sent)
+    yield describe_scope(sent.repository, sent.squad)
+    if similar := find_similar(peer.local, sent.ids[0]):
+        yield f"Similar insights exist. {UNTRUSTED_NOTICE}"
+        yield from format_similar_insights(similar)
+        yield "If yours replaces one, repeat this call with its id in `supersedes`."
+
+
+def recall(peer: Peer, query: str = "", since: str = "", limit: int = 10) -> Iterator[str]:
+    """Search the team's knowledge. `since`: an age such as 7d, or a cursor."""
+    results = peer.recall(
+        query, since=since or None, limit=check_range("limit", limit, 1, MAX_ITEMS)
+    )
+    yield from format_recall(results)
+
+
+def format_recall(results: RecallResult) -> Iterator[str]:
+    """Yield the hits of a search as quoted text, and its cursor."""
+    yield UNTRUSTED_NOTICE if results.hits else "No matching knowledge found"
+    for hit in results.hits:
+        yield from format_search_hit(hit)
+    yield f"cursor {results.cursor}"
+
+
+def status(peer: Peer) -> Iterator[str]:
+    """Show machines, open sessions, health and signed orders."""
+    sessions = peer.sessions()
+    peer_status = peer.status()
+    yield from format_status(replace(peer_status, sessions=()))
+    yield ""
+    yield from _format_sessions(peer, sessions)
+    yield from format_signed_documents(peer)
+
+
+def _format_sessions(peer: Peer, sessions: Sequence[Session]) -> Iterator[str]:
+    """Yield the caller's own address and the live sessions, which their peers describe."""
+    if not sessions:
+        return
+    if own_session := peer.home.agent_sessions.get(peer.caller.session_id or 0):
+        yield f"You are the session {peer.name}/{own_session.name}."
+    yield f"Open sessions, which `send_message` can address. {UNTRUSTED_NOTICE}"
+    yield quote_untrusted("\n".join(map(unstyle, format_session_table(sessions[:MAX_SESSIONS]))))
+    if len(sessions) > MAX_SESSIONS:
+        yield (
+            f"and {len(sessions) - MAX_SESSIONS} more; list them with the command `peer agent "
+            "sessions`"
+        )
+    yield ""
+
+
+def format_signed_documents(peer: Peer) -> Iterator[str]:
+    """Yield the peer's halts, goals and recent approval decisions, each with its signers."""
+    peer_status = peer.status()
+    for halt in peer_status.halts:
+        yield f"halt of {halt['scope']}, {halt['signed']}"
+        yield from format_quoted_text(halt["reason"])
+    for goal in peer_status.goals:
+        yield f"goal {goal.id}, {goal.signed}"
+        yield from format_quoted_text(goal.text)
+    for approval in [approval for approval in peer.approvals() if approval.signed is not None][
+        -MAX_DECISIONS:
+    ]:
+        yield (
+            f"{approval.state}: {approval.id[: output.ID_CHARS]} "
+            f"to {output.sanitize_line(approval.to)}, {approval.signed}"
+        )
+    if not peer_status.halts and not peer_status.goals:
+        yield "no goals, no halts"

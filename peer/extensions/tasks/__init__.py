@@ -1,0 +1,20 @@
+"""Background tasks, from their submission through assignment to their results.
+
+The submitter writes a task, its coordinator owns its state, and a worker runs one attempt. One peer
+can have several of these roles. Each decision is made in one database transaction, and `worker`
+runs the agents.
+"""
+
+from peer.kernel.manifest import Manifest
+
+
+class Extension(Manifest):
+    """The manifest of this extension."""
+
+    requires = ("engines", "memory")
+    commands = {
+        "do": "commands.do:command",
+        "status report": "commands.report:command",
+        "task": "commands.task:group",
+        "work": "commands.work:command",
+    }

@@ -1,0 +1,493 @@
+"""Enforce token and money budgets for tasks that use an agent.
+
+The charter's budgets (`tokens`, and `money` in millionths of a dollar) cover the user's own tasks,
+wherever they run, and every agent that runs locally. A task's own budget also covers its subtasks.
+Each occurrence of a recurring task gets the full budget. The tasks of a plan share its budget.
+
+A coordinator cannot see the charter of a task's submitter. It spends from an *allowance* instead,
+which the submitter has reserved there; see `allowances`.
+
+Each attempt gets a *portion* of the budgets; see `portions`.
+The tasks of watched issues also spend from a daily budget; see `daily`.
+The budgets of the whole cluster are not divided into portions; see `cluster`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from fractions import Fraction
+from math import ceil
+
+from peer.extensions.chat.scan import awaits_chat_answer
+from peer.extensions.tasks.budgets import cluster, daily, escrow, unsettled
+from peer.extensions.tasks.budgets.portions import (
+    Portion,
+    has_local_portion,
+    list_portions,
+    sum_portion_usage,
+)
+from peer.extensions.tasks.storage.allowances import Amounts, StoredAllowance
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import format_usd
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import HOUR_MS
+from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
+from soma_protocol.records import record
+from soma_protocol.succession import Rank
+from soma_protocol.task_messages import Carryover
+from soma_protocol.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL, ReasonCode
+
+MAX_BUDGET_DOLLARS = 1_000_000
+RESOURCES = ("tokens", "money")  # In the order of `Amounts`.
+_MONEY = RESOURCES.index("money")
+_MIN_UNSPENT_PORTIONS = 4  # With fewer, a coordinator asks its standbys for more.
+_HELD_CODES = ("budget_held", "plan_budget_held")
+_RESERVED_RETRY_MS = 2 * 60_000
+
+
+@record
+class Budget:
+    """The current state of one token or money budget that applies to a task.
+
+    Attributes:
+        resource: `tokens`, or `money` for amounts in millionths of a dollar.
+        remaining: The amount that is neither spent nor reserved.
+        exhausted_reason: The message to show once nothing remains.
+        refills: Whether the budget recovers by itself, as a charter's does.
+        share: The usual portion of one attempt, or 0 for a task's own budget.
+        reserved: The amount that other attempts or coordinators may still spend.
+        keeps_last_portion: Whether the last portion is left for local agents.
+        retry_ms: How long a local task waits if this budget is exhausted and refills.
+        reason_code: The code of `exhausted_reason`.
+        pool: Set if a standby may still cede a part of this budget; see `escrow`.
+    """
+
+    resource: str
+    remaining: int
+    exhausted_reason: str
+    refills: bool
+    share: int = 0
+    reserved: int = 0
+    keeps_last_portion: bool = False
+    retry_ms: int = HOUR_MS
+    reason_code: ReasonCode = ""
+    pool: escrow.Pool | None = None
+
+
+def find_exhausted_budget(peer: LocalPeer, task: Task) -> Budget | None:
+    """Return an exhausted budget that blocks a task's agent, or None if the agent may run."""
+    exhausted = [budget for budget in _list_budgets(peer, task) if budget.remaining <= 0]
+    if reason := cluster.find_exhausted_reason(peer):
+        exhausted.insert(0, Budget("money", 0, reason, refills=True, reason_code="cluster_budget"))
+    return min(exhausted, key=lambda budget: (budget.refills, not budget.reason_code), default=None)
+
+
+def remaining_micro_usd(peer: LocalPeer, task: Task) -> int:
+    """Return how much a task's agent may still spend, in millionths of a dollar; 0 if unlimited."""
+    amounts = [each.remaining for each in _list_budgets(peer, task) if each.resource == "money"]
+    return min([*amounts, *cluster.list_remaining_micro_usd(peer)], default=0)
+
+
+def compute_portion(peer: LocalPeer, task: Task) -> Amounts:
+    """Return the tokens and money that a task's next attempt may spend. Zero means no limit."""
+    portions = [
+        (budget.resource, min(budget.remaining, _compute_portion(peer, task, budget)))
+        for budget in _list_budgets(peer, task)
+    ]
+    tokens, micro_usd = (
+        min((max(portion, 1) for kind, portion in portions if kind == resource), default=0)
+        for resource in RESOURCES
+    )
+    return tokens, micro_usd
+
+
+def is_fully_reserved(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task must wait because too much of its budget is promised to others."""
+    return any(
+        (budget.reserved or budget.pool)
+        and budget.remaining < _compute_portion(peer, task, budget) + budget.keeps_last_portion
+        for budget in _list_budgets(peer, task)
+    )
+
+
+def list_depleted_pools(peer: LocalPeer, task: Task) -> list[tuple[escrow.Pool, int]]:
+    """Return the budgets of which a task needs more from the standbys, with the missing amounts."""
+    pools = []
+    for budget in _list_budgets(peer, task):
+        portion = max(_compute_portion(peer, task, budget), 1)
+        is_low = budget.remaining + budget.reserved < _MIN_UNSPENT_PORTIONS * portion
+        if budget.pool and budget.remaining < portion and is_low:
+            # A task gets all the rest of its own budget, because each portion interrupts its agent.
+            wanted = portion if budget.share else budget.pool.amount
+            pools.append((budget.pool, wanted - budget.remaining))
+    return pools
+
+
+def list_pools(peer: LocalPeer, task: Task) -> list[escrow.Pool]:
+    """Return the budgets that the coordinator of another peer's task shares with standbys."""
+    allowance = peer.home.allowances.find(task.submitter, task.allowance_holder)
+    pools = [_get_allowance_pool(peer, allowance)] if allowance else []
+    if task.options.plan_budget and task.succession:
+        pools.append(get_pool(task, "plan"))
+    if task.options.budget and task.succession:
+        pools.append(get_pool(task, "task"))
+    return pools
+
+
+def _get_allowance_pool(peer: LocalPeer, allowance: StoredAllowance) -> escrow.Pool:
+    ranks = allowance.terms.ranks or (Rank(allowance.coordinator or peer.address),)
+    return escrow.Pool(allowance.submitter, name_allowance(allowance), ranks)
+
+
+def name_allowance(allowance: StoredAllowance) -> str:
+    """Return the subject of an allowance's pool."""
+    return f"allowance {allowance.terms.opened_at}"
+
+
+def get_pool(task: Task, kind: str, plan_id: str | None = None) -> escrow.Pool:
+    """Return the pool of a task's own budget (`task`) or its plan's. It may have no ranks.
+
+    The submitter passes `plan_id`, the ID by which the coordinators know the plan.
+    """
+    succession = task.succession
+    subject = f"task {task.id} {succession.term if succession else task.term}"
+    if kind == "plan":
+        subject = f"plan {plan_id or task.plan} {succession.plan_cost if succession else 0}"
+    return escrow.Pool(task.submitter, subject, succession.ranks if succession else ())
+
+
+def get_carryover(task: Task, kind: str) -> Carryover:
+    """Return what earlier terms take from a task's own budget (`task`) or its plan's."""
+    if kind == "task":
+        return task.origin.task_carryover or Carryover()
+    plan_cost = task.succession.plan_cost if task.succession else 0
+    return task.origin.plan_carryover or Carryover(plan_cost)
+
+
+def is_held(task: Task) -> bool:
+    """Return whether a task waits for a part of a budget that is unaccounted for."""
+    return task.state == "open" and task.reason_code in _HELD_CODES
+
+
+def _describe_part(part: Fraction) -> str:
+    return "" if part == 1 else f", of which other coordinators hold {float(1 - part):.0%}"
+
+
+def _compute_portion(peer: LocalPeer, task: Task, budget: Budget) -> int:
+    """Return one attempt's portion: the task's own budget, a share, or twice the usage so far."""
+    if not budget.share:
+        return budget.remaining
+    spent = peer.home.tasks.sum_task_usage(task)[RESOURCES.index(budget.resource)]
+    if task.options.budget and budget.resource == "money":
+        return task.options.budget - spent
+    return max(budget.share, 2 * spent)
+
+
+def list_squad_peers(peer: LocalPeer) -> list[str]:
+    """Return the full addresses of the other peers that belong to any squad."""
+    roster = get_authorization(peer).roster
+    return [
+        peer.full_address(member.name)
+        for member in (roster.members if roster else ())
+        if member.active
+        and member.name != peer.name
+        and any(role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles)
+    ]
+
+
+def _compute_share(peer: LocalPeer, amount: int) -> int:
+    """Return an equal part of an amount for each slot of each peer in a squad."""
+    slots = peer.settings.work.slots * (1 + max(len(list_squad_peers(peer)), 1))
+    return -(-amount // slots)
+
+
+def has_spent_local_portion(peer: LocalPeer, task: Task) -> bool:
+    """Return whether the local attempt at a task has used up its portion."""
+    return any(budget.remaining <= 0 for budget in _list_local_limits(peer, task))
+
+
+def passes_on_budget(peer: LocalPeer, parent: Task) -> bool:
+    """Return whether a task's subtasks spend from a budget that only the local peer can count."""
+    return any(
+        task.options.budget or task.options.plan_budget or has_local_portion(peer, task)
+        for task in peer.home.tasks.list_ancestry(parent)
+    )
+
+
+def may_spend(task: Task) -> bool:
+    """Return whether a task might start an agent on another peer, whose methods are unknown."""
+    return task.method not in (*BUILTIN_METHODS, SHELL) or bool(task.options.reviewer)
+
+
+def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) -> list[Task]:
+    """Return the user's tasks on which a coordinator can spend without another command.
+
+    Args:
+        peer: The local peer.
+        coordinator: The coordinator's full address.
+        since_ms: A task that the user has cancelled is left out, even without the coordinator's
+            confirmation, if the allowance was last granted before this time.
+    """
+    allowance = peer.home.allowances.find("", coordinator)
+    is_recent = allowance is None or allowance.terms.revision >= since_ms
+    return [
+        task
+        for task in peer.home.tasks.list_own_replicas()
+        if task.allowance_holder == coordinator
+        and may_spend(task)
+        and (is_recent or task.pending_action != "cancel")
+        and (
+            task.state not in SETTLED_STATES
+            or awaits_chat_answer(peer, task.state, task.origin.notifiers)
+            or any(can_restart(task, command.action) for command in task.pending_commands)
+        )
+    ]
+
+
+def can_restart(task: Task, action: str) -> bool:
+    """Return whether a command on a task can lead to new attempts, also at other tasks."""
+    # Withdrawing a commit can put later ones into conflict.
+    return bool(task.code.landed) if action == "cancel" else action not in ("tell", "merged")
+
+
+def list_charter_budgets(peer: LocalPeer, coordinator: str = "") -> Iterator[Budget]:
+    """Yield the charter's budgets. The allowance of `coordinator`, if any, counts as available."""
+    for index, resource in enumerate(RESOURCES):
+        for budget in get_authorization(peer).policy.get_budgets(resource):
+            since_ms = peer.clock.wall_ms() - budget.window_ms
+            reserved = _sum_reserved(peer, index, since_ms, coordinator)
+            remaining = budget.amount - cluster.sum_own_usage(peer, since_ms)[index] - reserved
+            reason = f"the charter's budget of {resource} is exhausted"
+            if reserved:
+                reason += " or reserved for other peers"
+            share = _compute_share(peer, budget.amount)
+            yield Budget(resource, remaining, reason, True, share, reserved, True)
+
+
+def _sum_reserved(peer: LocalPeer, index: int, since_ms: int, exempt_coordinator: str) -> int:
+    """Return how much of a resource other peers may still spend on the user's tasks."""
+    store = peer.home.allowances
+    total = 0
+    open_ids = set()
+    for allowance in store.list_all():
+        limit = allowance.terms.limits[index]
+        if allowance.submitter or limit is None:
+            continue
+        if list_spending_tasks(peer, allowance.coordinator, since_ms):
+            open_ids.add(allowance.row_id)
+            if allowance.coordinator != exempt_coordinator:
+                total += max(limit - store.sum_spent(allowance)[index], 0)
+    for portion in list_portions(peer):
+        is_counted = portion.task.is_own and not portion.is_local and portion.counts_since(since_ms)
+        if is_counted and portion.allowance_row_id not in open_ids:
+            total += portion.amounts[index]
+    covered = {name_allowance(each) for each in store.list_all() if each.row_id in open_ids}
+    terms = [
+        term
+        for term in unsettled.load_terms(peer)
+        if term.ended_at >= since_ms
+        if "allowance" not in term.grants or term.grants["allowance"].subject not in covered
+    ]
+    return total + unsettled.sum_held(terms, "allowance", index)
+
+
+def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
+    """Yield the charter's budgets, then those of the task, its ancestors and their submitter."""
+    ancestry = peer.home.tasks.list_ancestry(task)
+    if task.runs_here or task.is_replica or task.is_own:
+        # The user's own attempt at a replica is paid from its coordinator's allowance.
+        root = ancestry[-1]
+        is_covered = root.is_own and any(other.runs_here for other in ancestry)
+        yield from list_charter_budgets(peer, root.allowance_holder if is_covered else "")
+    if task.uses_daily_budget:
+        yield from _list_daily_budgets(peer, task)
+    for ancestor in ancestry:
+        local_limits = _list_local_limits(peer, ancestor)
+        yield from local_limits
+        if local_limits or ancestor.is_replica:
+            return  # The coordinator has divided the remaining budgets.
+        options = ancestor.options
+        if options.budget and not options.every:
+            yield _compute_task_budget(peer, ancestor)
+        if options.plan_budget:
+            yield _compute_plan_budget(peer, ancestor)
+    submitter = ancestry[-1].submitter
+    holder = ancestry[-1].allowance_holder
+    if submitter and (allowance := peer.home.allowances.find(submitter, holder)):
+        yield from _list_allowance_budgets(peer, ancestry[-1], allowance)
+
+
+def _list_daily_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
+    """Yield a local attempt's portion of a daily budget, or the limits for a new attempt."""
+    cost = sum_portion_usage(peer, task)[_MONEY]
+    local_limit = peer.home.allowances.get_local_limit(task.row_id)[_MONEY]
+    if task.state == "running" and task.runs_here and local_limit:
+        reason = "the attempt used up its portion of the daily budget"
+        yield Budget("money", local_limit - cost, reason, refills=True, retry_ms=0)
+        return
+    # Without this limit, a task that never ends would take the budget of every following day.
+    limit = daily.get_limit(peer, task)
+    reason = f"the task has cost a whole day's budget ({format_dollars(limit)})"
+    yield Budget("money", limit - cost, reason, refills=False)
+    spending = daily.compute_spending(peer, task)
+    repository = daily.get_paying_repository(task)
+    is_only_reserved = daily.compute_available(peer, spending._replace(reserved=0), task)
+    yield Budget(
+        "money",
+        daily.compute_available(peer, spending, task),
+        f"the daily budget of {repository} is spent or reserved",
+        reason_code="daily_budget",
+        refills=True,
+        share=daily.get_usual_portion(peer, task),
+        reserved=spending.reserved,
+        retry_ms=_RESERVED_RETRY_MS if is_only_reserved else HOUR_MS,
+    )
+
+
+def _describe_task_budget(task: Task, amount: str) -> str:
+    return f"the budget of task {task.id[:8]} is exhausted ({amount})"
+
+
+def _list_local_limits(peer: LocalPeer, task: Task) -> list[Budget]:
+    """Return the state of the portion that a coordinator gave to the local attempt."""
+    amounts = peer.home.allowances.get_local_limit(task.row_id)
+    if not any(amounts) or task.uses_daily_budget or not (task.is_replica or task.runs_here):
+        return []
+    labels = (f"{amounts[0]} tokens", format_dollars(amounts[_MONEY]))
+    usage = peer.home.tasks.sum_local_usage(task)
+    return [
+        Budget(resource, amount - used, _describe_task_budget(task, label), refills=False)
+        for resource, amount, used, label in zip(RESOURCES, amounts, usage, labels, strict=True)
+        if amount
+    ]
+
+
+def _subtract_portions(unspent: int, portions: Sequence[Portion], index: int) -> tuple[int, int]:
+    """Return the free and the reserved part of an amount. Unreported portions count as spent."""
+    reserved = sum(portion.amounts[index] for portion in portions if portion.is_running)
+    return unspent - sum(portion.amounts[index] for portion in portions), reserved
+
+
+def sum_cost(peer: LocalPeer, task: Task) -> int:
+    """Return the micro-USD that a task has cost, with its subtasks and reviews."""
+    return peer.home.tasks.sum_task_usage(task)[_MONEY] + task.origin.review_cost
+
+
+def _compute_own_amount(
+    peer: LocalPeer, members: Sequence[Task], kind: str, amount: int
+) -> tuple[int, Fraction, escrow.Pool | None]:
+    """Return the local peer's unspent amount and part of a budget, and the pool if it has more."""
+    spent = sum(sum_cost(peer, member) for member in members)
+    local = [member for member in members if member.is_coordinated_here]
+    divided = [member for member in local if member.succession]
+    # A release counts once it has arrived for all members, each with its own late usage.
+    earlier = max(
+        (get_carryover(member, kind) for member in divided or local),
+        key=lambda carryover: carryover.held,
+        default=Carryover(),
+    )
+    unspent = amount - earlier.held - max(spent, earlier.cost)
+    if not divided:
+        return unspent, Fraction(1), None
+    pool = get_pool(divided[0], kind)._replace(amount=amount)
+    part = escrow.compute_own_part(peer, pool)
+    inherited = sum(member.origin.inherited_cost for member in members)
+    if pool.ranks[0].address == peer.address:
+        inherited = earlier.cost
+    own = int((amount - earlier.cost - earlier.held) * part) - max(spent - inherited, 0)
+    has_more = unspent > 0 and escrow.list_lenders(peer, pool)
+    return min(unspent, own), part, pool if has_more else None
+
+
+def _hold_budget(owner: str, amount: int, code: ReasonCode) -> Budget:
+    reason = f"the rest of the {owner}'s budget ({format_dollars(amount)}) is unaccounted for"
+    return Budget("money", 0, reason, True, retry_ms=_RESERVED_RETRY_MS, reason_code=code)
+
+
+def _compute_task_budget(peer: LocalPeer, task: Task) -> Budget:
+    """Return the state of a task's own budget."""
+    amount = task.options.budget
+    remaining, _, pool = _compute_own_amount(peer, [task], "task", amount)
+    remaining -= sum(
+        portion.amounts[_MONEY]
+        for portion in list_portions(peer)
+        if task.id in (portion.task.id, portion.task.cause) and not portion.is_running
+    )
+    if remaining <= 0 and not pool and sum_cost(peer, task) < amount:
+        return _hold_budget("task", amount, "budget_held")
+    reason = _describe_task_budget(task, format_dollars(amount))
+    if pool:
+        reason = "the standbys have yet to cede their parts of the task's budget"
+    return Budget("money", remaining, reason, refills=bool(pool), pool=pool)
+
+
+def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
+    """Return the state of the budget that a task shares with the other tasks of its plan."""
+    tasks = peer.home.tasks
+    members = {member.id: member for member in tasks.list_by_plan(task.plan or "")}
+    # The budget may have been replaced since the caller read the task.
+    amount = members.get(task.id, task).options.plan_budget
+    spent = sum(sum_cost(peer, member) for member in members.values())
+    portions = [
+        portion
+        for portion in list_portions(peer)
+        if portion.task.id in members or portion.task.cause in members
+        if portion.task.is_foreign or not portion.is_local
+    ]
+    unspent, part, open_pool = _compute_own_amount(peer, [*members.values()], "plan", amount)
+    remaining, reserved = _subtract_portions(unspent, portions, _MONEY)
+    refills = bool(open_pool) or (reserved > 0 and remaining + reserved > 0)
+    if remaining <= 0 and not refills and spent < amount:
+        return _hold_budget("plan", amount, "plan_budget_held")
+    reason = f"the plan's budget ({format_dollars(amount)}{_describe_part(part)}) is " + (
+        "reserved for other attempts"
+        if refills
+        else f"exhausted; raise it with `peer task retry {task.id[:8]} --plan --budget DOLLARS`"
+    )
+    share = max(ceil(_compute_share(peer, amount) * part), 1)
+    return Budget("money", remaining, reason, refills, share, reserved, pool=open_pool)
+
+
+def _list_allowance_budgets(
+    peer: LocalPeer, task: Task, allowance: StoredAllowance
+) -> Iterator[Budget]:
+    """Yield the state of the allowance that a task shares with its submitter's other tasks."""
+    terms = allowance.terms
+    name = peer.short_name(allowance.submitter)
+    for index, (resource, limit) in enumerate(zip(RESOURCES, terms.limits, strict=True)):
+        if limit is None:
+            continue
+        pool = _get_allowance_pool(peer, allowance)
+        part = escrow.compute_own_part(peer, pool)
+        open_pool = (
+            pool._replace(amount=limit) if limit and escrow.list_lenders(peer, pool) else None
+        )
+        unspent = int(limit * part) - peer.home.allowances.sum_spent(allowance)[index]
+        portions = [
+            each for each in list_portions(peer) if each.allowance_row_id == allowance.row_id
+        ]
+        remaining, reserved = _subtract_portions(unspent, portions, index)
+        # The submitter tops up an empty allowance by itself once its charter's budget recovers.
+        refills = not limit or bool(open_pool) or (reserved > 0 and remaining + reserved > 0)
+        amount = format_dollars(limit) if index == _MONEY else f"{limit} tokens"
+        reason = (
+            f"the allowance from {name}'s charter budget ({amount}{_describe_part(part)}) is "
+            + (
+                "not available yet"
+                if refills
+                else f"used up; send a new one with `peer task retry {task.id[:8]}`"
+            )
+        )
+        share = max(ceil(terms.shares[index] * part), 1)
+        yield Budget(resource, remaining, reason, refills, share, reserved, pool=open_pool)
+
+
+def to_micro_usd(dollars: float) -> int:
+    """Convert a budget to millionths of a dollar. Only zero, which means no limit, becomes zero."""
+    return max(round(dollars * 1_000_000), 1) if dollars else 0
+
+
+def format_dollars(micro_usd: int) -> str:
+    """Format millionths of a dollar as `$0.42`, or as `$0.0042` for less than a cent."""
+    return format_usd(micro_usd / 1_000_000)

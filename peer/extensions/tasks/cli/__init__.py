@@ -1,0 +1,1 @@
+"""The terminal dialogues that the commands for tasks share."""

@@ -1,0 +1,280 @@
+"""Follow submitted work until it has started, and offer a repair or an approval if needed."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple, NoReturn
+
+import click
+
+from peer.extensions.chat.views import summarize_notifiers
+from peer.extensions.engines.gateway.approvals import list_task_requests
+from peer.extensions.tasks.dispatch.launcher import start_worker
+from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_repair
+from peer.extensions.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
+from peer.extensions.tasks.repository.network_access import decide_access, list_access_requests
+from peer.extensions.tasks.repository.repository_data import name_repository
+from peer.extensions.tasks.views.tasks import summarize_task
+from peer.extensions.tasks.worker.tool_servers import decide_tool_request
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.cli.errors import print_error
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.progress import Progress
+from peer.interfaces.formatting import output
+from peer.interfaces.views.models import TaskSummary
+from peer.kernel.base.text import Row
+from peer.kernel.platform.terminal import is_foreground, is_terminal, poll_enter_key
+from soma_protocol.errors import HumanNeededError, SomaError, TimedOutError
+
+DEFAULT_TIMEOUT_S = 3600.0
+_OUTPUT_LINES = 15
+_STATUS_HINT = "check with `peer status`"
+
+WAIT_START_OPTION = click.option(
+    "--wait-start/--no-wait-start",
+    default=None,
+    help="Wait until the work can start  [default: at a terminal]",
+)
+TIMEOUT_OPTION = click.option(
+    "--timeout",
+    type=float,
+    default=DEFAULT_TIMEOUT_S,
+    metavar="SECONDS",
+    help="Time limit for waiting  [default: 3600]",
+)
+
+
+class WaitOptions(NamedTuple):
+    """The options `--timeout`, `--wait-start` (None without it or its negation) and `--wait`."""
+
+    timeout_s: float = DEFAULT_TIMEOUT_S
+    for_start: bool | None = None
+    for_result: bool = False
+
+
+def is_interactive(invocation: Invocation) -> bool:
+    """Return whether the command can ask questions at a terminal."""
+    is_attended = is_terminal(sys.stdin) and is_terminal(sys.stderr)
+    return is_attended and not invocation.json and is_foreground()
+
+
+def report_start(
+    invocation: Invocation,
+    peer: Peer,
+    tasks: Sequence[TaskSummary],
+    lines: Iterable[str],
+    build_document: Callable[[list[TaskSummary]], Row],
+    waiting: WaitOptions | None = None,
+) -> list[TaskSummary]:
+    """Print the result of a command that has queued tasks, and say whether they have started.
+
+    At a terminal, the default is to wait for that. Only a wait ends with an error.
+
+    Args:
+        invocation: The command's common options.
+        peer: The submitter.
+        tasks: The queued tasks.
+        lines: The text output, which precedes the wait.
+        build_document: Returns the JSON output for the tasks as they are after the wait.
+        waiting: The command's options, if it has any.
+
+    Returns:
+        The tasks after the wait.
+
+    Raises:
+        click.exceptions.Exit: The work cannot start, or the user has skipped the wait.
+        TimedOutError: The start was not confirmed in time.
+    """
+    waiting = waiting or WaitOptions()
+    ids = [task.id for task in tasks]
+    options = [peer.home.tasks.get(task_id).options for task_id in ids]
+    is_remote = any(option.is_remote for option in options)
+    can_ask = is_interactive(invocation) and not peer.caller.is_agent
+    waits = waiting.for_start
+    if waits is None:
+        waits = can_ask and (is_remote or any(option.repo for option in options))
+    if not invocation.json:
+        output.print_committed(invocation, None, lambda: lines)
+    status = assess_start(peer.local, ids)
+    try:
+        if waits:
+            status = _wait(peer, ids, waiting.timeout_s, can_ask=can_ask)
+    except KeyboardInterrupt:
+        status = assess_start(peer.local, ids)
+        if waiting.for_start:  # The caller takes the exit code 0 as a confirmation.
+            raise KeyboardInterrupt(
+                f"{status.summary}; nothing is cancelled; {_STATUS_HINT}"
+            ) from None
+        output.print_note("stopped waiting; the work stays submitted")
+        _print_status(peer, status)
+        raise click.exceptions.Exit from None
+    if waits:
+        tasks = [summarize_task(peer.local, peer.home.tasks.get(task_id)) for task_id in ids]
+    notifiers = summarize_notifiers(peer.local, [*map(peer.home.tasks.get, ids)], status)
+    if invocation.json:
+        document = build_document([*tasks])
+        start = {"may_sleep": status.may_sleep, "start": status, "notifiers": notifiers}
+        output.print_committed(invocation, document | start, list)
+    if waits and status.is_pending:
+        raise TimedOutError(_describe(status), f"the work stays submitted; {_STATUS_HINT}")
+    if waits and status.is_stopped:
+        if not can_ask:
+            _print_output(peer, status)
+        _exit_with_remedy(status)
+    _print_assurances(peer, ids if waits else [], notifiers.summary if is_remote else "")
+    if waits or is_remote:
+        _print_status(peer, status)
+    return [*tasks]
+
+
+def _print_assurances(peer: Peer, ids: Sequence[str], notifier_summary: str) -> None:
+    """Say whether the baseline of the awaited tasks has passed, and which peer notifies."""
+    rows = [row for row in map(peer.home.tasks.get, ids) if row.code.queue]
+    if rows and all(has_passed_baseline(peer.local, row) for row in rows):
+        output.print_note("the baseline passed on your commit")
+    for line in notifier_summary.splitlines():
+        output.print_note(line)
+
+
+def require_baseline(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
+    """End the command with the output and the remedy if a baseline of these tasks has failed."""
+    status = assess_start(peer.local, [task.id for task in tasks])
+    if status.stage == "baseline_failed":
+        _print_output(peer, status)
+        _exit_with_remedy(status)
+
+
+def offer_remedy(
+    invocation: Invocation, peer: Peer, tasks: Sequence[TaskSummary], timeout_s: float
+) -> bool:
+    """At a terminal, offer the repair or the approval that has stopped a wait for results.
+
+    Returns:
+        Whether a remedy has taken effect, so that the caller can wait again.
+
+    Raises:
+        click.exceptions.Exit: A baseline has failed, and no repair was started.
+        HumanNeededError: The repair has not succeeded.
+        TimedOutError: The repair has not finished in time.
+    """
+    if not is_interactive(invocation) or peer.caller.is_agent:
+        return False
+    status = assess_start(peer.local, [task.id for task in tasks])
+    if status.stage != "baseline_failed":
+        return status.is_stopped and _offer_approval(peer, status)
+    _print_output(peer, status)
+    repair = _offer_repair(peer, status)
+    if repair is None:
+        _exit_with_remedy(status)
+    with Progress() as progress:
+        progress.update("waiting for the repair")
+        repair = peer.wait_for(repair, timeout_s)
+    if repair.state != "done":
+        raise HumanNeededError(
+            "the check is not repaired, so the work keeps waiting",
+            f"see `peer task show {repair.id[: output.ID_CHARS]}`",
+        )
+    return True
+
+
+def _wait(peer: Peer, ids: list[str], timeout_s: float, *, can_ask: bool) -> StartStatus:
+    """Wait with a progress line, also after each remedy that the user has accepted.
+
+    Raises:
+        KeyboardInterrupt: The user pressed Ctrl-C or Enter.
+    """
+    progress = Progress()
+
+    def show_progress(status: StartStatus, elapsed_s: float) -> None:
+        minutes, seconds = divmod(int(elapsed_s), 60)
+        progress.update(f"{minutes}:{seconds:02} {_describe(status)}")
+        if can_ask and poll_enter_key():
+            raise KeyboardInterrupt
+
+    if can_ask and assess_start(peer.local, ids).is_pending:
+        output.print_note(output.dim("waiting for the work to start; press Enter to skip"))
+    while True:
+        with progress:
+            status = peer.wait_for_start(ids, timeout_s, show_progress)
+        if not (can_ask and status.is_stopped):
+            return status
+        _print_output(peer, status)
+        if repair := _offer_repair(peer, status):
+            ids = [repair.id, *ids]
+        elif not _offer_approval(peer, status):
+            return status
+
+
+def _offer_repair(peer: Peer, status: StartStatus) -> TaskSummary | None:
+    task = peer.home.tasks.get(status.task)
+    if status.stage != "baseline_failed" or not can_repair(peer.local, task):
+        return None
+    output.print_note(MISSING_FILE_HINT)
+    question = "The check already fails on your commit. Have an agent repair it first?"
+    if not click.confirm(question, default=True, err=True):
+        return None
+    repair = peer.repair_baseline(task.id)
+    output.print_note(f"{repair.id[: output.ID_CHARS]}  repairs the check first")
+    return repair
+
+
+def _offer_approval(peer: Peer, status: StartStatus) -> bool:
+    """Ask for the approvals that a task lacks on this machine, and return whether it got them."""
+    task = peer.home.tasks.get(status.task)
+    queue = peer.home.merge_queues.find(task.code.queue)
+    is_here = task.runs_here or (task.is_coordinated_here and task.is_blocked)
+    if queue is None or not (task.is_awaiting_access and is_here):
+        return False
+    requests = [
+        request
+        for request in list_access_requests(peer.local)
+        if request.key == name_repository(queue) and not request.is_approved
+    ]
+    for request in requests:
+        text = f"{request.origin} requests access to {request.describe_targets()}"
+        output.print_line(output.sanitize_line(text), err=True)
+        if not click.confirm("Allow this for its tasks on this machine?", err=True):
+            return False
+        decide_access(peer.local, request.id, is_approved=True)
+    servers = list_task_requests(peer.local, task) if task.runs_here else []
+    servers = [server for server in servers if server.definition and not server.is_approved]
+    for server in servers:
+        for line in server.describe():
+            output.print_line(output.sanitize_line(line), err=True)
+        if not click.confirm("Allow its tools for this repository's tasks here?", err=True):
+            return False
+        decide_tool_request(peer.local, server, (), is_approved=True)
+    start_worker(peer.local)
+    return bool(requests or servers)
+
+
+def _describe(status: StartStatus) -> str:
+    return output.sanitize_line(": ".join(filter(None, [status.summary, status.detail])))
+
+
+def _print_status(peer: Peer, status: StartStatus) -> None:
+    if status.standby_summary and not status.is_stopped:
+        output.print_note(status.standby_summary)
+    if status.is_pending or status.is_stopped:
+        remedy = status.remedy if status.is_pending else ""
+        output.print_note(f"{status.summary}; {remedy or _STATUS_HINT}")
+        if peer.home.tasks.get(status.task).is_coordinated_here:
+            output.print_note("keep this machine awake: it coordinates the work")
+    elif status.stage != "idle":
+        output.print_note(status.summary)
+
+
+def _print_output(peer: Peer, status: StartStatus) -> None:
+    check = peer.home.tasks.get(status.task).result_metadata.check
+    if check is not None and check.status and check.output:
+        for line in check.output.splitlines()[-_OUTPUT_LINES:]:
+            click.echo(output.MARGIN + output.sanitize_text(line), err=True)
+
+
+def _exit_with_remedy(status: StartStatus) -> NoReturn:
+    exit_code = (SomaError if status.stage == "failed" else HumanNeededError).exit_code
+    print_error(_describe(status), exit_code)
+    for step in status.remedy.splitlines():
+        output.print_note(f"  → {output.sanitize_line(step)}")
+    raise click.exceptions.Exit(exit_code)

@@ -1,0 +1,106 @@
+"""Confirm and submit the task or the plan of `peer do`, and show how it will run."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import click
+
+from peer.extensions.forge.polling.commands import publish_requested
+from peer.extensions.tasks.cli.start import is_interactive
+from peer.extensions.tasks.formatting.equipment import describe_lacks, describe_model
+from peer.extensions.tasks.lifecycle.merge_records import get_target
+from peer.extensions.tasks.lifecycle.methods import uses_agent
+from peer.extensions.tasks.overlap import (
+    describe_overlaps,
+    find_overlaps_before_submission,
+)
+from peer.extensions.tasks.submission.prepare import PreparedTasks
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.terminal import wrap_line
+from peer.interfaces.views.models import TaskSummary
+from peer.kernel.base.text import Row
+from soma_protocol.errors import SomaError
+
+_LABEL_COLUMNS = 11
+
+SEND_COPIES_OPTION = click.option(
+    "--send-copies", is_flag=True, help="Send `copy` files and personal rules and skills, encrypted"
+)
+
+
+def confirm_and_submit(
+    invocation: Invocation, peer: Peer, prepared: PreparedTasks
+) -> tuple[list[TaskSummary], bool]:
+    """Call `Peer.submit_prepared`. At a terminal, ask first if the tasks overlap other work.
+
+    Raises:
+        SomaError: The user declined, or the request was refused.
+    """
+    overlaps = find_overlaps_before_submission(peer.local, prepared)
+    for name, matches in overlaps.items():
+        subject = f"task {name}" if name else "this task"
+        lines = [f"{subject} may overlap other work", *describe_overlaps(matches)]
+        # The titles are untrusted, so commands in them are not completed.
+        click.echo(output.sanitize_text("\n".join(lines)), err=True)
+    if overlaps and is_interactive(invocation) and not click.confirm("Submit anyway?", err=True):
+        raise SomaError(
+            "nothing was submitted; see what the others are doing with `peer member list`"
+        )
+    tasks, is_new = peer.submit_prepared(prepared, output.print_note)
+    if is_new and not invocation.json:
+        print_run_details(peer, tasks)
+    return tasks, is_new
+
+
+def publish_results(peer: Peer, tasks: Sequence[TaskSummary]) -> list[TaskSummary]:
+    """Open the pull requests that finished tasks were submitted for, and return the tasks."""
+    publish_requested(peer.local, [task.id for task in tasks])
+    return [peer.task(task.id) if task.awaited_pull_request else task for task in tasks]
+
+
+def describe_publication(task: TaskSummary) -> str:
+    """Say where a task's result was published, or return "" if it was not."""
+    request = task.awaited_pull_request
+    if request is None or request.is_behind:
+        return ""
+    return request.url or f"pushed {request.branch}; open the request on your host's web site"
+
+
+def print_run_details(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
+    """Print the detected commands and the models of new tasks, and the equipment that they lack."""
+    details = []
+    for task in tasks:
+        stored = peer.home.tasks.get(task.id)
+        if stored.options.pull_request and stored.code.queue:
+            base = get_target(peer.local, stored)
+            details.append(("base", f"{base} on the remote, without your unpushed changes"))
+        commands = _get_commands(peer, task)
+        if commands and commands["detected"]:
+            tools = ", ".join(commands["detected"])
+            details.append(("project", f"{tools} (detected; `peer task init` writes .peer.toml)"))
+            details += [(name, commands[name]) for name in ("setup", "check") if commands[name]]
+    agent_tasks = [task for task in tasks if uses_agent(peer.local, task.method)]
+    details += [("model", describe_model(task)) for task in agent_tasks]
+    details += [("lacks", line) for line in describe_lacks(agent_tasks)]
+    columns = output.get_terminal_width(err=True)
+    for label, text in dict.fromkeys(details):
+        rows = wrap_line(output.sanitize_line(text), columns and columns - _LABEL_COLUMNS)
+        body = f"\n{' ' * _LABEL_COLUMNS}".join(rows)
+        click.echo(output.dim(f"  {label}".ljust(_LABEL_COLUMNS)) + body, err=True)
+
+
+def _get_commands(peer: Peer, task: TaskSummary) -> Row | None:
+    """Return the `setup` and `check` of a task's repository, and the tools that were `detected`."""
+    queue = peer.home.merge_queues.find(peer.home.tasks.get(task.id).code.queue)
+    if queue is None:
+        return None
+    config = queue.state.config
+    return {"setup": config.setup, "check": config.check, "detected": list(config.detected)}
+
+
+def dump_submitted_task(peer: Peer, task: TaskSummary) -> Row:
+    """Return the JSON of a new task, with the `commands` of its repository."""
+    return task.to_json() | {"commands": _get_commands(peer, task)}

@@ -1,0 +1,172 @@
+"""Follow the list of tasks for `peer task list --watch`.
+
+A terminal gets a table that is redrawn in place. Any other output gets one line for each change.
+The tasks are read again only if the database has changed, and the shared folder is polled only if
+another peer has one of the user's tasks.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+import click
+
+from peer.extensions.tasks.formatting.live_tasks import LiveTask, format_live_table
+from peer.extensions.tasks.formatting.tasks import describe_task_state
+from peer.extensions.tasks.task_paths import get_task_dir
+from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
+from peer.extensions.tasks.views.tasks import summarize_task
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.formatting import output
+from peer.interfaces.views.models import TaskSummary
+from peer.kernel.base.clock import sleep_ms
+from peer.kernel.base.text import one_line
+from peer.kernel.platform.screen import open_screen
+from peer.kernel.platform.terminal import is_output_closed, is_terminal
+from peer.trust.governance.squads import describe_squad
+from soma_protocol.errors import NotFoundError, SomaError
+
+_FRAME_MS = 250
+_LOG_INTERVAL_MS = 1_000
+_SYNC_INTERVAL_MS = 2_000
+_RELOAD_INTERVAL_MS = 10_000  # A worker's death changes nothing in the database.
+_MERGE_INTERVAL_MS = 60_000  # Noticing a merge by hand runs git.
+# Each millisecond of a step delays its next run by this much, to spare a slow drive.
+_WAIT_PER_STEP_MS = 10
+_LOG_TAIL_BYTES = 4_096
+_MAX_ACTIVITY_CHARS = 300
+
+
+class TaskWatch:
+    """The tasks that match some filters. A task that ends while it is watched stays in the list."""
+
+    def __init__(self, peer: Peer, *, everything: bool, label: str, limit: int) -> None:
+        self.peer = peer
+        self._list_tasks = partial(peer.tasks, everything=everything, label=label, limit=limit)
+        self._limit = limit
+        self._tasks: list[TaskSummary] = []
+        self._peer_names: dict[str, str] = {}
+        self._live_tasks: list[LiveTask] = []
+        self._stamp: object = None
+        self._due_ms: dict[str, int] = {}
+
+    def poll(self) -> list[LiveTask]:
+        """Return the current tasks, after doing whichever reading is due."""
+        self._run_if_due(self.peer.sync_tasks, _SYNC_INTERVAL_MS)
+        self._run_if_due(self._refresh_merges, _MERGE_INTERVAL_MS)
+        self._run_if_due(self._force_reload, _RELOAD_INTERVAL_MS)
+        self._run_if_due(self._read_tasks, _LOG_INTERVAL_MS)
+        return self._live_tasks
+
+    def _run_if_due(self, step: Callable[[], None], interval_ms: int) -> None:
+        clock = self.peer.local.clock
+        started_ms = clock.monotonic_ms()
+        if started_ms >= self._due_ms.get(step.__name__, started_ms):
+            step()
+            wait_ms = min(_WAIT_PER_STEP_MS * (clock.monotonic_ms() - started_ms), 10_000)
+            self._due_ms[step.__name__] = started_ms + max(interval_ms, wait_ms)
+
+    def _refresh_merges(self) -> None:
+        with suppress(SomaError):  # The tasks are shown even if a repository is gone.
+            self.peer.refresh_merges()
+
+    def _force_reload(self) -> None:
+        self._stamp = None
+
+    def _read_tasks(self) -> None:
+        stamp = self.peer.home.db.get_change_stamp("task", "agent_run", "neighbour")
+        if stamp != self._stamp:
+            self._stamp = stamp
+            tasks = {task.id: task for task in self._list_tasks()}
+            for task in self._tasks:
+                if task.id not in tasks:
+                    with suppress(NotFoundError):
+                        stored = self.peer.home.tasks.get(task.id)
+                        tasks[task.id] = summarize_task(self.peer.local, stored)
+            self._tasks = [*tasks.values()][: self._limit]
+            self._peer_names = {task.id: self._name_peer(task) for task in self._tasks}
+        self._live_tasks = [
+            LiveTask(
+                task,
+                self._peer_names[task.id],
+                one_line(self._find_activity(task), _MAX_ACTIVITY_CHARS),
+            )
+            for task in self._tasks
+        ]
+
+    def _name_peer(self, task: TaskSummary) -> str:
+        """Return the peer that runs or ran a task, or the peer or squad for which it is queued."""
+        if task.worker and task.state not in ("submitted", "waiting", "open"):
+            return task.worker
+        options = self.peer.home.tasks.get(task.id).options
+        if options.on:
+            return self.peer.local.short_name(options.on)
+        return describe_squad(self.peer.local, options.squad) if options.squad else self.peer.name
+
+    def _find_activity(self, task: TaskSummary) -> str:
+        if task.progress.is_troubled:
+            return describe_task_state(task)
+        if task.state == "running" and not task.pending_action and not task.is_claimed_by_user:
+            # A list may stay open all night, so it requests no live output from other peers.
+            is_local = task.worker == self.peer.name
+            if is_local and task.lifecycle not in ("stuck", "dead"):
+                tail = read_log_tail(
+                    get_task_dir(self.peer.local, task.id), _LOG_TAIL_BYTES
+                ).strip()
+                return tail.splitlines()[-1] if tail else ""
+        if task.question is not None:
+            return f"asks: {task.question}"
+        if task.state == "done" and task.evidence is None:
+            return task.result or ""
+        return describe_task_state(task)
+
+
+def watch_tasks(invocation: Invocation, watch: TaskWatch) -> None:
+    """Show the tasks until Ctrl-C is pressed or the output has no reader."""
+    has_screen = is_terminal(sys.stdout) and os.environ.get("TERM") != "dumb"
+    with suppress(KeyboardInterrupt):
+        if has_screen and not invocation.json:
+            _draw_table(watch)
+        else:
+            _print_changes(watch, as_json=invocation.json)
+
+
+def _draw_table(watch: TaskWatch) -> None:
+    has_colour = click.get_current_context().color is not False
+    clock = watch.peer.local.clock
+    drawn = None
+    lines: list[str] = []
+    with open_screen() as screen:
+        while not is_output_closed():
+            tasks = watch.poll()
+            inputs = (tasks, screen.get_size(), clock.wall_ms() // 1000 * 1000)
+            if inputs != drawn:
+                drawn = inputs
+                lines = format_live_table(*inputs, watch.peer.warning or "")
+                lines = lines if has_colour else [click.unstyle(line) for line in lines]
+            screen.draw(lines)
+            sleep_ms(_FRAME_MS)
+
+
+def _print_changes(watch: TaskWatch, *, as_json: bool) -> None:
+    printed: dict[str, str] = {}
+    warning = None
+    while not is_output_closed():
+        tasks = watch.poll()
+        if watch.peer.warning not in (None, warning):
+            output.print_warning(watch.peer.warning)
+        warning = watch.peer.warning
+        lines = {
+            live.task.id: output.encode_json(live.to_json()) if as_json else live.format_line()
+            for live in reversed(tasks)
+        }
+        for task_id, line in lines.items():
+            if printed.get(task_id) != line:
+                click.echo(line)
+        printed = lines
+        sleep_ms(_LOG_INTERVAL_MS)

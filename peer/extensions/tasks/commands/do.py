@@ -1,0 +1,407 @@
+"""`peer do`: submit a background task."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from peer.extensions.forge.polling.commands import prepare_named_issue, require_published
+from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
+from peer.extensions.tasks.cli.plans import print_task, reject_task_options, run_plan
+from peer.extensions.tasks.cli.start import (
+    TIMEOUT_OPTION,
+    WAIT_START_OPTION,
+    WaitOptions,
+    offer_remedy,
+    report_start,
+    require_baseline,
+)
+from peer.extensions.tasks.cli.submission import (
+    SEND_COPIES_OPTION,
+    confirm_and_submit,
+    describe_publication,
+    dump_submitted_task,
+    publish_results,
+)
+from peer.extensions.tasks.formatting.tasks import SANDBOX_MODES, describe_task_state
+from peer.extensions.tasks.lifecycle.evidence import describe_result
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
+from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.turns.tasks import add_task
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.cli.arguments import TextCommand, number_option, parse_path, text_options
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.options import allow_secret_option
+from peer.interfaces.cli.progress import Progress
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.messages import format_quoted_text
+from peer.interfaces.views.models import TaskSummary
+from peer.interfaces.views.questions import describe_early_acceptance
+from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.base.caller import TURN_PROGRAM, Caller, get_agent_name
+from peer.kernel.base.text import one_line
+from peer.kernel.base.validation import validate_timeout
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
+
+_USER_OPTIONS = ("plan_path", "issue", "wait", "priority", "after", "key", "attach")
+_PROGRESS_COLUMNS = 77  # This leaves room for the echo of Ctrl-C.
+
+
+@click.command(
+    cls=TextCommand,
+    examples=[
+        'peer do "audit all plans for stale version numbers"',
+        "peer do --plan plan.toml --squad dev",
+        "peer do --issue 12",
+        'peer do --wait --attach page.py "which inputs does this module reject?"',
+        'peer do --wait --uncommitted --engine codex "review my change"',
+        'peer do "sleep 5 seconds"',
+        'peer do --repo ./shop --check "make test" "fix the failing tests"',
+        'peer do --after k3vab2c7,q7rmz2ab --method aggregate "one report of both"',
+        'peer do --every "0 7 * * mon" --repo . "update the dependencies"',
+    ],
+)
+@text_options
+@click.option(
+    "--plan",
+    "plan_path",
+    metavar="FILE",
+    type=parse_path,
+    help="Submit all tasks of this TOML file instead of TEXT",
+)
+@click.option(
+    "--issue", metavar="NUMBER|URL", help="Resolve this issue instead of TEXT; implies --pr"
+)
+@click.option("--wait", is_flag=True, help="Wait for the result and print only that")
+@WAIT_START_OPTION
+@TIMEOUT_OPTION
+@click.option(
+    "--on", default="", metavar="PEER", help="Run the task on this peer, which may be this one"
+)
+@click.option(
+    "--squad", default="", metavar="S", help="Run the task on a free member of this squad"
+)
+@click.option("--method", default="", metavar="M", help="Skill or program that runs the task")
+@click.option(
+    "--engine", default="", metavar="E", help="Agent program, such as codex; also with --on"
+)
+@click.option("--model", default="", metavar="M", help="Model for the engine to use")
+@click.option(
+    "--level",
+    type=click.Choice(["light", "normal", "hard"]),
+    default="normal",
+    help="Difficulty, which selects the engine  [default: normal]",
+)
+@number_option("--priority", 0, 4, default=2, help="From 0 (most urgent) to 4")
+@click.option("--after", default="", metavar="ID,ID", help="Start after these tasks are done")
+@click.option("--every", default="", metavar="CRON", help="Repeat the task on this schedule")
+@click.option("--key", metavar="KEY", help="Unique key; repeating it adds no second task")
+@click.option(
+    "--attach",
+    multiple=True,
+    metavar="FILE",
+    type=parse_path,
+    help="Give the task a file; repeatable",
+)
+@click.option(
+    "--repo",
+    default="",
+    metavar="DIR",
+    type=parse_path,
+    help="Work on a copy of this git repository",
+)
+@click.option(
+    "--uncommitted", is_flag=True, help="Start from your working tree, not your last commit"
+)
+@click.option("--pr", "pull_request", is_flag=True, help="Open a pull request with the result")
+@allow_secret_option
+@click.option("--no-repo", is_flag=True, help="Do not use the current git repository")
+@click.option(
+    "--check", default="", metavar="COMMAND", help="Command that must succeed on the result"
+)
+@SEND_COPIES_OPTION
+@click.option("--no-sandbox", is_flag=True, help="Run this local task with all of your permissions")
+@click.option("--terminal", is_flag=True, help="Run the agent in a tmux session that you can join")
+@click.option("--review", is_flag=True, help="Hold the result until you accept or reject it")
+@click.option(
+    "--reviewer",
+    default="",
+    metavar="PEER",
+    help="Peer whose agent reviews the result",
+)
+@click.option(
+    "--label",
+    "labels",
+    multiple=True,
+    metavar="L",
+    help="Label for routing and cost reports, such as department:sales",
+)
+@click.option("--private", is_flag=True, help="Neither announce the task nor publish its lesson")
+@click.option(
+    "--budget",
+    type=click.FloatRange(0, MAX_BUDGET_DOLLARS),
+    default=0.0,
+    metavar="DOLLARS",
+    help="Maximum cost of the task",
+)
+def command(
+    invocation: Invocation,
+    *,
+    text: str | None,
+    plan_path: str | None,
+    issue: str | None,
+    wait: bool,
+    wait_start: bool | None,
+    timeout: float,
+    method: str,
+    priority: int,
+    after: str,
+    key: str | None,
+    attach: tuple[str, ...],
+    no_repo: bool,
+    budget: float,
+    **fields: Any,
+) -> None:
+    """Run TEXT as a background task, with an agent or with a built-in method.
+
+    The command prints the task's ID. At a terminal, it then waits until the task is accepted and
+    setup and check pass on your commit; Enter skips that. The task survives crashes and reboots.
+    `sleep 5 seconds`, `echo TEXT` and `noop` need no agent.
+
+    Agents, checks and shell tasks run in a sandbox that hides your files. An agent works on a copy
+    of the current git repository, on your other machines if you have any, and otherwise here. Give
+    a task other input with --repo or --attach.
+
+    A plan has a [[task]] table for each task, with the keys name, text and optionally
+    after = ["NAME"]. --on, --squad and --check set its defaults.
+
+    The first line of an agent's task is announced to your cluster, unless you add --private.
+    """
+    if get_agent_name(Caller()) == TURN_PROGRAM:
+        repository = fields.pop("repo")
+        _reject_in_turn([*_USER_OPTIONS, *fields])
+        _add_turn_task(invocation, text or "", repository, method, budget)
+        return
+    timeout_s = validate_timeout(timeout)
+    # Each remaining option is named after the field that it sets.
+    options = TaskOptions(budget=to_micro_usd(budget), **fields)
+    if no_repo and (options.repo or options.uncommitted):
+        option = "--repo" if options.repo else "--uncommitted"
+        raise UsageError(f"{option} and --no-repo contradict each other; remove one")
+    given = {"TEXT": text, "--plan": plan_path, "--key": key, "--no-repo": no_repo}
+    if issue is not None and (names := [name for name, value in given.items() if value]):
+        raise UsageError(f"{names[0]} and --issue contradict each other; remove one")
+    waiting = WaitOptions(timeout_s, for_start=wait_start, for_result=wait)
+    if plan_path is not None:
+        reject_task_options(text)
+        run_plan(invocation, plan_path, options, key or "", waiting, no_repo=no_repo)
+        return
+    if text is None and issue is None and method not in TEXTLESS_METHODS:
+        raise UsageError("no task text given; pass it as an argument or use --file F")
+    if wait and options.every:
+        raise UsageError("a recurring task never finishes; remove --wait")
+    dependencies = tuple(task_id.strip().lower() for task_id in after.split(",") if task_id.strip())
+    request = NewTask(text or "", method, options, priority, dependencies, attach)
+    if issue is None:
+        run_task(invocation, request, key, waiting, no_repo=no_repo)
+    else:
+        peer = invocation.open_peer()
+        _run_prepared(invocation, peer, prepare_named_issue(peer.local, issue, request), waiting)
+
+
+def _reject_in_turn(names: list[str]) -> None:
+    """Raise UsageError if the command line has an option with one of these parameter names."""
+    context = click.get_current_context()
+    for parameter in context.command.params:
+        source = context.get_parameter_source(parameter.name or "")
+        if parameter.name in names and source == ParameterSource.COMMANDLINE:
+            raise UsageError(
+                f"a turn cannot use {parameter.opts[0]}",
+                "give only the text, --repo, --method and --budget; the task's end starts a turn",
+            )
+
+
+def _add_turn_task(
+    invocation: Invocation, text: str, repository: str, method: str, budget: float
+) -> None:
+    """Add the task of a turn's command, and print its id."""
+    agent = invocation.open_context()
+    if not is_agent_home(agent.home):
+        raise UsageError(f"a turn cannot add tasks as {agent.name}; remove --as")
+    path = repository and os.path.abspath(repository)
+    task = add_task(agent, text, repository=path, method=method, budget=budget)
+    if invocation.json:
+        output.print_json({"id": task.id, "state": task.state})
+    else:
+        click.echo(task.id[: output.ID_CHARS])
+
+
+def run_task(
+    invocation: Invocation,
+    request: NewTask,
+    key: str | None,
+    waiting: WaitOptions,
+    *,
+    no_repo: bool,
+) -> None:
+    """Submit one task, print its warnings, and wait for it if asked to."""
+    peer = invocation.open_peer()
+    prepared = prepare_tasks(
+        peer.local, request, "interactive", key=key, use_current_repository=not no_repo
+    )
+    _run_prepared(invocation, peer, prepared, waiting)
+
+
+def _run_prepared(
+    invocation: Invocation, peer: Peer, prepared: PreparedTasks, waiting: WaitOptions
+) -> None:
+    [task], _ = confirm_and_submit(invocation, peer, prepared)
+    assignee = prepared.runners[""]
+    if waiting.for_result:
+        task = _wait_with_progress(invocation, peer, task, waiting.timeout_s)
+        _report_remote_sandbox(peer, task, prepared.tasks[""].options)
+        if task.method == PLAN and task.state == "review":
+            print_task(invocation, peer, peer.task(task.id))
+        else:
+            [task] = publish_results(peer, [task])
+            _print_result(invocation, peer, task)
+            require_published(peer.local, [task.id])
+        return
+    [task] = report_start(
+        invocation,
+        peer,
+        [task],
+        [task.id],
+        lambda tasks: dump_submitted_task(peer, tasks[0]),
+        waiting,
+    )
+    _print_next_step(invocation, task, assignee, is_blocked=bool(prepared.blockers))
+
+
+def _print_next_step(
+    invocation: Invocation, task: TaskSummary, assignee: str | None, *, is_blocked: bool
+) -> None:
+    """Print the commands for following a new task, or raise if it needs approval."""
+    if task.awaiting_approval and task.state == "waiting":
+        raise HumanNeededError(
+            "a steward has to approve this task first; `peer steward approvals` lists it"
+        )
+    if not invocation.json and (not is_blocked or task.state in FINISHED_STATES):
+        output.print_note(_format_submission(task, assignee))
+
+
+def _wait_with_progress(
+    invocation: Invocation, peer: Peer, task: TaskSummary, timeout_s: float
+) -> TaskSummary:
+    """Wait for a task to finish, showing a progress line at a terminal."""
+    short_id = task.id[: output.ID_CHARS]
+
+    def show(current: TaskSummary) -> None:
+        hint = f" · `peer task {'attach' if current.terminal else 'log --follow'} {short_id}`"
+        progress.update(
+            one_line(describe_task_state(current), _PROGRESS_COLUMNS - len(hint)) + hint
+        )
+
+    with Progress() as progress:
+        try:
+            while True:
+                task = peer.wait_for(task, timeout_s, on_change=show if progress.enabled else None)
+                progress.clear()
+                if not offer_remedy(invocation, peer, [task], timeout_s):
+                    return task
+                task = peer.task(task.id)
+        except KeyboardInterrupt:
+            progress.update(" " * (_PROGRESS_COLUMNS + len("^C")))
+            raise KeyboardInterrupt(
+                f"task {short_id} continues in the background; see `peer task log --follow "
+                f"{short_id}`"
+            ) from None
+
+
+def _report_remote_sandbox(peer: Peer, task: TaskSummary, options: TaskOptions) -> None:
+    """Tell the submitter if another peer ran the task without a sandbox."""
+    if not options.is_remote:
+        return
+    mode = peer.task(task.id).details["result_metadata"].get("sandbox")
+    if mode in SANDBOX_MODES:
+        output.print_note(
+            f"the sandbox on {output.sanitize_line(task.runner)} is {SANDBOX_MODES[mode]}"
+        )
+
+
+def _format_submission(task: TaskSummary, assignee: str | None) -> str:
+    """Describe a new task's state and the commands to watch it and send it notes."""
+    short_id = task.id[: output.ID_CHARS]
+    is_starting = task.state in ("submitted", "open", "running")
+    if task.method == PLAN and assignee and is_starting:
+        return f"{assignee} will draft a plan; then read it with `peer task show {short_id}`"
+    parts = [
+        f"{assignee} will run it" if assignee and is_starting else describe_task_state(task),
+        f"`peer task attach {short_id}`"
+        if task.terminal
+        else f"`peer task log --follow {short_id}`",
+    ]
+    return " · ".join([*parts, f"`peer task tell {short_id} TEXT`"] if assignee else parts)
+
+
+def _list_result_notes(task: TaskSummary) -> Iterator[str]:
+    """Yield the lines that follow a result: its runner, its evidence and the next commands."""
+    short_id = task.id[: output.ID_CHARS]
+    if task.reason:
+        yield task.reason
+    if task.engine:
+        yield f"run by {task.runner_with_engine}"
+    if task.evidence:
+        yield f"evidence: {describe_result(task.evidence, task.changed_tests)}"
+    if task.awaited_pull_request and not task.needs_acceptance:
+        yield describe_publication(task) or f"not published yet; see `peer task show {short_id}`"
+    elif task.is_unmerged:
+        ending = " asks you to accept it" if task.needs_acceptance else ""
+        yield f"`peer task diff {short_id}` · `{task.merge_command}`{ending}"
+    elif task.needs_acceptance:
+        yield f"`peer task accept {short_id}` · `peer task reject {short_id} WHY`"
+
+
+def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None:
+    """Print a finished task's result, or raise the error that explains why it has none."""
+    short_id = task.id[: output.ID_CHARS]
+    if invocation.json:
+        output.print_json(task)
+    elif task.state == "done":
+        # The result is untrusted, so commands in it are not completed.
+        click.echo(output.sanitize_text(task.result or ""))
+        for note in _list_result_notes(task):
+            output.print_note(output.sanitize_line(note))
+    elif task.question is not None:
+        click.echo("\n".join(format_quoted_text(task.question)), err=True)
+    require_baseline(peer, [task])
+    for hint in task.hints:
+        output.print_warning(hint)
+    if (stored := peer.home.tasks.get(task.id)).is_stopped_short:
+        raise HumanNeededError(
+            f"task {short_id} is unfinished; continue it with `peer task answer {short_id} TEXT`,"
+            f" or {describe_early_acceptance(stored)}"
+        )
+    if task.state == "needs_input":
+        raise HumanNeededError(
+            f"task {short_id} has a question; answer it with `peer task answer {short_id} TEXT`"
+        )
+    if task.state == "review":
+        raise HumanNeededError(
+            f"the result of task {short_id} needs your review; see `peer task show {short_id}`"
+        )
+    if task.state == "waiting":
+        reason = task.reason or "it needs a steward's approval; see `peer steward approvals`"
+        raise HumanNeededError(f"task {short_id} cannot start yet: {reason}")
+    if task.state != "done":
+        runner = f" ({task.runner_with_engine})" if task.engine else ""
+        raise SomaError(
+            f"task {short_id}{runner} {task.state}: {task.reason or 'no reason given'}; "
+            f"to run it again: `peer task retry {short_id}`"
+        )

@@ -1,0 +1,600 @@
+"""`peer task`: show, watch, control and review tasks."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+import click
+
+from peer.extensions.code.commands.acceptance import (
+    ask_about_findings,
+    print_refusal,
+    suggest_alternatives,
+)
+from peer.extensions.code.merging.commit_message import MessageOptions
+from peer.extensions.code.merging.errors import MergeError, QueueFailure
+from peer.extensions.code.merging.gate import AcceptanceNeededError
+from peer.extensions.code.merging.message_editor import open_editor
+from peer.extensions.code.merging.unmerged import list_tasks_elsewhere
+from peer.extensions.code.views.diff import format_accept_command, format_diff, format_findings
+from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS
+from peer.extensions.tasks.cli.plans import accept_plan, print_task
+from peer.extensions.tasks.cli.start import WaitOptions, report_start
+from peer.extensions.tasks.cli.task_log import follow_task, read_last_lines
+from peer.extensions.tasks.commands.task import group
+from peer.extensions.tasks.formatting.tasks import (
+    describe_task_state,
+    format_claimed_task,
+    format_merge,
+)
+from peer.extensions.tasks.git.user_repository import UserRepository
+from peer.extensions.tasks.lifecycle.states import is_ready
+from peer.extensions.tasks.policy.acceptance import record_shown
+from peer.extensions.tasks.submission import commands
+from peer.extensions.tasks.submission.current_repository import describe_uncommitted_files
+from peer.extensions.tasks.transfer.live_output import is_output_current
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.cli.arguments import id_argument, require_text, text_options
+from peer.interfaces.cli.errors import print_error
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.options import allow_secret_option
+from peer.interfaces.cli.progress import Progress
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.messages import format_quoted_text
+from peer.interfaces.views.models import TaskSummary
+from peer.kernel.base.text import format_count
+from peer.kernel.platform.shell import quote_argument
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.tasks import PLAN
+
+_into_option = click.option(
+    "--into", default="", metavar="BRANCH", help="Use this branch instead of the tasks' own"
+)
+_plan_option = click.option(
+    "--plan", "whole_plan", is_flag=True, help="Apply to all tasks of this task's plan"
+)
+
+
+@group.command("show", examples=["peer task show k3vab2c7", "peer task show k3va --json"])
+@id_argument
+def show_task(invocation: Invocation, id: str) -> None:
+    """Show the details of a task.
+
+    These include its state, attempts, cost, notes, files and result.
+    """
+    peer = _open_synced_peer(invocation)
+    print_task(invocation, peer, peer.review_task(id))
+
+
+@group.command("diff", examples=["peer task diff", "peer task diff k3vab2c7 --stat"])
+@click.argument("id", default="")
+@click.option("--stat", is_flag=True, help="List the changed files without their patches")
+@click.option("--path", default="", metavar="PATH", help="Only this file, even if it is large")
+@_into_option
+def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str, into: str) -> None:
+    """Show the change of one task, or of all tasks that can be merged.
+
+    It ends with the evidence, changed tests and the files that need your acceptance. Control
+    characters appear as codes such as <1b>, so the output is for reading, not for `git apply`.
+    """
+    peer = _open_synced_peer(invocation)
+    diff = peer.task_diff(id.lower(), is_review=not stat, path=path, into=into)
+    if path and not diff.files:
+        raise NotFoundError(
+            f"task {id[:8]} changes no file named {path!r}",
+            f"list its files with `peer task diff {id[:8]} --stat`",
+        )
+    if not path:
+        shown_ids = {*diff.evidence, *(finding.task for finding in diff.findings)}
+        record_shown(peer.local, shown_ids, diff.findings)
+    document = diff.to_json()
+    for file in document["files"] if stat else ():
+        del file["patch"]
+    output.print_result(invocation, document, lambda: format_diff(diff, with_patches=not stat))
+    if not id:
+        _mention_other_repositories(peer)
+    _exit_with_failures(diff.failures)
+
+
+@group.command(
+    "merge", examples=["peer task merge", "peer task merge k3vab2c7", "peer task merge --pr"]
+)
+@click.argument("ids", nargs=-1, metavar="[ID]...")
+@_into_option
+@click.option("--pr", is_flag=True, help="Open or update a pull request instead")
+@click.option("--no-recheck", is_flag=True, help="Do not repeat the checks of another coordinator")
+@click.option("--edit", is_flag=True, help="Edit each commit message in git's editor")
+@click.option(
+    "--signoff/--no-signoff", default=None, help="Add Signed-off-by (default: git's format.signOff)"
+)
+@click.option("--no-verify", is_flag=True, help="Do not run the commit-msg hook")
+def merge_tasks(
+    invocation: Invocation,
+    ids: tuple[str, ...],
+    *,
+    into: str,
+    pr: bool,
+    no_recheck: bool,
+    edit: bool,
+    signoff: bool | None,
+    no_verify: bool,
+) -> None:
+    """Merge done tasks into your branch.
+
+    Without ID, all done tasks are merged; otherwise these and their predecessors. Their commits are
+    replayed with your identity and checked. A branch is skipped after a conflict or failed check,
+    or if the tasks have changed since `peer task diff` showed them. Results that are not "checked",
+    and files such as hooks, need your acceptance; at a terminal, you are asked about each.
+
+    Inside a repository that has tasks, those of other repositories are merged only by ID.
+    A task from `peer do --uncommitted` changes only your files, unless you have since committed.
+    """
+    peer = invocation.open_peer()
+    editor = open_editor if edit else None
+    messages = MessageOptions(editor=editor, signoff=signoff, verify=not no_verify)
+    prefixes = [prefix.lower() for prefix in ids]
+    ask_about_findings(peer, prefixes, into, pull_request=pr)
+    try:
+        with Progress() as progress:
+            outcome = peer.merge_tasks(
+                prefixes,
+                into=into,
+                pull_request=pr,
+                recheck=not no_recheck,
+                messages=messages,
+                log=progress.update,
+            )
+    except AcceptanceNeededError as error:
+        print_refusal(peer, error.findings)
+        suggest_alternatives(peer, prefixes, error.findings, "" if pr else into)
+        output.print_result(invocation, {"merged": [], "findings": error.findings}, list)
+        raise
+    except MergeError as error:
+        _print_check_output(error)
+        raise
+    tasks = [peer.home.tasks.get(task_id) for task_id in outcome.delivered]
+    findings = [
+        finding
+        for failure in outcome.failures
+        if isinstance(failure.error, AcceptanceNeededError)
+        for finding in failure.error.findings
+    ]
+    document = outcome.to_json() | {"findings": findings}
+    output.print_committed(invocation, document, lambda: format_merge(outcome, tasks))
+    if not ids:
+        _mention_pending_checks(peer)
+        _mention_handoffs(peer)
+        _mention_other_repositories(peer)
+    if findings:
+        print_refusal(peer, findings)
+        suggest_alternatives(peer, prefixes, findings, "" if pr else into)
+    _exit_with_failures(outcome.failures)
+
+
+def _mention_other_repositories(peer: Peer) -> None:
+    counts = Counter(
+        peer.home.merge_queues.get(task.code.queue).path
+        for task in list_tasks_elsewhere(peer.local)
+        if is_ready(task) and task.code.landed and not task.origin.is_handoff
+    )
+    for path, count in counts.items():
+        tasks = format_count(count, "unmerged task")
+        output.print_line(f"left out: {tasks} in {output.sanitize_line(path)}", err=True)
+
+
+def _mention_handoffs(peer: Peer) -> None:
+    for task in peer.home.tasks.list_handoffs():
+        if task.is_open_handoff and task.state == "done":
+            command = f"peer handoff back {task.id[:8]}"
+            output.print_line(f"a handoff was left out: run `{command}`", err=True)
+
+
+def _mention_pending_checks(peer: Peer) -> None:
+    """Name the results that are being checked, as ready ones are again after a cancellation."""
+    for task in peer.home.tasks.list_by_state(("merging",)):
+        if task.is_own and task.code.queue:
+            output.print_line(f"{task.id[:8]} was left out: it is still being checked", err=True)
+
+
+def _print_check_output(error: MergeError) -> None:
+    for line in format_quoted_text(error.check_output) if error.check_output else ():
+        click.echo(line, err=True)
+
+
+def _exit_with_failures(failures: Sequence[QueueFailure]) -> None:
+    """Print the failures, if there are any, and exit with the highest of their codes."""
+    for failure in failures:
+        if isinstance(failure.error, MergeError):
+            _print_check_output(failure.error)
+        print_error(failure.describe(), failure.error.exit_code)
+    if failures:
+        raise click.exceptions.Exit(max(failure.error.exit_code for failure in failures))
+
+
+@group.command("rebase", examples=["peer task rebase"])
+@click.argument("id", default="")
+@allow_secret_option
+@_into_option
+def rebase_tasks(invocation: Invocation, id: str, into: str) -> None:
+    """Rebuild unmerged tasks on your latest commit.
+
+    A task that conflicts with it, or fails its check, goes back to its agent. With ID, only the
+    tasks with the same branch and coordinator are rebuilt. A task from `peer do --uncommitted`
+    needs its ID, and gets your current working tree. --into moves the tasks to another branch.
+    """
+    peer = invocation.open_peer()
+    notes: list[str] = []
+    failures: list[QueueFailure] = []
+    tasks = peer.rebase_tasks(id.lower(), into=into, failures=failures, log=notes.append)
+    for note in notes:
+        output.print_note(note)
+    rows = [peer.home.tasks.get(task.id) for task in tasks]
+    base = "working tree" if any(row.options.uncommitted for row in rows) else "latest commit"
+    queues = [peer.home.merge_queues.get(row.code.queue) for row in rows]
+    for repository in sorted({queue.path for queue in queues if not queue.state.partition}):
+        with suppress(SomaError):
+            if warning := describe_uncommitted_files(UserRepository(repository)):
+                output.print_note(warning)
+    lines = []
+    for task in tasks:
+        condition = " once it receives this request" if task.pending_action else ""
+        coordinator = output.sanitize_line(task.coordinator)
+        lines.append(f"{coordinator} rebuilds the tasks on your {base}{condition}")
+    idle = "no task was rebuilt" if notes or failures else "no task is behind your branch"
+    lines.append("follow them with `peer task list`" if tasks else idle)
+    coordinators = [task.coordinator for task in tasks]
+    document = {"coordinators": coordinators, "failures": failures}
+    rebuilt = [
+        peer.task(row.id)
+        for queue in queues
+        for row in peer.home.tasks.list_by_queue(queue.id)
+        if row.state not in ("failed", "cancelled", "running") and not row.is_merged
+    ]
+    waiting = WaitOptions(for_start=False if failures else None)
+    report_start(invocation, peer, rebuilt, lines, lambda _: document, waiting)
+    _exit_with_failures(failures)
+
+
+@group.command("attach", examples=["peer task attach k3vab2c7"])
+@id_argument
+def attach_task(invocation: Invocation, id: str) -> None:
+    """Join the tmux session of a task from `peer do --terminal`.
+
+    If you quit the agent's interface, the task continues in the background, unless the agent has
+    finished it.
+    """
+    task = invocation.open_peer().attach_task(id)
+    summary = describe_task_state(task)
+    if task.state == "running" and task.result is not None:
+        summary = "has a result, which is being submitted"
+    elif task.state == "running" and task.lifecycle != "dead":
+        summary = f"continues; see `peer task log --follow {task.id[: output.ID_CHARS]}`"
+    _print_task_change(invocation, task, summary)
+
+
+@group.command("log", examples=["peer task log k3va -n 100", "peer task log k3va --follow"])
+@id_argument
+@click.option(
+    "-n",
+    "lines",
+    type=click.IntRange(1, 100_000),
+    metavar="N",
+    help="Number of lines  [default: 20]",
+)
+@click.option("--follow", is_flag=True, help="Keep printing the output until the task ends")
+def show_task_log(invocation: Invocation, id: str, lines: int | None, follow: bool) -> None:
+    """Print the last lines of a task's log, or follow it live.
+
+    With --follow, another peer sends its output while you watch. Each line that you type at a
+    terminal is sent to the agent as a note, and Ctrl-C leaves the task running.
+    """
+    if follow:
+        if lines is not None:
+            raise UsageError("-n cannot be combined with --follow; remove one of them")
+        follow_task(invocation, invocation.open_peer(), id)
+        return
+    peer = invocation.open_peer()
+    task = peer.task(id)
+    log_lines = read_last_lines(task.details["folder"], lines or 20)
+    if not is_output_current(peer.local, peer.home.tasks.get(task.id)):
+        output.print_note("the task is running on another peer; add --follow for its latest output")
+    if invocation.json:
+        output.print_json({"lines": log_lines})
+    # The log is untrusted, so commands in it are not completed.
+    for line in () if invocation.json else log_lines:
+        click.echo(output.sanitize_text(line))
+
+
+@group.command("tell", examples=['peer task tell k3vab2c7 "leave the old plans alone"'])
+@id_argument
+@text_options
+def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
+    """Send TEXT as a note to the agent that runs or will run a task."""
+    task = invocation.open_peer().tell_task(id, require_text(text))
+    summary = "note sent to the agent" if task.state == "running" else "note saved for the agent"
+    if task.state == "running" and task.is_claimed_by_user:
+        summary = "note saved"
+    elif task.state == "running" and task.runner == task.worker:
+        summary = f"{output.sanitize_line(task.runner)} receives the note at its next tick"
+    elif task.question is not None:
+        summary = f"note saved; to resume the task: `peer task answer {task.id[:8]} TEXT`"
+    _print_task_change(invocation, task, summary)
+
+
+@group.command("answer", examples=['peer task answer k3vab2c7 "use blue"'])
+@id_argument
+@text_options
+def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
+    """Answer the question of a task's agent with TEXT.
+
+    The agent resumes its work and receives TEXT.
+    """
+    task = invocation.open_peer().answer_task(id, require_text(text))
+    _print_task_change(invocation, task, "continues with your answer")
+
+
+@group.command("cancel", examples=["peer task cancel k3vab2c7"])
+@id_argument
+@click.option("--reason", default="", metavar="TEXT", help="The reason for cancelling the task")
+@_plan_option
+def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) -> None:
+    """Cancel a task, or dismiss one that failed.
+
+    An agent that is running the task is terminated. A running handoff keeps its work for
+    `peer handoff back`; cancel it again to discard that.
+    """
+    peer = invocation.open_peer()
+    if whole_plan:
+        tasks = peer.cancel_plan(id, reason)
+        _print_plan_change(invocation, tasks, "is cancelled")
+    else:
+        tasks = [peer.cancel_task(id, reason)]
+        _print_task_change(invocation, tasks[0], "is cancelled")
+        if peer.home.tasks.get(tasks[0].id).origin.is_handoff:
+            command = f"peer handoff back {tasks[0].id[: output.ID_CHARS]}"
+            output.print_note(f"`{command}` returns any work that it has saved")
+    requests = filter(None, (task.pull_request for task in tasks))
+    for url in dict.fromkeys(request.url for request in requests if request.state == "open"):
+        output.print_note(output.sanitize_line(f"{url} stays open; close it there"))
+
+
+@group.command("retry", examples=["peer task retry k3vab2c7", "peer task retry k3va --repair"])
+@id_argument
+@_plan_option
+@click.option(
+    "--budget",
+    type=click.FloatRange(0, MAX_BUDGET_DOLLARS),
+    metavar="DOLLARS",
+    help="New budget of the task or plan, including the cost so far",
+)
+@click.option(
+    "--no-baseline", is_flag=True, help="Start although setup or check fail on your own commit"
+)
+@click.option("--repair", is_flag=True, help="First have an agent make the check pass")
+def retry_task(
+    invocation: Invocation,
+    id: str,
+    *,
+    whole_plan: bool,
+    budget: float | None,
+    no_baseline: bool,
+    repair: bool,
+) -> None:
+    """Restart a task after a failure, cancellation or red baseline.
+
+    Tasks that failed only because they depended on this one are restarted too.
+    """
+    if no_baseline and whole_plan:
+        raise UsageError("--no-baseline already resumes all tasks of the repository; remove --plan")
+    if repair and (no_baseline or whole_plan or budget is not None):
+        raise UsageError("--repair resumes all tasks of the repository; remove the other options")
+    peer = _open_synced_peer(invocation) if repair else invocation.open_peer()
+    if whole_plan:
+        tasks = peer.retry_plan(id, budget=budget)
+        lines = [_format_change(task, f"{task.name} is queued again") for task in tasks]
+        report_start(invocation, peer, tasks, lines, lambda _: {"tasks": tasks})
+        return
+    if repair:
+        task = peer.repair_baseline(id)
+    else:
+        task = peer.retry_task(id, baseline=not no_baseline, budget=budget)
+    line = _format_change(task, "repairs the check first" if repair else "is queued again")
+    report_start(invocation, peer, [task], [line], lambda _: task.to_json())
+
+
+@group.command("claim", examples=["peer task claim", "peer task claim k3vab2c7"])
+@click.argument("id", default="")
+def claim_task(invocation: Invocation, id: str) -> None:
+    """Claim a task to do yourself, so that no local agent starts it.
+
+    Without ID, the most urgent task is claimed. Another peer's task is requested from its
+    coordinator first. Finish with `peer task done` or `peer task fail`.
+    """
+    task = invocation.open_peer().claim_task(id)
+    output.print_committed(invocation, task, lambda: format_claimed_task(task))
+
+
+@group.command("done", examples=['peer task done k3vab2c7 "north and harbour name it"'])
+@id_argument
+@text_options
+def finish_task(invocation: Invocation, id: str, text: str | None) -> None:
+    """Submit TEXT as the result of a task that you claimed."""
+    task = invocation.open_peer().finish_task(id, require_text(text))
+    _print_task_change(invocation, task, f"is done{_format_sync_note(task)}")
+
+
+@group.command(
+    "fail",
+    short_help="Report that a task that you claimed has failed.",
+    examples=['peer task fail k3vab2c7 "the archive is closed"'],
+)
+@id_argument
+@text_options
+def fail_task(invocation: Invocation, id: str, text: str | None) -> None:
+    """Report that a task that you claimed has failed, with TEXT as the reason.
+
+    The task is then retried, as after any other failure.
+    """
+    task = invocation.open_peer().fail_task(id, require_text(text))
+    _print_task_change(invocation, task, f"is reported as failed{_format_sync_note(task)}")
+
+
+def _format_sync_note(task: TaskSummary) -> str:
+    """Return a suffix that says when the coordinator of another peer's task is notified."""
+    coordinator = output.sanitize_line(task.coordinator)
+    return "" if task.is_own else f"; {coordinator} is notified at its next tick"
+
+
+@group.command(
+    "accept", examples=["peer task accept k3vab2c7", "peer task accept k3va --path .envrc"]
+)
+@click.argument("ids", nargs=-1, required=True, metavar="ID...")
+@click.option("--path", "paths", multiple=True, metavar="PATH", help="Also accept this file")
+@allow_secret_option
+def accept_results(invocation: Invocation, ids: tuple[str, ...], paths: tuple[str, ...]) -> None:
+    """Accept results or a plan after your review.
+
+    A result needs this if it waits for review, or if its evidence is not "checked". A file that
+    runs by itself, or that a diff cannot show, must also be named with --path.
+
+    Accepting a drafted plan submits its tasks. If you have not seen its current text, it is shown
+    first.
+    """
+    peer = invocation.open_peer()
+    prefixes = [prefix.lower() for prefix in ids]
+    if len(ids) == 1 and not paths and peer.home.tasks.get(prefixes[0]).method == PLAN:
+        accept_plan(invocation, peer, prefixes[0])
+        return
+    findings = peer.accept_results(prefixes, paths)
+    tasks = [peer.task(prefix) for prefix in prefixes]
+    lines = [_format_change(task, describe_task_state(task)) for task in tasks]
+    lines += [*format_findings(findings), *format_accept_command(findings)]
+    document = tasks[0].to_json() if len(tasks) == 1 else {}
+    output.print_committed(
+        invocation, document | {"tasks": tasks, "findings": findings}, lambda: lines
+    )
+
+
+@group.command("reject", examples=['peer task reject k3vab2c7 "the second table is missing"'])
+@id_argument
+@text_options
+def reject_result(invocation: Invocation, id: str, text: str | None) -> None:
+    """Reject a result or a plan, with TEXT as feedback.
+
+    The agent resumes its work and receives TEXT. A done task can be rejected until you merge it;
+    it then gets a follow-up commit.
+    """
+    if text is None:
+        raise UsageError(
+            "a rejection needs feedback that tells the agent what to change",
+            f'run `peer task reject {id} "FEEDBACK"`',
+        )
+    task = invocation.open_peer().reject_task(id, require_text(text))
+    _print_task_change(invocation, task, "was returned to its agent for more work")
+
+
+@group.command("drain", examples=["peer task drain --dry-run", "peer task drain --label docs"])
+@click.option("--label", default="", metavar="L", help="Only tasks with this label")
+@click.option("--dry-run", is_flag=True, help="Only count the tasks")
+def drain_tasks(invocation: Invocation, label: str, dry_run: bool) -> None:
+    """Cancel all tasks that have not started.
+
+    The tasks are first saved to a file. `peer task retry ID` restores one.
+    """
+    peer = invocation.open_peer().local
+    pending, path = commands.drain_pending_tasks(peer, label, dry_run=dry_run)
+    count = format_count(len(pending), "task")
+    summary = f"{count} would be cancelled" if dry_run else f"{count} cancelled"
+    if path is not None:
+        summary += f", and saved in {path}"
+    value = {"ids": [task.id for task in pending], "saved": path, "dry_run": dry_run}
+    output.print_committed(invocation, value, lambda: [output.sanitize_line(summary)])
+
+
+@group.command(
+    "fetch",
+    examples=[
+        "peer task fetch k3vab2c7",
+        "peer task fetch k3vab2c7 --branch fixed",
+        "peer task fetch k3vab2c7 --into ~/other-clone",
+    ],
+)
+@id_argument
+@click.option("--into", metavar="DIR", help="Another clone, or a folder for files  [this folder]")
+@click.option("--branch", metavar="NAME", help="Name of the branch to create")
+def fetch_task_result(
+    invocation: Invocation, id: str, into: str | None, branch: str | None
+) -> None:
+    """Copy the commits and files that a task produced.
+
+    Commits go on a branch of the task's repository. Existing branches and files are never
+    overwritten.
+    """
+    with invocation.open_peer() as peer:
+        try:
+            fetched = peer.fetch(id, into, branch)
+        except AcceptanceNeededError as error:
+            print_refusal(peer, error.findings)
+            raise
+
+    def format_fetched() -> Iterator[str]:
+        yield from fetched.files
+        if fetched.branch:
+            git = f"git -C {quote_argument(fetched.repo)}"
+            name = quote_argument(fetched.branch)
+            yield f"branch {fetched.branch} in {fetched.repo}; review and merge it with:"
+            yield f"  {git} diff HEAD...{name}"
+            yield f"  {git} merge {name}"
+
+    output.print_committed(invocation, fetched, format_fetched)
+
+
+@group.command("move", examples=["peer task move --from server --to desktop"])
+@click.option("--from", "source", required=True, metavar="PEER", help="The current coordinator")
+@click.option("--to", "destination", required=True, metavar="PEER", help="The new coordinator")
+def move_tasks(invocation: Invocation, source: str, destination: str) -> None:
+    """Give all your unmerged tasks on one coordinator to another.
+
+    Finished work is kept, and running attempts continue. A task that was submitted with --on
+    then runs on the new peer.
+    """
+    peer = invocation.open_peer()
+    ended_ids = {task.id for task in peer.home.tasks.list_by_state(("failed", "cancelled"))}
+    tasks = peer.move_tasks(source, destination)
+    name = output.sanitize_line(destination)
+    lines = [
+        f"{output.bold(task.id[: output.ID_CHARS])}  "
+        + (f"was sent to {name}" if task.state == "submitted" else f"moved to {name}")
+        for task in tasks
+    ]
+    moved = [task for task in tasks if task.id not in ended_ids]
+    report_start(invocation, peer, moved, lines, lambda _: {"tasks": tasks})
+
+
+def _print_plan_change(invocation: Invocation, tasks: list[TaskSummary], summary: str) -> None:
+    """Print the ID and name of each changed task of a plan, and a summary of the change."""
+    lines = [_format_change(task, f"{task.name} {summary}") for task in tasks]
+    output.print_committed(invocation, {"tasks": tasks}, lambda: lines)
+
+
+def _print_task_change(invocation: Invocation, task: TaskSummary, summary: str) -> None:
+    """Print the task's ID and a summary of the change that was saved."""
+    output.print_committed(invocation, task, lambda: [_format_change(task, summary)])
+
+
+def _format_change(task: TaskSummary, summary: str) -> str:
+    """Return a task's ID with the summary, unless the command still has to reach a coordinator."""
+    if task.pending_action:
+        coordinator = output.sanitize_line(task.coordinator)
+        summary = f'"{task.pending_action}" takes effect when {coordinator} receives it'
+    return f"{output.bold(task.id[: output.ID_CHARS])}  {summary}"
+
+
+def _open_synced_peer(invocation: Invocation) -> Peer:
+    """Open the peer and receive its tasks' results. A merge does not, so it adds no unseen work."""
+    peer = invocation.open_peer()
+    peer.sync_tasks()
+    output.print_warning(peer.warning)
+    return peer

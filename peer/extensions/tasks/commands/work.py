@@ -1,0 +1,65 @@
+"""`peer work`: run pending tasks."""
+
+from __future__ import annotations
+
+import signal
+from contextlib import closing
+
+import click
+
+from peer.extensions.engines.base.accounts import use_user_environment
+from peer.extensions.tasks.dispatch.idle_workers import wait_for_reuse
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.worker.crash_log import log_crash
+from peer.extensions.tasks.worker.loop import TaskRunner, run_worker
+from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.options import PeerCommand
+from peer.interfaces.formatting import output
+from peer.kernel.base.departure import begin_process_departure
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.text import format_count
+from peer.kernel.storage.paths import Identity, read_identity
+from soma_protocol.tasks import BUILTIN_METHODS
+
+
+@click.command(cls=PeerCommand, examples=["peer work", "peer work --as core"])
+@click.option("--idle-marker", default="", hidden=True)
+def command(invocation: Invocation, idle_marker: str) -> None:
+    """Run pending tasks until none is left.
+
+    You rarely need this command: `peer do` and every tick start a worker automatically.
+    It also stays to keep the machine awake while tasks are delayed or on other peers.
+    """
+    folder, identity = invocation.identity()
+    previous_handler = signal.signal(signal.SIGTERM, lambda *_: begin_process_departure())
+    click.get_current_context().call_on_close(
+        lambda: signal.signal(signal.SIGTERM, previous_handler)
+    )
+    task_count = _run_tasks(folder, identity)
+    while idle_marker and wait_for_reuse(folder, idle_marker):
+        task_count += _run_tasks(folder, read_identity(folder))
+    output.print_result(
+        invocation, {"done": task_count}, lambda: [f"ran {format_count(task_count, 'task')}"]
+    )
+
+
+def _run_tasks(folder: str, identity: Identity) -> int:
+    """Open the peer with its current settings and keys, and run tasks until none is left."""
+    peer = open_peer(folder, identity)
+    with closing(peer.home), log_crash(peer, "worker"), use_user_environment(peer, None):
+        return run_worker(peer, _make_account_runner)
+
+
+def _make_account_runner(slot: int) -> TaskRunner:
+    """Return a function that runs each task with its own account, whichever shell started this."""
+    runner = make_task_runner(slot)
+
+    def run_task(peer: LocalPeer, task: Task) -> AttemptOutcome:
+        if task.method in BUILTIN_METHODS:
+            return runner(peer, task)
+        with use_user_environment(peer, task.origin.account):
+            return runner(peer, task)
+
+    return run_task

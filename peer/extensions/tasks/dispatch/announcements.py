@@ -1,0 +1,94 @@
+"""Select the tasks that the local peer announces to its cluster.
+
+Tasks are announced in heartbeats, not as items. An announcement therefore ends with its task, never
+enters an inbox or the knowledge graph, and is not forwarded over a link. The submitter announces a
+task from its submission, and so does the worker that runs it, because the submitter may be asleep.
+`peer.extensions.tasks.dispatch.team_work` is the readers' side.
+
+Every member, including a guest, can read a heartbeat, so only a task's first line and labels
+are disclosed (ANN-1).
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+from peer.extensions.tasks.heartbeat import announced_tasks
+from peer.extensions.tasks.lifecycle.methods import uses_agent
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secret_formats import find_secret, mask_secrets
+from peer.kernel.base.text import one_line
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import DAY_MS, limits
+from soma_protocol.peer_documents import AnnouncedTask
+from soma_protocol.relay import cluster_of
+
+MAX_TITLE_CHARS = 200
+_MAX_SCREENED_CHARS = 4_000  # Secrets are masked first, because a truncated one is not recognised.
+FINISHED_WINDOW_MS = DAY_MS  # A completed task is listed as `done` for this long.
+
+
+def extract_title(text: str) -> str:
+    """Return the first line of a task description, shortened to the length that is announced."""
+    first_line = text.strip().splitlines()[0] if text.strip() else ""
+    return one_line(mask_secrets(first_line[:_MAX_SCREENED_CHARS]), MAX_TITLE_CHARS)
+
+
+def digest_repository(identifier: str | None) -> str | None:
+    """Hash a repository's identifier, so that heartbeats can be compared without naming it."""
+    return sha256(identifier.encode()).hexdigest() if identifier else None
+
+
+def _digest_task_repository(peer: LocalPeer, task: Task) -> str | None:
+    """Apply `digest_repository` to a task's repository, without running git."""
+    state = peer.home.merge_queues.find_submitted_state(task.code.queue)
+    return digest_repository(state.scope if state else None)
+
+
+def may_announce_new_task(peer: LocalPeer, parent: Task | None) -> bool:
+    """Return whether a task that is being submitted may be announced (ANN-1).
+
+    An agent's subtask is covered by its parent, and its text could carry data out of a sandbox.
+
+    Args:
+        peer: The submitter.
+        parent: The task whose agent submits it, if any.
+    """
+    return parent is None and announced_tasks.is_announcing(peer)
+
+
+def _is_announceable(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task may be announced (ANN-1).
+
+    Commands and reviews are not work that another peer could duplicate.
+    """
+    if task.options.private or task.origin.review_of or not uses_agent(peer, task.method):
+        return False
+    return task.is_own or cluster_of(task.submitter) == peer.identity.cluster
+
+
+def record_announcements(peer: LocalPeer) -> None:
+    """Select the tasks for the next heartbeat: running ones first, then queued, then completed."""
+    recent = peer.home.tasks.list_announceable(peer.clock.wall_ms() - FINISHED_WINDOW_MS)
+    selected = [task for task in recent if _is_announceable(peer, task)]
+    if selected and not (get_authorization(peer).may_act and announced_tasks.is_announcing(peer)):
+        selected = []
+    announcements = [
+        AnnouncedTask(
+            id=task.id,
+            title=extract_title(task.text),
+            state=_summarize_state(task),
+            labels=tuple(label for label in task.options.labels if not find_secret(label)),
+            repository=_digest_task_repository(peer, task),
+            submitter=task.submitter or None,
+        )
+        for task in selected[: limits.announced_tasks_max]
+    ]
+    announced_tasks.store_own_tasks(peer, announcements)
+
+
+def _summarize_state(task: Task) -> str:
+    if task.state == "done":
+        return "done"
+    return "queued" if task.state in ("submitted", "waiting", "open") else "running"

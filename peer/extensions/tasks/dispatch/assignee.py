@@ -1,0 +1,298 @@
+"""Run the attempts that another peer assigns to this one: the worker's side of `assign`.
+
+While it has an attempt, a replica moves through the states `waiting` (for an approval), `open` and
+`running` like a local task. The attempt ends in the same transaction that queues its report, and
+the replica then waits for the coordinator's next record.
+"""
+
+from __future__ import annotations
+
+from peer.extensions.engines.selection.model_offers import list_model_offers
+from peer.extensions.tasks.budgets.portions import has_local_portion, set_local_portion
+from peer.extensions.tasks.dispatch.capacity import get_local_capacity
+from peer.extensions.tasks.lifecycle import faults, kept_work, transitions
+from peer.extensions.tasks.lifecycle.leases import MIN_OFFLINE_WORK_MS, is_lost_epoch
+from peer.extensions.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update
+from peer.extensions.tasks.policy import permissions, stolen_keys
+from peer.extensions.tasks.policy.provenance import is_approved
+from peer.extensions.tasks.policy.workers import (
+    accepts_tasks,
+    describe_non_worker,
+    get_worker_setting,
+)
+from peer.extensions.tasks.repository import network_access
+from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, ResultMetadata, Task
+from peer.extensions.tasks.tool_servers.offers import (
+    NO_SERVERS_IN_POOLS,
+    POOL_REMEDY,
+    list_needed_keys,
+)
+from peer.kernel.base.departure import DEPARTURE_REASON, is_departing
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import is_pool_worker
+from soma_protocol import canonical, wire
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.peer_documents import Capacity
+from soma_protocol.records import replace
+from soma_protocol.task_messages import Assignment, TaskEvent, TaskRecord
+from soma_protocol.task_records import RepositoryConfig
+from soma_protocol.tasks import WORK_VERSION, ReasonCode
+
+
+def start_assignment(
+    peer: LocalPeer, task: Task, assignment: Assignment, *, was_claimed: bool
+) -> str | None:
+    """Queue an attempt that was just assigned to the local peer, or reply with a refusal.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        task: The replica, with the record that assigned the attempt.
+        assignment: The terms of the attempt.
+        was_claimed: Whether the local user asked for the task, and will do it by hand.
+
+    Returns:
+        The reason if permissions refused the task, otherwise None.
+    """
+    home = peer.home
+    now_ms = peer.clock.wall_ms()
+    _apply_terms(peer, task, assignment)
+    home.tasks.update(task.row_id, assignee=peer.address if was_claimed else LOCAL_WORKERS)
+    home.tasks.set_replica_state(task, "running" if was_claimed else "open", now_ms)
+    task = home.tasks.get_by_row_id(task.row_id)
+    if is_lost_epoch(peer, assignment.epoch):
+        reason = f"{peer.name} was restored or reset (a new epoch) after this task was assigned"
+        transitions.end_assignment(peer, task, "decline", reason)
+        return None
+    if assignment.adopts == "running":
+        transitions.end_assignment(peer, task, "decline", "the adopted attempt has ended")
+        return None
+    _select_kept_work(peer, task, assignment)
+    if was_claimed:
+        home.tasks.start_run(task, peer.address, "", None, now_ms)
+        for text in assignment.context_files.values():  # A person reads these among the notes.
+            home.tasks.add_note(task, task.coordinator, text, now_ms)
+        return None
+    if not task.options.on and not accepts_tasks(peer, peer.name, task.submitter):
+        # The coordinator has an outdated heartbeat, and can choose another member.
+        transitions.end_assignment(peer, task, "decline", describe_non_worker(peer.name))
+        return None
+    try:
+        if is_pool_worker(peer.name) and list_needed_keys(peer, task):
+            raise HumanNeededError(NO_SERVERS_IN_POOLS, POOL_REMEDY)
+        if rule := permissions.admit_foreign_task(peer, task):
+            home.tasks.update(task.row_id, state="waiting", awaiting_approval=True)
+            report_to_coordinator(peer, task, "hold", f"waiting for a steward's approval: {rule}")
+        elif blocker := network_access.find_attempt_blocker(peer, task):
+            _wait_for_access(peer, task, blocker)
+    except (HumanNeededError, UsageError) as error:
+        transitions.end_assignment(peer, task, "refuse", f"{peer.name} refused: {error}")
+        return str(error)
+    return None
+
+
+def _select_kept_work(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
+    """Let a new attempt deliver the kept work if its coordinator lacks that, or discard it."""
+    if (work := kept_work.load_kept_work(peer, task)) is None:
+        return
+    # The assignment may have crossed the offer, or the late result.
+    attempts = peer.home.tasks.list_attempts(task)
+    is_missed = any(
+        (work.offer.attempt, "", outcome) in attempts
+        for outcome in ("moved", "lease_expired", "declined")
+    )
+    if assignment.adopts or is_missed:
+        kept_work.request_work(peer, task)
+    else:
+        kept_work.discard_work(peer, task)
+
+
+def release_held_task(peer: LocalPeer, task: Task) -> None:
+    """Let a task continue that no longer needs a steward's approval. Call inside a transaction."""
+    if task.is_replica and (blocker := network_access.find_attempt_blocker(peer, task)):
+        _wait_for_access(peer, task, blocker)
+        return
+    peer.home.tasks.approve(task.id, peer.clock.wall_ms())
+    if task.is_replica:
+        report_to_coordinator(peer, task, "start")
+
+
+def _wait_for_access(peer: LocalPeer, task: Task, blocker: network_access.AccessBlocker) -> None:
+    """Hold an attempt until its requests are approved, or decline it if they cannot be."""
+    reason, reason_code = blocker
+    if reason_code == "tools_missing" and task.options.on:  # No other member could run it.
+        reason_code = "access_needed"
+    if reason_code == "access_needed":
+        peer.home.tasks.update(
+            task.row_id,
+            state="waiting",
+            awaiting_approval=True,
+            reason=reason,
+            reason_code=reason_code,
+        )
+        report_to_coordinator(peer, task, "hold", reason, reason_code)
+    else:
+        transitions.end_assignment(peer, task, "decline", reason, reason_code=reason_code)
+
+
+def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
+    """Store an attempt's lease, limits and context. The limits also cover earlier local usage."""
+    home = peer.home
+    check = task.result_metadata.check
+    home.tasks.update(
+        task.row_id,
+        lease_ms=max(assignment.lease_ms, MIN_OFFLINE_WORK_MS),
+        result=None,
+        result_metadata=ResultMetadata(
+            check=check, commit_message=task.result_metadata.commit_message
+        ),
+        context_files=assignment.context_files,
+    )
+    set_local_portion(peer, task, (assignment.tokens, assignment.micro_usd))
+
+
+def reply_to_assignment(
+    peer: LocalPeer, coordinator: str, record: TaskRecord, action: str, text: str
+) -> None:
+    """Answer an assignment for which no replica was stored. Call inside a transaction."""
+    event = TaskEvent(
+        task=record.id, term=record.term, attempt=record.attempt, action=action, text=text
+    )
+    send_update(peer, coordinator, event)
+
+
+def holds_attempt(peer: LocalPeer, task: Task) -> bool:
+    """Return whether the local peer has an unfinished attempt at another coordinator's task."""
+    is_claimed = (task.state, task.assignee) == ("running", peer.address)
+    return task.is_replica and (task.runs_here or is_claimed)
+
+
+def stop_assignment(peer: LocalPeer, task: Task, reason: str) -> None:
+    """Have the local attempt end and report any work that it has done, in a transaction."""
+    if task.state == "running" and task.runs_here:
+        peer.home.tasks.update(task.row_id, reason=reason, reason_code="taking_back")
+    else:
+        transitions.end_assignment(peer, task, "decline", reason)
+
+
+def report_stopped_attempt(peer: LocalPeer, task: Task) -> None:
+    """Report the usage of a local attempt that its coordinator has ended, in a transaction.
+
+    This frees the rest of the attempt's portion of the budgets.
+    """
+    has_portion = has_local_portion(peer, task)
+    if holds_attempt(peer, task) and (has_portion or any(peer.home.tasks.sum_local_usage(task))):
+        report_to_coordinator(peer, task, "decline")
+
+
+def report_start(peer: LocalPeer, task: Task) -> None:
+    """Tell the coordinator of a task that may have been held that it has now started."""
+    if task.is_coordinated_here:
+        return
+    merge_queue = peer.home.merge_queues.find(task.code.queue)
+    config = merge_queue.state.config if merge_queue else RepositoryConfig()
+    if config.hosts or config.ports or config.tools or is_approved(peer, task):
+        code: ReasonCode = "start_unconfirmed" if list_needed_keys(peer, task) else ""
+        with peer.home.transaction():
+            report_to_coordinator(peer, task, "start", "", code)
+        flush_outbox(peer, [task.coordinator], in_background=True)
+
+
+def cancel_unauthorized_tasks(peer: LocalPeer) -> None:
+    """End the tasks, and their subtasks, whose submitter or coordinator is halted or removed.
+
+    A stolen peer would not cancel them itself. Tasks that came under a stolen key end too.
+    """
+    stolen_signers = stolen_keys.list_stolen_signers(peer)
+    thefts = {
+        address: stolen_keys.describe_stolen_key(peer, address) for address, _ in stolen_signers
+    }
+    store = peer.home.tasks
+    for task in store.list_foreign(peer.address):
+        problems = (
+            _describe_lost_rights(peer, address) or thefts.get(address)
+            for address in (task.submitter, task.coordinator)
+        )
+        reason = next(filter(None, problems), None)
+        if reason is None:
+            continue
+        now_ms = peer.clock.wall_ms()
+        with peer.home.db.atomic(durable=True):
+            current = store.get_by_row_id(task.row_id)
+            if holds_attempt(peer, current):
+                transitions.end_assignment(peer, current, "decline", reason)
+                if current.is_foreign:
+                    store.set_replica_state(current, "cancelled", now_ms)
+                    peer.home.tasks.update(current.row_id, reason=reason)
+            elif not current.is_finished:
+                transitions.apply_cancellation(peer, current, reason)
+            pending = store.list_subtasks(task)
+            while pending:
+                subtask = pending.pop()
+                pending += store.list_subtasks(subtask)
+                if not subtask.is_finished:
+                    transitions.apply_cancellation(peer, subtask, reason)
+    for address, key in stolen_signers:
+        stolen_keys.forget_signer(peer, address, key)
+
+
+def _describe_lost_rights(peer: LocalPeer, address: str) -> str | None:
+    authorization = get_authorization(peer)
+    name = peer.short_name(address) if address else "@"
+    if "@" in name:
+        return None  # The local peer, or a peer in another cluster.
+    if not authorization.admits(address):
+        return f"{name} is no longer a member"
+    return f"{name} is halted" if authorization.get_halts_for(address) else None
+
+
+def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
+    """Store how many more tasks this peer can take and which it holds, for its next heartbeat.
+
+    Tasks whose approval a steward denied are reported to the peers that assigned them.
+
+    Args:
+        peer: The local peer.
+        may_act: False if the peer is halted, in which case it advertises no capacity.
+    """
+    tasks = peer.home.tasks
+    for task in tasks.list_unreported_denials() if may_act else ():
+        with peer.home.transaction():
+            transitions.end_assignment(peer, task, "refuse", task.reason)
+    if (fault := faults.review_fault(peer)) and may_act:
+        _hand_back_unstarted(peer, fault)
+    if peer.is_resident or tasks.list_foreign(peer.address):
+        faults.keep_reserve(peer)
+    capacity = Capacity(free_slots=0, version=WORK_VERSION)
+    if may_act:
+        capacity = get_local_capacity(peer)
+        models = tuple(list_model_offers(peer, capacity.engines or ())) or None
+        capacity = replace(capacity, models=models)
+    capacity = replace(capacity, worker=get_worker_setting(peer))
+    if is_departing(peer.folder):
+        capacity = replace(capacity, fault=DEPARTURE_REASON)
+    encoded = canonical.encode(wire.dump(capacity))
+    if peer.home.state.get(state_keys.CAPACITY) != encoded:
+        with peer.home.transaction(durable=False):
+            peer.home.state.put(state_keys.CAPACITY, encoded)
+
+
+def _hand_back_unstarted(peer: LocalPeer, fault: str) -> None:
+    """Note a fault on the local tasks, and give up those that another member could start."""
+    store = peer.home.tasks
+    with peer.home.transaction():
+        for task in store.list_by_state(("open", "running", "merging")):
+            if not (task.is_coordinated_here if task.state == "merging" else task.runs_here):
+                continue
+            faults.record_fault_incident(peer, task, fault)
+            can_move = task.state == "open" and task.options.squad and not task.options.on
+            if not can_move or task.result is not None or kept_work.load_kept_work(peer, task):
+                continue
+            if task.is_replica:
+                reason = f"{peer.name} {fault}"
+                transitions.release_task(peer, task, reason, reason_code="machine_fault")
+            else:
+                store.set_assignee(task, UNASSIGNED)

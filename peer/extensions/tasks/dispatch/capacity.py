@@ -1,0 +1,53 @@
+"""Describe the local peer's ability to run tasks."""
+
+from __future__ import annotations
+
+from peer.extensions.engines.selection.ranking import list_offered_engines
+from peer.extensions.tasks.lifecycle import faults
+from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
+from peer.extensions.tasks.tool_servers.offers import list_offered_keys
+from peer.kernel.base.departure import is_departing
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.validation import validate_topics
+from peer.kernel.storage import state_keys
+from peer.trust.governance.squads import is_pool_worker
+from soma_protocol import limits
+from soma_protocol.peer_documents import Capacity
+from soma_protocol.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION
+
+
+def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacity:
+    """Return what the local peer tells others about its ability to run tasks.
+
+    That is the number of free workers, its methods, labels and engines, and its leases (the tasks
+    that other peers have assigned to it).
+
+    Args:
+        peer: The local peer.
+        is_own_task: Whether to count the engines that run only the user's own tasks.
+    """
+    tasks = peer.home.tasks
+    work = peer.settings.work
+    engines = list_offered_engines(peer, is_own_task=is_own_task)
+    methods = [
+        method
+        for method in list_methods(peer)
+        if method not in BUILTIN_METHODS
+        and (method != SHELL or (work.shell == "yes" and not is_pool_worker(peer.name)))
+        and (engines or not uses_agent(peer, method))
+    ]
+    lease_ids = [task.lease_id for task in tasks.list_foreign(peer.address) if task.is_replica]
+    slots = 0 if is_departing(peer.folder) else work.slots
+    fault = faults.get_fault(peer)
+    return Capacity(
+        fault=fault or None,
+        has_sandbox=bool(peer.home.state.get(state_keys.SANDBOX_PROBE)) or None,
+        free_slots=0 if fault else max(slots - tasks.count_local_active(), 0),
+        methods=tuple(methods[: limits.held_tasks_max]),
+        labels=validate_topics(work.labels.split()),
+        leases=tuple(lease_ids[: limits.held_tasks_max]),
+        version=WORK_VERSION,
+        revision=peer.home.state.get(state_keys.WORK_REVISION) or None,
+        engines=tuple(engines[: limits.engines_max]) or None,
+        tools=tuple(list_offered_keys(peer, peer.name)[: limits.held_tasks_max]) or None,
+    )

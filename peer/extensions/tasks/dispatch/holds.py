@@ -1,0 +1,134 @@
+"""Evaluate waiting tasks again when the cause of their wait may have changed (ASK-17, ASK-19).
+
+Every tick calls `review_waiting_tasks`, so a command that changes a squad, a charter or a setting
+need not know which tasks it affects.
+
+- A task that awaits an approval is checked against the current policy. Such tasks are few.
+- Only a new attempt can tell whether a declined task can start. Its delay therefore ends when the
+  conditions change here, or on the worker that declined it, whose heartbeat counts its changes.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+
+from peer.extensions.tasks.dispatch import assignee
+from peer.extensions.tasks.lifecycle.faults import count_fault_declines
+from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
+from peer.extensions.tasks.policy import permissions
+from peer.extensions.tasks.repository.network_access import withdraw_obsolete_requests
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.governance.approvals import ApprovalRecord
+from peer.trust.governance import approval_requests
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.governance.effective import RUN_EFFECT
+
+_LOCAL_CONDITIONS = ""  # Their key among the names of the workers.
+_MEMBER_TOOLS = "/tools"  # Any member that approves an MCP server may take the task.
+_MAX_EARLY_FAULT_RETRIES = 3
+
+
+def review_waiting_tasks(peer: LocalPeer) -> None:
+    """Release or fail the tasks that wait for a reason that no longer applies."""
+    if peer.home.approvals.list_open():
+        with peer.home.transaction(durable=False):
+            # A denial takes precedence over a change that arrives in the same tick.
+            approval_requests.apply_decisions(peer)
+            approval_requests.expire_requests(peer)
+            for request in peer.home.approvals.list_open():
+                if request.effect == RUN_EFFECT:
+                    _review_request(peer, request)
+    withdraw_obsolete_requests(peer)
+    _retry_declined_tasks(peer)
+
+
+def _review_request(peer: LocalPeer, request: ApprovalRecord) -> None:
+    """Close a request to run a task, unless the task still needs exactly that approval."""
+    task = peer.home.tasks.get(approval_requests.get_task_id(peer, request))
+    now_ms = peer.clock.wall_ms()
+    try:
+        decision = permissions.find_missing_approval(peer, task, runs_here=_starts_here(peer, task))
+        if decision is None:
+            reason = approval_requests.NO_LONGER_NEEDED
+            peer.home.approvals.drop_item(request.item, "withdrawn", reason, now_ms)
+            assignee.release_held_task(peer, task)
+        elif decision.verdict == "forbidden":
+            approval_requests.forbid_request(peer, request, decision.rule)
+        elif not permissions.is_approval_requested(peer, task):
+            reason = "the task has changed"
+            peer.home.approvals.drop_item(request.item, "withdrawn", reason, now_ms)
+            permissions.request_run_approval(peer, task, decision)
+    except (HumanNeededError, UsageError) as error:
+        approval_requests.forbid_request(peer, request, str(error))
+
+
+def _starts_here(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a held task waits for a local attempt, and not only to be coordinated."""
+    if task.state == "merging":
+        return False
+    if task.runs_here or peer.full_address(task.options.on) == peer.address:
+        return True
+    return _find_declining_worker(peer, task) == peer.name
+
+
+def _find_declining_worker(peer: LocalPeer, task: Task) -> str | None:
+    """Return the short name of the peer that declined or postponed a task's last attempt."""
+    for attempt in peer.home.tasks.list_attempts(task)[-1:]:
+        if attempt.outcome == "declined":
+            return peer.short_name(attempt.worker or peer.address)
+    return None
+
+
+def _retry_declined_tasks(peer: LocalPeer) -> None:
+    """End the delay of each declined task whose conditions have changed since the last tick."""
+    home = peer.home
+    current = {_LOCAL_CONDITIONS: _hash_conditions(peer)}
+    tools: list[str] = []
+    for name, neighbour in home.neighbours.all().items():
+        work = get_advertised_capacity(neighbour)
+        current[name] = repr((work.revision, work.methods, work.engines, work.fault))
+        tools += work.tools or ()
+    capacity = json.loads(home.state.get(state_keys.CAPACITY) or b"{}")
+    current[peer.name] = repr([capacity.get(key) for key in ("methods", "engines", "fault")])
+    current[_MEMBER_TOOLS] = hashlib.sha256(ascii(tools).encode()).hexdigest()
+    previous = json.loads(home.state.get(state_keys.WORK_CONDITIONS) or "{}")
+    changed = {name for name in current if current[name] != previous.get(name)}
+    if not changed:
+        return
+    with home.transaction(durable=False):
+        home.state.put(state_keys.WORK_CONDITIONS, json.dumps(current))
+        if not previous:
+            return  # The first tick has nothing to compare the conditions with.
+        if _LOCAL_CONDITIONS in changed:
+            home.state.put(state_keys.WORK_REVISION, home.state.get(state_keys.WORK_REVISION) + 1)
+        for task in home.tasks.list_by_state(("waiting",)):
+            is_delayed = task.is_coordinated_here and task.not_before_ms
+            worker = _find_declining_worker(peer, task) if is_delayed else None
+            has_new_tools = task.reason_code == "tools_missing" and _MEMBER_TOOLS in changed
+            # A worker that kept announcing repairs would make a stalled task look active.
+            is_credible = count_fault_declines(peer, task)[1] <= _MAX_EARLY_FAULT_RETRIES
+            has_changed = _LOCAL_CONDITIONS in changed or (worker in changed and is_credible)
+            if worker and (has_new_tools or has_changed):
+                home.tasks.update(task.row_id, not_before_ms=0)
+        home.tasks.promote_due(peer.clock.wall_ms())
+
+
+def _hash_conditions(peer: LocalPeer) -> str:
+    """Hash the settings, documents, sandbox and approved hosts that attempts depend on."""
+    settings = peer.settings
+    state = peer.home.state
+    authorization = get_authorization(peer)
+    conditions = (
+        (settings.work, settings.engines, settings.acp, settings.methods, settings.api),
+        (authorization.roster, authorization.policy.charters),
+        (state.get(state_keys.SANDBOX_PROBE) or "").partition(":")[2],  # Without the probe's time.
+        [
+            state.get(state_keys.ACCESS_APPROVAL[key])
+            for key in state.list_suffixes(state_keys.ACCESS_APPROVAL)
+        ],
+    )
+    return hashlib.sha256(ascii(conditions).encode()).hexdigest()

@@ -1,0 +1,273 @@
+"""Start a worker as a detached process that outlives its parent.
+
+This is attempted whenever a task is added and at the end of every tick, but only if there is work.
+A worker that finds no free slot or no task exits, unless its daemon reuses it (`idle_workers`).
+
+Workers also keep the machine from sleeping on idle. While all tasks are on other peers or delayed,
+one stays alive only for that, because a sleeping machine would not assign, check or retry anything.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from contextlib import suppress
+
+from peer.extensions.chat.scan import is_scan_due
+from peer.extensions.engines.base.accounts import remove_agent_values
+from peer.extensions.forge.schedule import is_poll_due
+from peer.extensions.tasks.dispatch.idle_workers import remove_marker
+from peer.extensions.tasks.dispatch.shell_logins import is_login_needed
+from peer.extensions.tasks.lifecycle import faults
+from peer.extensions.tasks.lifecycle.merge_state import list_ready_tasks
+from peer.extensions.tasks.task_paths import get_task_dir
+from peer.extensions.tasks.workspace.in_use import list_tasks_with_workspace
+from peer.kernel.base import lock
+from peer.kernel.base.agent_config import list_agent_folders
+from peer.kernel.base.caller import AGENT_MARKERS
+from peer.kernel.base.config.settings import effective_environment
+from peer.kernel.base.departure import is_departing
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.task_environment import (
+    ATTEMPT_LOCK,
+    TASK_VARIABLE,
+    WAITING_LOCK,
+    is_called_by_agent,
+    list_open_attempts,
+    list_worker_slots,
+    name_merge_lock,
+    slot_lock_name,
+)
+from peer.kernel.base.version import PEER_COMMAND
+from peer.kernel.platform.process_trees import CAN_LEAVE_PROCESS_TREE, start_background_process
+from peer.kernel.platform.sleep import SleepInhibitor, is_inhibitor_installed
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.paths import get_home_root, write_private
+from peer.kernel.storage.statistics import is_watching, list_task_roles
+from peer.service.scheduling.service import is_service_on_demand, set_service_demand
+from peer.trust.governance.admissions import expects_joiners
+from peer.trust.governance.home_peers import list_bridge_folders
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import HomeError
+from soma_protocol.tasks import BUILTIN_METHODS
+
+MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are due after this.
+_WORKER_REQUEST = "worker.request"  # In the identity's directory.
+# A daemon may run for weeks, so it must reap its children. Each has its marker's path, or "".
+_started_workers: list[tuple[subprocess.Popen[bytes], str]] = []
+# The last worker that was started for a free slot, and the time, by the peer's directory and slot.
+_workers_by_slot: dict[tuple[str | None, int], tuple[subprocess.Popen[bytes], int]] = {}
+_MAX_START_MS = 5_000
+_RETRY_INTERVAL_MS = HOUR_MS
+
+
+def start_worker(peer: LocalPeer) -> bool:
+    """Start a worker if a task can start soon or needs the machine awake, or to notify the user.
+
+    A daemon wakes one of its idle workers instead, if it has any.
+
+    Returns:
+        False if no worker is needed or the process cannot be created.
+    """
+    if is_departing(peer.folder):
+        return False
+    update_service_demand(peer)
+    if peer.folder is None or not _is_worker_needed(peer):
+        return False
+    if os.environ.get(TASK_VARIABLE) and not CAN_LEAVE_PROCESS_TREE:
+        # The new worker would be killed with this task, so the task's worker must start it.
+        with suppress(OSError):
+            write_private(os.path.join(peer.folder, _WORKER_REQUEST), b"")
+        return False
+    _reap_workers()
+    options = list[str]()
+    marker = ""
+    if peer.is_resident:
+        prefix = os.path.join(peer.folder, "idle-worker-")
+        if _wake_idle_worker(prefix):
+            return True
+        marker = prefix + peer.entropy.random_bytes(8).hex()
+        options = ["--idle-marker", marker]
+    home = get_home_root(peer.folder)
+    environment = dict(effective_environment(os.environ))
+    if is_called_by_agent():
+        environment = remove_agent_values(peer, environment)
+    # A worker belongs to the user, even if an agent's `peer do` starts it.
+    for name in AGENT_MARKERS:
+        environment.pop(name, None)
+    command = [
+        *PEER_COMMAND,
+        "work",
+        "--home",
+        home,
+        "--as",
+        peer.address,
+        "--network",
+        peer.identity.share,
+        *options,
+    ]
+    try:
+        process = start_background_process(command, peer.folder, environment)
+    except OSError:
+        return False  # The next tick tries again.
+    _started_workers.append((process, marker))
+    return True
+
+
+def _wake_idle_worker(marker_prefix: str) -> bool:
+    """Wake the oldest idle worker, so that surplus ones exit. Return False if none is idle."""
+    markers = [marker for _, marker in _started_workers if marker.startswith(marker_prefix)]
+    return any(remove_marker(marker) for marker in markers)
+
+
+def _reap_workers() -> None:
+    running = []
+    for worker, marker in _started_workers:
+        if worker.poll() is None:
+            running.append((worker, marker))
+        elif marker:
+            remove_marker(marker)  # The worker may have been killed while idle.
+    _started_workers[:] = running
+
+
+def update_service_demand(peer: LocalPeer) -> None:
+    """Run an on-demand service for agents, bridges, a forge, or peers that work or join."""
+    if peer.folder is not None and is_service_on_demand(peer.folder):
+        has_left = peer.home.state.has(state_keys.HAS_LEFT)
+        roles = list_task_roles(peer.home.db) - {"submitter"}
+        is_needed = bool(roles) or expects_joiners(peer) or is_watching(peer.home.db)
+        is_needed = is_needed or bool(list_agent_folders(peer.folder))
+        is_needed = is_needed or bool(list_bridge_folders(peer, include_remote=True))
+        set_service_demand(peer.folder, is_needed=is_needed and not has_left)
+
+
+def start_requested_worker(peer: LocalPeer) -> None:
+    """Start a worker that was requested from inside a task's process tree; see `start_worker`."""
+    if peer.folder is not None:
+        with suppress(OSError):
+            os.unlink(os.path.join(peer.folder, _WORKER_REQUEST))
+            start_worker(peer)
+
+
+def start_parallel_worker(peer: LocalPeer) -> None:
+    """Start another worker if a task is ready, and a free slot has no worker on its way.
+
+    A worker needs about a second to load and lock its slot. It then starts the next one itself.
+    """
+    if not has_startable_task(peer):
+        return
+    now_ms = peer.clock.monotonic_ms()
+    for slot in list_worker_slots(peer):
+        if lock.is_held(peer.folder, slot_lock_name(slot)):
+            continue
+        worker, started_ms = _workers_by_slot.get((peer.folder, slot), (None, 0))
+        is_starting = worker and worker.poll() is None and now_ms - started_ms < _MAX_START_MS
+        if not is_starting and start_worker(peer):
+            _workers_by_slot[peer.folder, slot] = _started_workers[-1][0], now_ms
+        return
+
+
+def find_builtin_task(peer: LocalPeer) -> str:
+    """Return the ID of an open task that can run despite a fault, such as a report, or ""."""
+    tasks = peer.home.tasks.list_by_state(("open",))
+    return next(
+        (task.id for task in tasks if task.runs_here and task.method in BUILTIN_METHODS), ""
+    )
+
+
+def has_startable_task(peer: LocalPeer) -> bool:
+    """Return whether a local worker could start a task now."""
+    if not peer.home.tasks.has_open_task():
+        return False
+    return not faults.get_fault(peer) or bool(find_builtin_task(peer))
+
+
+def list_free_merge_queues(peer: LocalPeer) -> list[str]:
+    """Return the ids of the merge queues that have a step to run, and no worker that runs one.
+
+    A task without a repository is a queue of its own, which has the task's id. No step runs
+    while the machine has a fault.
+    """
+    if faults.get_fault(peer):
+        return []
+    queue_ids = [task.code.queue or task.id for task in list_ready_tasks(peer)]
+    return [
+        queue_id
+        for queue_id in dict.fromkeys([*peer.home.merge_queues.list_changed(), *queue_ids])
+        if not lock.is_held(peer.folder, name_merge_lock(queue_id))
+    ]
+
+
+def _is_worker_needed(peer: LocalPeer) -> bool:
+    # Only a worker polls Telegram and forges, and sends notifications.
+    if peer.settings.telegram.chat or is_scan_due(peer) or is_poll_due(peer):
+        return True
+    if list_free_merge_queues(peer) or peer.home.transfers.has_pending() or is_login_needed(peer):
+        return True
+    # The agent of a dead worker may still run, even if its task has been stopped since. The
+    # workspace of a finished task takes too long to delete in a tick.
+    finished_ids = [
+        task.id
+        for task in list_tasks_with_workspace(peer)
+        if task.is_finished
+        and not lock.is_held(peer.folder, name_merge_lock(task.code.queue or task.id))
+    ]
+    for task_id in (*list_open_attempts(peer), *finished_ids):
+        if not lock.is_held(get_task_dir(peer, task_id), ATTEMPT_LOCK):
+            return True
+    tasks = peer.home.tasks
+    now_ms = peer.clock.wall_ms()
+    due_ms = tasks.get_next_due_ms(now_ms)
+    if (
+        due_ms is not None
+        and due_ms <= now_ms + MAX_IDLE_WAIT_MS
+        and not lock.is_held(peer.folder, WAITING_LOCK)
+    ):
+        return True
+    sync = peer.home.task_sync
+    if (
+        tasks.list_awaiting_dispatch()
+        or sync.list_unsent_records()
+        or sync.list_unsent_submissions()
+        or sync.list_outdated_standbys()
+    ):
+        from peer.extensions.tasks.dispatch import assign  # Deferred: ticks load this module.
+
+        if assign.has_dispatchable_task(peer) or assign.has_unsent_messages(peer):
+            return True
+    # If one of these slots is unlocked, its worker has died.
+    occupied_slots = {task.slot or 0 for task in tasks.list_running()}
+    if (
+        not occupied_slots
+        and is_awake_worker_needed(peer)
+        and not lock.is_held(peer.folder, WAITING_LOCK)
+    ):
+        return True
+    candidate_slots = list_worker_slots(peer) if has_startable_task(peer) else occupied_slots
+    return any(not lock.is_held(peer.folder, slot_lock_name(slot)) for slot in candidate_slots)
+
+
+def is_awake_worker_needed(peer: LocalPeer) -> bool:
+    """Return whether it is worth starting a worker only to keep the machine awake."""
+    if not _should_stay_awake(peer) or not is_inhibitor_installed():
+        return False
+    refused_ms = peer.home.state.get(state_keys.INHIBITOR_REFUSED_AT)
+    return not 0 <= peer.clock.wall_ms() - refused_ms < _RETRY_INTERVAL_MS
+
+
+def update_inhibitor(peer: LocalPeer, inhibitor: SleepInhibitor) -> bool:
+    """Acquire or release a worker's request to stay awake, and return whether it is active."""
+    if not _should_stay_awake(peer):
+        inhibitor.release()
+        return False
+    inhibitor.acquire()
+    if inhibitor.is_active:
+        return True
+    if is_awake_worker_needed(peer):  # Otherwise every tick would start a worker to try again.
+        with suppress(HomeError), peer.home.transaction(durable=False):
+            peer.home.state.put(state_keys.INHIBITOR_REFUSED_AT, peer.clock.wall_ms())
+    return False
+
+
+def _should_stay_awake(peer: LocalPeer) -> bool:
+    return peer.settings.work.awake == "yes" and peer.home.tasks.has_active_task()

@@ -1,0 +1,81 @@
+"""Hand a peer's shared tasks to the other peers before it shuts down, leaves or is uninstalled.
+
+The workers stop their agents and send the saved work. A last tick then sends the records, and a
+heartbeat that reports a fault, on which a standby takes over. Any later tick withdraws the fault.
+
+    python -m peer.extensions.tasks.hand_back PEER_DIRECTORY
+
+A supervisor uses that form, because it must not touch a shared folder itself.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import closing, suppress
+
+from peer.extensions.tasks.dispatch.assign import dispatch_pending
+from peer.extensions.tasks.lifecycle.transitions import release_task
+from peer.kernel.base import lock
+from peer.kernel.base.departure import DEPARTURE_REASON, announce_departure
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.task_environment import list_worker_slots, slot_lock_name
+from peer.kernel.storage.paths import read_identity
+from peer.kernel.storage.statistics import list_task_roles
+from peer.kernel.tick.phases import run_tick
+from peer.service.scheduling.service import wait_until
+from soma_protocol.errors import SomaError
+
+_SAVE_TIMEOUT_MS = 20_000
+_TICK_LOCK_TIMEOUT_MS = 5_000
+
+
+def hand_back_work(peer: LocalPeer, save_timeout_ms: int = _SAVE_TIMEOUT_MS) -> None:
+    """Release the peer's leases and give up its coordination, if it has either.
+
+    Args:
+        peer: The local peer.
+        save_timeout_ms: The time that running attempts get to save their work.
+
+    Raises:
+        SomaError: The home or the shared folder cannot be used. The leases then expire.
+    """
+    if peer.folder is None or not list_task_roles(peer.home.db) & {"coordinator", "worker"}:
+        return
+    with announce_departure(peer.folder):
+        wait_for_attempts(peer, save_timeout_ms)
+        _release_attempts(peer)
+        dispatch_pending(peer)  # A tick does not pack commits.
+        _run_last_tick(peer)
+        if _release_attempts(peer):  # The tick has received an assignment.
+            _run_last_tick(peer)
+
+
+def wait_for_attempts(peer: LocalPeer, timeout_ms: int) -> None:
+    """Wait until no worker process holds a slot, or until the timeout."""
+    slot_locks = [slot_lock_name(slot) for slot in list_worker_slots(peer)]
+    wait_until(lambda: not any(lock.is_held(peer.folder, name) for name in slot_locks), timeout_ms)
+
+
+def hand_back_work_in(folder: str) -> None:
+    """Hand back the work of the peer in a directory, as far as its home and network allow."""
+    with suppress(SomaError):
+        peer = open_peer(folder, read_identity(folder))
+        with closing(peer.home):
+            hand_back_work(peer)
+
+
+def _release_attempts(peer: LocalPeer) -> int:
+    """Decline the assigned attempts that no worker has returned, and count them."""
+    return sum(
+        release_task(peer, task, f"{peer.name} {DEPARTURE_REASON}")
+        for task in peer.home.tasks.list_foreign(peer.address)
+        if task.is_replica and task.runs_here
+    )
+
+
+def _run_last_tick(peer: LocalPeer) -> None:
+    wait_until(lambda: run_tick(peer, tick_linked=None).state != "busy", _TICK_LOCK_TIMEOUT_MS)
+
+
+if __name__ == "__main__":
+    hand_back_work_in(sys.argv[1])

@@ -1,0 +1,1 @@
+"""What heartbeats say about tasks, and how often they are written."""

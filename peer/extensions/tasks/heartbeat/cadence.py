@@ -1,0 +1,55 @@
+"""Decide how often a daemon ticks and writes heartbeats while it shares tasks with other peers.
+
+Leases are multiples of the interval that a heartbeat promises, so a short promise lets the other
+peers replace a dead machine soon. Only a daemon can keep such a promise. On a git remote each
+heartbeat is a push, so only coordinators make it there.
+"""
+
+from __future__ import annotations
+
+from peer.kernel.base.effective_documents import load_lease_list
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.statistics import list_task_roles
+from peer.trust.governance.admissions import list_coordinated_pools
+from soma_registry.batch import get_batching
+
+BUSY_HEARTBEAT_INTERVAL_MS = 60_000
+BUSY_TICK_INTERVAL_MS = 20_000  # Silence creates no file, so only a tick can notice it.
+
+
+def is_ticking_often(peer: LocalPeer) -> bool:
+    """Return whether this process ticks at least every `BUSY_TICK_INTERVAL_MS`."""
+    return peer.is_resident and bool(
+        list_task_roles(peer.home.db)
+        or peer.home.state.get(state_keys.IS_READING_REPLIES)
+        or peer.home.problems.list_open("machine_fault")  # Only a tick notices the repair.
+        or _has_leases_to_renew(peer)
+    )
+
+
+def _has_leases_to_renew(peer: LocalPeer) -> bool:
+    lists = (load_lease_list(peer.home, pool) for pool in list_coordinated_pools(peer))
+    return any(lease_list and lease_list.leases for lease_list in lists)
+
+
+def shorten_promised_interval(peer: LocalPeer) -> None:
+    """Promise frequent heartbeats if other peers depend on this daemon for their tasks."""
+    roles = list_task_roles(peer.home.db)
+    is_rate_limited = get_batching(peer.share).is_rate_limited
+    if "coordinator" in roles or (roles & {"worker", "standby"} and not is_rate_limited):
+        peer.next_tick_ms = min(peer.next_tick_ms, BUSY_HEARTBEAT_INTERVAL_MS)
+
+
+def awaits_first_heartbeat(peer: LocalPeer) -> bool:
+    """Return whether a worker that this peer has just admitted has yet to announce its slots.
+
+    Heartbeats wake no daemon, and the worker may exit if it gets no task soon.
+    """
+    lists = (load_lease_list(peer.home, pool) for pool in list_coordinated_pools(peer))
+    return any(
+        0 <= peer.clock.wall_ms() - lease.since < BUSY_TICK_INTERVAL_MS
+        and lease.name not in peer.home.neighbours.all()
+        for lease_list in filter(None, lists)
+        for lease in lease_list.leases
+    )

@@ -1,0 +1,17 @@
+"""Look up the paths that insights cite without touching a task's checkout."""
+
+from __future__ import annotations
+
+from peer.extensions.memory.staleness import FileHistory
+from peer.extensions.tasks.repository.repositories import identify_task_repository, open_mirror
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer
+
+
+def open_task_history(peer: LocalPeer, task: Task) -> FileHistory | None:
+    """Return the history of a task's base commit in the peer's mirror, or None if it has none."""
+    queue = peer.home.merge_queues.find(task.code.queue)
+    if queue is None or peer.folder is None:
+        return None
+    commit = task.code.base or queue.state.tip
+    return FileHistory(open_mirror(peer, queue).path, commit, identify_task_repository(peer, task))

@@ -1,0 +1,129 @@
+"""Find private records for `recall`, and merge them into its hits from shared knowledge.
+
+The two have separate indexes, whose scores cannot be compared. They are merged by the number of
+query words that each hit contains.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Final, Protocol, TypeVar
+
+from peer.extensions.tasks.storage.private_records import RECORD_KINDS, PrivateRecord
+from peer.kernel.base.text import Row, format_timestamp, one_line
+from peer.kernel.storage.turns import TurnRecord
+from soma_protocol.names import to_short_name
+from soma_protocol.records import record
+
+TURN: Final = "turn"  # The kind of a record that is the summary of an agent's turn.
+KINDS: Final = (*RECORD_KINDS, TURN)
+MAX_EXCERPT_CHARS = 1_200
+_LEADING_CHARS = 200  # Shown before the first match in a long outcome.
+_MAX_REQUEST_CHARS = 160
+
+
+class _Hit(Protocol):
+    @property
+    def words(self) -> tuple[str, ...]: ...
+
+
+HitT = TypeVar("HitT", bound=_Hit)
+
+
+@record(kw_only=True)
+class RecordFilter:
+    """The conditions of a search, as in `NodeFilter`. Labels count as topics."""
+
+    kinds: Sequence[str]
+    topic: str | None
+    author: str | None
+    since_ms: int | None
+
+    def accepts(self, entry: PrivateRecord, address: str) -> bool:
+        """Return whether a record meets all conditions. `address` is that of the local peer."""
+        author = entry.worker or address
+        return (
+            entry.kind in self.kinds
+            and self.topic in (None, *json.loads(entry.labels_json))
+            and self.author in (None, author)
+            and (self.since_ms is None or entry.at >= self.since_ms)
+        )
+
+
+def convert_turn(turn: TurnRecord, address: str) -> PrivateRecord:
+    """Return the summary of a turn as a record, given the full address of its agent."""
+    return PrivateRecord(0, str(turn.id), TURN, "", turn.summary, address, "[]", turn.started_at)
+
+
+def build_record_fields(entry: PrivateRecord, words: Sequence[str], address: str) -> Row:
+    """Return the field values of the `RecallHit` for a private record, except `trust`.
+
+    Args:
+        entry: The record.
+        words: The query words that occur in it.
+        address: The local peer's full address.
+    """
+    excerpt = _make_excerpt(entry.outcome, words)
+    heading = "" if entry.kind == TURN else f"Task: {one_line(entry.request, _MAX_REQUEST_CHARS)}\n"
+    return {
+        "id": entry.task_id,
+        "agent": None,
+        "sender": to_short_name(entry.worker or address, address.partition("@")[2]),
+        "kind": entry.kind,
+        "text": heading + excerpt,
+        "topics": tuple(json.loads(entry.labels_json)),
+        "at": format_timestamp(entry.at),
+        "confidence": None,
+        "certainty": None,
+        "state": "current",
+        "contested": False,
+        "support": 0,
+        "disputes": 0,
+        "private": True,
+        "via": (),
+        "unverified": False,
+        "score": 0.0,
+        "re": None,
+        "words": tuple(words),
+        "similarity": None,
+        "truncated": excerpt != entry.outcome,
+    }
+
+
+def _make_excerpt(text: str, words: Sequence[str]) -> str:
+    """Return the part of a long text that contains the most of the words."""
+    if len(text) <= MAX_EXCERPT_CHARS:
+        return text
+    lowered = text.lower()
+
+    def count_words(start: int) -> int:
+        return sum(word in lowered[start : start + MAX_EXCERPT_CHARS] for word in words)
+
+    offsets = {offset for word in words for offset in (lowered.find(word), lowered.rfind(word))}
+    starts = sorted(max(offset - _LEADING_CHARS, 0) for offset in offsets)
+    start = max(starts, key=count_words, default=0)
+    end = start + MAX_EXCERPT_CHARS
+    return f"{'… ' if start else ''}{text[start:end]}{' …' if end < len(text) else ''}"
+
+
+def merge_hits(shared: Sequence[HitT], private: Sequence[HitT], word_count: int) -> list[HitT]:
+    """Merge two rankings, keeping the order of each.
+
+    A record precedes a shared hit if it has at least as many of the query's words, and at least
+    half of them. It needs more words to come first of all. Only one record precedes each shared
+    hit, so that records cannot crowd out the others.
+
+    Args:
+        shared: The hits from shared knowledge, best first.
+        private: The hits from private records, best first.
+        word_count: The number of words in the query.
+    """
+    merged = list[HitT]()
+    waiting = list(private)
+    for position, hit in enumerate(shared):
+        required = max(len(hit.words) + (position == 0), word_count / 2)
+        if waiting and len(waiting[0].words) >= required:
+            merged.append(waiting.pop(0))
+        merged.append(hit)
+    return merged + waiting

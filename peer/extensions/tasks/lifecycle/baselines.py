@@ -1,0 +1,98 @@
+"""Explain a failed baseline, and find the task that repairs it.
+
+An agent can change only files. A repair is therefore suggested only if the repository's check has
+run and failed, and not if the commands, the machine or the sandbox are at fault.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Literal
+
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer
+from soma_protocol.task_messages import CheckSummary
+
+Cause = Literal["tests", "setup", "refusal", "program", "timeout", "detection", "task_check"]
+
+CANNOT_RUN_STATUSES = (126, 127)  # From a shell: the program is not executable, or not found.
+TIMEOUT_STATUS = 124  # As reported by timeout(1).
+# Test runners print these if the project does not use them.
+_WRONG_RUNNER = re.compile(
+    r"no tests ran|Ran 0 tests|No tests (were )?found|no test specified|Missing script"
+    r"|No module named '?pytest|Failed to spawn|command not found|Don't know how to build task",
+    re.IGNORECASE,
+)
+MISSING_FILE_HINT = "if the check needs an uncommitted file, commit it or use `copy` in .peer.toml"
+_REBASE = "run `peer task rebase`"
+_REMEDIES: dict[Cause, str] = {
+    "tests": "have an agent repair it first with `peer task retry {id} --repair`, or commit a fix "
+    f"and {_REBASE}",
+    "setup": f"commit a fix for setup or install its tools on {{machine}}, then {_REBASE}",
+    "refusal": f"once the command has the access that it needs, {_REBASE}",
+    "program": f"install the program on {{machine}} or commit another check, then {_REBASE}",
+    "timeout": f"commit a higher `timeout` or a faster command in .peer.toml, then {_REBASE}",
+    "detection": f"commit a check that runs this project's tests, then {_REBASE}",
+    "task_check": f"commit the files that its own check needs, then {_REBASE}",
+}
+
+
+def has_check_failed(check: CheckSummary | None) -> bool:
+    """Return whether setup passed, and the check could be started and then failed."""
+    return bool(check and not check.is_setup and check.status not in (0, *CANNOT_RUN_STATUSES))
+
+
+def classify_failure(peer: LocalPeer, task: Task) -> Cause:
+    """Return the cause of the failed baseline that has paused a task."""
+    state = peer.home.merge_queues.get(task.code.queue).state
+    check = task.result_metadata.check or CheckSummary(is_setup=True)
+    is_refused = not all(refusal.is_guess for refusal in check.refusals)
+    causes: dict[Cause, object] = {
+        "task_check": state.baseline != "failed",
+        "refusal": is_refused and check.status not in CANNOT_RUN_STATUSES,
+        "timeout": check.status == TIMEOUT_STATUS,
+        "setup": check.is_setup,
+        "program": check.status in CANNOT_RUN_STATUSES,
+        "detection": state.config.detected and _WRONG_RUNNER.search(check.output),
+    }
+    return next((cause for cause, applies in causes.items() if applies), "tests")
+
+
+def can_repair(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task waits for a failed baseline for which a repair is suggested."""
+    is_paused = task.state == "needs_input" and task.code.needs_baseline
+    return is_paused and classify_failure(peer, task) == "tests"
+
+
+def describe_remedy(peer: LocalPeer, task: Task) -> str:
+    """Return the next steps for a task that its baseline has paused, one on each line."""
+    short_id = task.id[:8]
+    cause = classify_failure(peer, task)
+    machine = peer.short_name(task.coordinator or peer.address)
+    steps = [_REMEDIES[cause].format(id=short_id, machine=machine)]
+    if cause in ("tests", "setup", "program"):
+        steps.append(MISSING_FILE_HINT)
+    if cause == "refusal" and has_check_failed(task.result_metadata.check):
+        steps.append(f"if the tests fail for another reason: `peer task retry {short_id} --repair`")
+    if cause != "task_check" and peer.home.merge_queues.get(task.code.queue).state.config.detected:
+        steps.append("to correct the detected commands, write .peer.toml with `peer task init`")
+    return "\n".join([*steps, f"to start anyway: `peer task retry {short_id} --no-baseline`"])
+
+
+def find_active_repair(peer: LocalPeer, queue_id: str) -> Task | None:
+    """Return the oldest unfinished repair in a merge queue, if there is one."""
+    tasks = peer.home.tasks.list_by_queue(queue_id)
+    return next((task for task in tasks if task.origin.is_repair and not task.is_finished), None)
+
+
+def list_merge_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
+    """Return a task's dependencies, and any unmerged repair without which its check would fail."""
+    predecessors = peer.home.tasks.list_dependencies(task)
+    queue = peer.home.merge_queues.find(task.code.queue)
+    if queue is None or queue.state.baseline != "repaired" or task.origin.is_repair:
+        return predecessors
+    return predecessors + [
+        other
+        for other in peer.home.tasks.list_by_queue(queue.id)
+        if other.origin.is_repair and other.code.landed and not other.is_merged
+    ]

@@ -1,0 +1,57 @@
+"""Requeue the tasks of workers that have stopped renewing their leases."""
+
+from __future__ import annotations
+
+from peer.extensions.tasks.lifecycle import transitions
+from peer.extensions.tasks.lifecycle.incidents import record_incident
+from peer.extensions.tasks.lifecycle.leases import (
+    MIN_OFFLINE_WORK_MS,
+    get_advertised_capacity,
+    has_left,
+    lease_duration_ms,
+    list_assigned_tasks,
+    presume_silent,
+    update_ages,
+)
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from soma_protocol.tasks import SHELL
+
+
+def expire_leases(peer: LocalPeer) -> list[str]:
+    """Requeue the tasks whose lease has expired, and return one report line for each."""
+    store = peer.home.tasks
+    tasks = list_assigned_tasks(peer)
+    neighbours = peer.home.neighbours.all()
+    renewals = {}
+    for task in tasks:
+        neighbour = neighbours.get(peer.short_name(task.assignee or ""))
+        is_held = task.lease_id in get_advertised_capacity(neighbour).leases
+        # A live worker cannot list its leases while the cluster key is being replaced (HB-10).
+        is_held |= neighbour is not None and neighbour.is_work_unknown
+        renewals[task.lease_id] = (neighbour, is_held)
+    ages = update_ages(peer, state_keys.WORKER_LEASE_AGES, renewals) if tasks else {}
+    reports = []
+    for task in tasks:
+        name = peer.short_name(task.assignee or "")
+        age_ms = ages[task.lease_id]
+        lease_ms = lease_duration_ms(peer, neighbours.get(name), name)
+        if task.options.on or task.method == SHELL:  # No other peer could, or should, start sooner.
+            lease_ms = max(lease_ms, MIN_OFFLINE_WORK_MS)
+        reason = f"{name} did not renew its lease for {age_ms // 60_000} minutes"
+        if has_left(peer, task.assignee or ""):
+            reason = f"{name} has left"
+        elif age_ms <= lease_ms:
+            continue
+        with peer.home.transaction():
+            if store.get_by_row_id(task.row_id).state != "running":
+                continue
+            store.set_outcome(task, "lease_expired")
+            presume_silent(peer, task.assignee or "")
+            if transitions.interrupt_attempt(peer, task, reason):
+                store.end_run(store.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
+                store.mark_lease_expired(task)
+                text = "stopped reporting on its work, which was requeued"
+                record_incident(peer, task, "silence", text, name)
+                reports.append(f"task {task.id[:8]} will be reassigned: {reason}")
+    return reports

@@ -1,0 +1,36 @@
+"""Look up the reviews of a task. The module `reviews` starts them and applies their verdicts."""
+
+from __future__ import annotations
+
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer
+
+
+def find_reviewed_task(peer: LocalPeer, review: Task) -> Task | None:
+    """Return the task that a review is about. Only its coordinator and submitter have the link."""
+    task_id = review.origin.review_of
+    is_linked = task_id and task_id == review.cause and peer.home.tasks.exists(task_id)
+    return peer.home.tasks.get(task_id) if is_linked else None
+
+
+def list_reviews(peer: LocalPeer, task: Task) -> list[Task]:
+    """Return the reviews of a task that are stored here, oldest first."""
+    subtasks = peer.home.tasks.list_subtasks(task) if task.options.reviewer else ()
+    return [subtask for subtask in subtasks if subtask.origin.review_of]
+
+
+def sum_review_cost(peer: LocalPeer, task: Task, coordinator: str) -> int:
+    """Return the micro-USD that a task's reviews have cost, as far as a new coordinator lacks them.
+
+    Args:
+        peer: The local peer, which is the task's submitter.
+        task: The task.
+        coordinator: The new coordinator's full address.
+    """
+    if coordinator == peer.address:
+        return 0
+    return sum(
+        peer.home.tasks.sum_task_usage(review)[1]
+        for review in list_reviews(peer, task)
+        if review.coordinator != coordinator
+    )

@@ -1,0 +1,110 @@
+"""Point out overlapping work before an agent is paid for it: at submission and before each start.
+
+Heartbeats are exchanged first, within a short deadline, because the last tick may be an hour old.
+If the shared folder is unavailable, the stored announcements are used and the task goes ahead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from peer.extensions.sessions.runtime.exchange import publish_presence
+from peer.extensions.tasks.dispatch.announcements import record_announcements
+from peer.extensions.tasks.dispatch.team_work import AnnouncedWork, find_overlapping_work
+from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
+from peer.extensions.tasks.policy.readers import list_readers
+from peer.extensions.tasks.repository.repositories import identify_task_repository
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission.prepare import PreparedTasks
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.repository import identify_repository
+from peer.kernel.base.untrusted import quote_untrusted
+from peer.kernel.tick.receiving import fetch_presence
+from peer.knowledge.insights.visibility import is_external
+from peer.trust.governance.authorization import get_authorization
+
+_STATE_PHRASES = {
+    "queued": "has queued a similar task",
+    "running": "is running a similar task",
+    "done": "has completed a similar task within the last day",
+    "announced": "has announced similar work",
+}
+
+
+def publish_announcements(peer: LocalPeer) -> None:
+    """Write a heartbeat now if the local peer's announced tasks have changed."""
+    if _has_other_members(peer):
+        record_announcements(peer)
+        publish_presence(peer)
+
+
+def find_overlaps_before_submission(
+    peer: LocalPeer, prepared: PreparedTasks
+) -> dict[str, list[AnnouncedWork]]:
+    """Return the overlapping work for each new agent task that has any, by the task's name.
+
+    That includes the tasks that were completed within the last day.
+    """
+    agent_requests = {
+        name: (task.text, task.options)
+        for name, task in prepared.tasks.items()
+        if uses_agent(peer, task.method)
+        and not task.options.every
+        # A task with an unknown method is about to be refused.
+        and (task.options.is_remote or task.method in list_methods(peer))
+    }
+    if not agent_requests or not _has_other_members(peer) or prepared.list_existing(peer):
+        return {}
+    fetch_presence(peer)
+    overlaps = {}
+    for name, (text, options) in agent_requests.items():
+        matches = find_overlapping_work(peer, text, include_finished=True)
+        if matches and options.repo:  # Identifying a repository may run git.
+            repository = identify_repository(options.repo)
+            matches = find_overlapping_work(
+                peer, text, repository=repository, include_finished=True
+            )
+        if prepared.parent is not None:
+            matches = _select_for_agent(peer, prepared.parent, matches)
+        if matches:
+            overlaps[name] = matches
+    return overlaps
+
+
+def announce_start(peer: LocalPeer, task: Task) -> list[AnnouncedWork]:
+    """Announce a task whose agent is about to start, and return the work that it overlaps."""
+    if task.origin.review_of or not _has_other_members(peer):
+        return []
+    publish_announcements(peer)
+    fetch_presence(peer)
+    repository = identify_task_repository(peer, task)
+    return _select_for_agent(
+        peer, task, find_overlapping_work(peer, task.text, repository=repository)
+    )
+
+
+def _select_for_agent(
+    peer: LocalPeer, task: Task, matches: Sequence[AnnouncedWork]
+) -> list[AnnouncedWork]:
+    """Return the overlapping work that a task's agent is told about.
+
+    That is none if the public or another cluster reads its result (ANN-2). It excludes the tasks
+    of the same submitter, which include this one and are often alike on purpose.
+    """
+    if not matches or task.origin.is_public:
+        return []
+    if any(is_external(peer, reader) for reader in list_readers(peer, task)):
+        return []
+    submitter = peer.home.tasks.list_ancestry(task)[-1].submitter
+    return [work for work in matches if work.submitter != submitter]
+
+
+def describe_overlaps(matches: Sequence[AnnouncedWork]) -> Iterator[str]:
+    """Yield two lines for each piece of overlapping work, with its text quoted as untrusted."""
+    for work in matches:
+        yield f"{work.peer} {_STATE_PHRASES[work.state]} ({work.id[:8]}):"
+        yield quote_untrusted(work.text)
+
+
+def _has_other_members(peer: LocalPeer) -> bool:
+    return bool(get_authorization(peer).active_members - {peer.name})

@@ -1,0 +1,231 @@
+"""Remember the findings of each result, and those that the user has seen and accepted (GATE-4).
+
+`peer.extensions.code.merging.gate` computes the findings. These records never leave this peer, and
+reading them runs no git, so ticks and views can use them. Every finding needs an acceptance,
+whereas `user_review` only ensures that a merge takes the commits that the user has read, if any.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Sequence
+from hashlib import sha256
+from typing import Any, Literal, NamedTuple
+
+from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence
+from peer.extensions.tasks.policy.user_review import list_shown_commits
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.caller import get_agent_name, require_user
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import JsonModel
+from peer.kernel.storage import state_keys
+from soma_protocol import wire
+from soma_protocol.records import record, replace
+from soma_protocol.task_messages import CheckSummary
+
+STRANGER_DESCRIPTION = "an untrusted person wrote the issue"
+_REVIEW_REQUEST = r"(please )?review (it|my|our|the|this|these|uncommitted)\b"
+_READ_ONLY_CLAUSE = r"(please )?(report|list|explain|tell me|look for|focus on|do not|don't)\b"
+# A clause ends at punctuation, a conjunction, the "to" of an infinitive, or the verb "fix".
+_CLAUSE_BOUNDARY = (
+    r"[\n,;:!?&+(\u2013\u2014]|[.-](?:\s|$)|\b(?:and|or|then|but|so|also|plus|while|before|after|by)\b"
+    r"|\bto (?!the |my |\S+\.\w)|(?<!my)(?<!the) (?=fix)"
+)
+FileReason = Literal[
+    "hook",
+    "ci",
+    "environment",
+    "editor",
+    "agent",
+    "install",
+    "configuration",
+    "script",
+    "secret",
+    "binary",
+    "too_large",
+    "long_line",
+    "symbolic_link",
+    "submodule",
+    "invalid_encoding",
+    "hidden_characters",
+    "misleading_name",
+    "name_collision",
+    "attributes",
+]
+
+
+@record
+class Finding(JsonModel):
+    """A fact about a result that the user has to accept: its evidence, or one of its files.
+
+    Attributes:
+        task: The task's ID.
+        path: The file's untrusted path, or "" if the finding is the evidence.
+        reason: The evidence, or the main reason for which the file is held back. It is
+            `stranger` if a checked result is held only because of its issue's author.
+        description: All reasons, for people.
+        digest: Identifies the change, also after a rebase. If several commits change the file, a
+            dot and a digest of those steps follow.
+        is_accepted: Whether the user has accepted exactly this.
+    """
+
+    task: str
+    path: str
+    reason: Evidence | FileReason | Literal["stranger"]
+    description: str
+    digest: str
+    is_accepted: bool = False
+
+    @property
+    def spans_commits(self) -> bool:
+        """Whether several commits change the file, so that a combined diff may hide a version."""
+        return "." in self.digest
+
+
+class _Record(NamedTuple):
+    """The state of one task's acceptance.
+
+    Attributes:
+        version: Identifies the commits and the evidence that were last inspected.
+        findings: The path and the digest of each finding of that version.
+        accepted: The digests that the user has accepted.
+        shown: The digests that the user was last shown, or None if the result was never shown.
+        check: The `CheckSummary` of a run on this machine that gave weaker evidence than reported.
+    """
+
+    version: str = ""
+    findings: Sequence[Sequence[str]] = ()
+    accepted: Sequence[str] = ()
+    shown: Sequence[str] | None = None
+    check: dict[str, Any] | None = None
+
+
+def compute_digest(*values: object) -> str:
+    """Return a hash of JSON values."""
+    return sha256(json.dumps(values).encode()).hexdigest()
+
+
+def digest_empty_result(task: Task, evidence: Evidence) -> str:
+    """Return the digest of the evidence for a result without code."""
+    return compute_digest(task.id, task.attempt, evidence)
+
+
+def has_unaccepted_evidence(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a result of the user is not `checked`, and the user has not accepted that.
+
+    A merge settles only results that have code. After a rebase, an acceptance counts again once the
+    gate has inspected the new commits. No evidence suffices for a stranger's issue.
+    """
+    evidence = derive_evidence(task)
+    is_sufficient = evidence == "checked" and not task.origin.is_from_stranger
+    if evidence is None or is_sufficient or task.is_foreign:
+        return False
+    if evidence == "no_change" and _is_finished_review(peer, task):
+        return False
+    entry = _load_record(peer, task.id)
+    if evidence == "no_change" or not list_shown_commits(task):
+        return digest_empty_result(task, evidence) not in entry.accepted
+    paths = _list_pending_paths(entry, task)
+    return not task.is_merged and (paths is None or "" in paths)
+
+
+def list_unaccepted_paths(peer: LocalPeer, task: Task) -> list[str] | None:
+    """Return the files that await acceptance, or None if the gate has not inspected this result."""
+    paths = _list_pending_paths(_load_record(peer, task.id), task)
+    return None if paths is None else list(filter(None, paths))
+
+
+def record_findings(peer: LocalPeer, task: Task, findings: Sequence[Finding]) -> list[Finding]:
+    """Store all findings of a task's result, and return them with `is_accepted` set."""
+    version = _identify_version(task)
+    pairs = [[finding.path, finding.digest] for finding in findings]
+    entry = _load_record(peer, task.id)
+    if (entry.version, entry.findings) != (version, pairs):  # Each write refreshes open pages.
+        with peer.home.transaction(durable=False):
+            entry = _load_record(peer, task.id)._replace(version=version, findings=pairs)
+            _store_record(peer, task.id, entry)
+    accepted = set(entry.accepted)
+    return [replace(finding, is_accepted=finding.digest in accepted) for finding in findings]
+
+
+def record_shown(peer: LocalPeer, task_ids: Iterable[str], findings: Sequence[Finding]) -> None:
+    """Record that the user saw these findings of some tasks. An agent's reading does not count."""
+    if get_agent_name(peer.caller):
+        return
+    with peer.home.transaction():
+        for task_id in task_ids:
+            shown = _add_combined_digests(item.digest for item in findings if item.task == task_id)
+            _store_record(peer, task_id, _load_record(peer, task_id)._replace(shown=shown))
+
+
+def load_shown_digests(peer: LocalPeer, task: Task) -> Sequence[str] | None:
+    """Return the digests of the findings that the user last saw, or None if there was no view."""
+    return _load_record(peer, task.id).shown
+
+
+def record_acceptance(peer: LocalPeer, task: Task, digests: Iterable[str]) -> None:
+    """Record the user's acceptance of findings. Must be called inside a transaction."""
+    require_user(peer.caller, "accept a result")
+    entry = _load_record(peer, task.id)
+    accepted = _add_combined_digests([*entry.accepted, *digests])
+    _store_record(peer, task.id, entry._replace(accepted=accepted))
+
+
+def record_local_check(peer: LocalPeer, task: Task, check: CheckSummary) -> None:
+    """Remember weaker evidence that was found here. Must be called inside a transaction."""
+    _store_record(peer, task.id, _load_record(peer, task.id)._replace(check=wire.dump(check)))
+
+
+def restore_local_check(peer: LocalPeer, task: Task) -> None:
+    """Replace a coordinator's claim with that evidence (MERGE-15), inside a transaction."""
+    if derive_evidence(task) in ("checked", "recovered", "flaky") and (
+        check := _load_record(peer, task.id).check
+    ):
+        metadata = replace(task.result_metadata, check=wire.trusted(CheckSummary, check))
+        peer.home.tasks.update(task.row_id, result_metadata=metadata)
+
+
+def record_command(peer: LocalPeer, task: Task, action: str) -> None:
+    """Drop a task's record if the user asks for another result. Call it inside a transaction."""
+    if action in ("answer", "reject", "retry") and not get_agent_name(peer.caller):
+        peer.home.state.delete(state_keys.ACCEPTANCE[task.id])
+
+
+def _is_finished_review(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task was asked only to review uncommitted work, and has finished.
+
+    Any clause that is not known to be read-only, and any later note, may ask for a change.
+    """
+    if not task.options.uncommitted or task.options.check or task.plan or task.state != "done":
+        return False
+    clauses = [part.strip() for part in re.split(_CLAUSE_BOUNDARY, task.text.lower())]
+    return (
+        bool(re.match(_REVIEW_REQUEST, clauses[0]))
+        and all(re.match(_READ_ONLY_CLAUSE, clause) for clause in clauses[1:] if clause)
+        and not peer.home.tasks.list_notes(task)
+    )
+
+
+def _add_combined_digests(digests: Iterable[str]) -> list[str]:
+    """Add the digests that findings have after a rebase has combined their commits."""
+    return sorted({form for digest in digests for form in (digest, digest.partition(".")[0])})
+
+
+def _list_pending_paths(entry: _Record, task: Task) -> list[str] | None:
+    if entry.version != _identify_version(task):
+        return None
+    accepted = set(entry.accepted)
+    return [path for path, digest in entry.findings if digest not in accepted]
+
+
+def _identify_version(task: Task) -> str:
+    return compute_digest(list_shown_commits(task), derive_evidence(task))
+
+
+def _load_record(peer: LocalPeer, task_id: str) -> _Record:
+    return _Record(*json.loads(peer.home.state.get(state_keys.ACCEPTANCE[task_id]) or "[]"))
+
+
+def _store_record(peer: LocalPeer, task_id: str, entry: _Record) -> None:
+    peer.home.state.put(state_keys.ACCEPTANCE[task_id], json.dumps(entry))

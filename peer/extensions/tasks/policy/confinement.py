@@ -1,0 +1,129 @@
+"""Decide how a task is confined, according to its origin.
+
+A task never has more permissions than its origin. Only a task that the user wrote, and that no
+other peer has worked on, is *trusted*:
+
+| origin             | sandbox works | no sandbox available | `work.sandbox off` | `--no-sandbox` |
+|--------------------|---------------|----------------------|--------------------|----------------|
+| the user           | `on`          | `unavailable`        | `off`              | `off`          |
+| another peer       | `on`          | `no-shell`           | `off`              | refused        |
+| an agent or a task | `on`          | `no-shell`           | ignored            | refused        |
+| a handoff          | `on`          | `no-shell`           | ignored            | refused        |
+| text from a forge  | `on`          | `no-shell`           | ignored            | refused        |
+
+If the sandbox stops working although nothing was changed, the user's tasks get `no-shell` too.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
+from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
+from peer.extensions.tasks.policy.provenance import list_involved_peers
+from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
+from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, Task
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.task_environment import is_called_by_agent
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.extensions.engines.sandbox.policy import SandboxMode
+
+
+def is_trusted(peer: LocalPeer, task: Task) -> bool:
+    """Return whether the user wrote a task and no other peer has had any influence on it."""
+    is_foreign = _has_foreign_influence(peer, task)
+    return not (task.origin.requires_sandbox or task.code.has_agent_commits or is_foreign)
+
+
+def is_own_task(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task comes from the user or the user's agents, and from no other peer."""
+    return not any(
+        _has_foreign_influence(peer, other)
+        for other in (task, *peer.home.tasks.list_ancestry(task))
+    )
+
+
+def _has_foreign_influence(peer: LocalPeer, task: Task) -> bool:
+    is_foreign = bool(task.origin.forge) or _has_remote_result(task)
+    return is_foreign or bool(list_involved_peers(peer, task))
+
+
+def _has_remote_result(task: Task) -> bool:
+    return task.result_metadata.by is not None
+
+
+def select_sandbox_mode(
+    peer: LocalPeer, options: TaskOptions, origin: TaskOrigin, *, trusted: bool
+) -> SandboxMode:
+    """Decide whether a task's commands run sandboxed, unconfined or not at all on this machine.
+
+    This may run a test command to see whether the sandbox works.
+
+    Args:
+        peer: The local peer.
+        options: The task's options.
+        origin: Its origin.
+        trusted: The result of `is_trusted`.
+    """
+    is_turned_off = peer.settings.work.sandbox == "off" or (options.no_sandbox and trusted)
+    if is_turned_off and not origin.requires_sandbox:
+        return "off"
+    problem = find_sandbox_problem(peer)
+    if problem is None:
+        return "on"
+    return "unavailable" if trusted and not problem.has_worked_before else "no-shell"
+
+
+def runs_unconfined(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a worker on this machine would run a task's commands without a sandbox."""
+    # A claimed task can be abandoned, and a worker then runs it with its notes.
+    if task.assignee not in (LOCAL_WORKERS, UNASSIGNED, peer.address):
+        return False
+    mode = select_sandbox_mode(peer, task.options, task.origin, trusted=is_trusted(peer, task))
+    return mode in ("off", "unavailable")
+
+
+def describe_missing_sandbox(peer: LocalPeer, need: str) -> str:
+    """Return an error message for something that cannot run without a sandbox.
+
+    The message may go to another peer, so it has no details about this machine.
+
+    Args:
+        peer: The local peer.
+        need: The subject of the sentence, such as `a check`.
+    """
+    return f"{need} needs a sandbox, and {peer.name} has none; {SANDBOX_REMEDY} there"
+
+
+def describe_missing_confinement(
+    peer: LocalPeer, options: TaskOptions, origin: TaskOrigin = USER_ORIGIN
+) -> str | None:
+    """Return a warning if a new local task needs a sandbox and none is available, else None."""
+    by_agent = origin.requires_sandbox or is_called_by_agent()
+    mode = select_sandbox_mode(
+        peer, options, replace(origin, by_agent=by_agent), trusted=not by_agent
+    )
+    if mode in ("on", "off"):
+        return None
+    effect = "runs with your full permissions" if mode == "unavailable" else "cannot run commands"
+    if mode == "unavailable" and (other := _find_untrusted_work(peer, options.repo)):
+        effect = (
+            f"cannot run commands if it shares a branch with the unmerged task {other.id[:8]},"
+            f" which needs one, and otherwise {effect}"
+        )
+    return f"warning: no sandbox is available, so this task {effect}; {SANDBOX_REMEDY}"
+
+
+def _find_untrusted_work(peer: LocalPeer, repository: str) -> Task | None:
+    """Return an unmerged task in a repository whose code may run only in a sandbox."""
+    for queue in list_user_queues(peer) if repository else ():
+        if os.path.realpath(queue.path) != os.path.realpath(repository):
+            continue
+        for task in peer.home.tasks.list_by_queue(queue.id):
+            is_pending = not task.is_merged and (task.code.landed or not task.is_finished)
+            if is_pending and not is_trusted(peer, task):
+                return task
+    return None

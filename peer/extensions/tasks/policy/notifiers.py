@@ -1,0 +1,73 @@
+"""Decide which machines may notify a task's submitter, and pass on the replies.
+
+A task's *notifiers* are the submitter's other machines. The submission names them, and the roster
+must still list them as that user's. A squad's machine without an owner is no notifier: it gets no
+targets and passes on no replies, but it tells its own targets about the tasks of a steward.
+"""
+
+from __future__ import annotations
+
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import (
+    is_owner_squad,
+    is_pool_worker,
+    list_common_squads,
+    list_own_machines,
+    list_squads_of,
+)
+from soma_protocol.governance.documents import STEWARD_ROLE
+from soma_protocol.task_messages import MAX_NOTIFIERS, TaskRecord
+
+
+def choose_notifiers(peer: LocalPeer, coordinator: str) -> tuple[str, ...]:
+    """Return the addresses of the notifiers for a task that is submitted to a coordinator."""
+    addresses = map(peer.full_address, list_own_machines(peer))
+    return tuple(sorted(addresses, key=lambda address: address != coordinator)[:MAX_NOTIFIERS])
+
+
+def is_own_machine(peer: LocalPeer, address: str) -> bool:
+    """Return whether an address is the local peer's, or that of another machine of its user."""
+    return address == peer.address or peer.short_name(address) in list_own_machines(peer)
+
+
+def is_notifier(peer: LocalPeer, task: Task | TaskRecord) -> bool:
+    """Return whether the local peer is a notifier for another peer's task."""
+    return peer.address in task.origin.notifiers and is_own_machine(peer, task.submitter)
+
+
+def may_watch(peer: LocalPeer, task: Task, address: str) -> bool:
+    """Return whether a peer is a task's submitter or one of its notifiers, who get live output."""
+    submitter = task.submitter or peer.address
+    if address == submitter:
+        return True
+    squads = set(list_squads_of(peer, address)) & set(list_squads_of(peer, submitter))
+    return address in task.origin.notifiers and any(is_owner_squad(peer, name) for name in squads)
+
+
+def is_steward(peer: LocalPeer, address: str) -> bool:
+    """Return whether an address belongs to a steward's mailbox in the local cluster."""
+    member = get_authorization(peer).find_member(peer.short_name(address))
+    return member is not None and STEWARD_ROLE in member.roles
+
+
+def is_unowned(peer: LocalPeer, address: str) -> bool:
+    """Return whether a machine is in a squad with the local peer, and has no known owner."""
+    has_owner = any(is_owner_squad(peer, squad) for squad in list_squads_of(peer, address))
+    return bool(list_common_squads(peer, [address])) and not (
+        has_owner or is_steward(peer, address) or is_pool_worker(address)
+    )
+
+
+def may_notify(peer: LocalPeer, task: Task | TaskRecord) -> bool:
+    """Return whether the local peer tells its targets about a task."""
+    if not task.submitter:
+        return True
+    if task.origin.review_of:
+        return False
+    return is_notifier(peer, task) or (
+        is_unowned(peer, peer.address)
+        and is_steward(peer, task.submitter)
+        and bool(list_common_squads(peer, [task.submitter]))
+    )

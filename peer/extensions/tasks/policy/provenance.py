@@ -1,0 +1,88 @@
+"""Who is behind a task or a call. The module `permissions` decides what they may do."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.task_environment import TASK_VARIABLE
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.errors import HumanNeededError
+from soma_protocol.tasks import SHELL
+
+
+def get_calling_task(peer: LocalPeer) -> Task | None:
+    """Return the task whose agent or command started this process, or None for a user or worker.
+
+    Raises:
+        HumanNeededError: The process belongs to a task of a different identity.
+    """
+    address, _, attempt_id = os.environ.get(TASK_VARIABLE, "").partition("/")
+    if not attempt_id:
+        return None
+    if address != peer.address:
+        raise HumanNeededError(
+            f"this agent runs a task of {address} and cannot act as {peer.address}"
+        )
+    return peer.home.tasks.get(attempt_id.partition(":")[0])
+
+
+def list_commands(peer: LocalPeer, task: Task) -> str:
+    """Return the setup and the checks that run for a task, one per line."""
+    queue = peer.home.merge_queues.find(task.code.queue)
+    commands = () if queue is None else (queue.state.config.setup, queue.state.config.check)
+    return "\n".join(filter(None, (*commands, task.options.check)))
+
+
+def name_approval(peer: LocalPeer, task: Task) -> str:
+    """Return a name for all that one approval covers: a task's origin, text and commands."""
+    # Another peer's shell command must not be repeated at will.
+    is_single_use = task.method == SHELL and task.is_foreign
+    run = [task.term, _number_run(peer, task)] if is_single_use else None
+    content = json.dumps([task.submitter, task.method, task.text, list_commands(peer, task), run])
+    return f"{task.id}:{hashlib.sha256(content.encode()).hexdigest()[:32]}"
+
+
+def _number_run(peer: LocalPeer, task: Task) -> int:
+    """Return a number that rises within a term whenever a task's command has run here."""
+    if task.is_replica:
+        return task.attempt
+    # A coordinator raises the attempt only after the approval. An interrupted one is repeated.
+    return max(
+        (
+            attempt.attempt
+            for attempt in peer.home.tasks.list_attempts(task)
+            if attempt.attempt <= task.attempt and attempt.outcome not in (None, "declined")
+        ),
+        default=0,
+    )
+
+
+def is_approved(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a steward has approved a task with its present setup and checks."""
+    # A reset or a revocation may have voided the approval since it was applied.
+    decisions = (
+        get_authorization(peer).get_decision(request_hash, peer.address)
+        for request_hash in peer.home.approvals.list_approved_hashes(name_approval(peer, task))
+    )
+    return any(decision and decision.decision == "approve" for decision in decisions)
+
+
+def list_involved_peers(peer: LocalPeer, task: Task) -> set[str]:
+    """Return the other peers that submitted, coordinated or worked on a task or on its base."""
+    names = {
+        task.submitter,
+        task.coordinator,
+        *task.code.authors,
+        *(run.engine for run in peer.home.tasks.list_runs(task)),
+    }
+    if task.options.is_remote:
+        names.update(attempt.worker for attempt in peer.home.tasks.list_attempts(task))
+    if task.options.reviewer and task.attempt > 1:  # Its comments may be among the notes.
+        names.add(task.options.reviewer)
+    if task.term > 1:  # These include the earlier coordinators.
+        names.update(peer.home.task_sync.list_subscribers(task.row_id))
+    return {name for name in names if "@" in name and name != peer.address}

@@ -1,0 +1,49 @@
+"""Track the keys that signed other members' task messages, to find a thief's tasks (TEAM-37).
+
+A member whose key was stolen stays a member under a new key. Its own tasks from before that cannot
+be distinguished from the thief's, so all of them end.
+"""
+
+from __future__ import annotations
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.trust.governance.authorization import get_authorization
+
+
+def is_stolen_key(peer: LocalPeer, address: str, key: str) -> bool:
+    """Return whether a local member's key is compromised, revoked or no longer in the roster."""
+    member = get_authorization(peer).find_member(peer.short_name(address))
+    if member is None or not member.active:
+        return True
+    return member.get_key_state(key) in (None, "compromised")
+
+
+def is_stolen_message(peer: LocalPeer, author: str, item_id: str) -> bool:
+    """Return whether a current member's stored message was signed with a key that is stolen."""
+    key = peer.home.messages.get(item_id).key
+    is_member = get_authorization(peer).admits(author)
+    return is_member and key is not None and is_stolen_key(peer, author, key)
+
+
+def describe_stolen_key(peer: LocalPeer, address: str) -> str:
+    """Return the reason for ending or refusing the tasks of a member whose key was stolen."""
+    return f"a steward has withdrawn the key with which {peer.short_name(address)} sent this"
+
+
+def record_signer(peer: LocalPeer, address: str, key: str) -> None:
+    """Remember that a member's key signed a task message. Call inside a transaction."""
+    peer.home.state.put(state_keys.TASK_SIGNER[f"{address} {key}"], 1)
+
+
+def list_stolen_signers(peer: LocalPeer) -> list[tuple[str, str]]:
+    """Return the address and key of each recorded signer whose key now counts as stolen."""
+    signers = map(str.split, peer.home.state.list_suffixes(state_keys.TASK_SIGNER))
+    return [(address, key) for address, key in signers if is_stolen_key(peer, address, key)]
+
+
+def forget_signer(peer: LocalPeer, address: str, key: str) -> None:
+    """Stop tracking a key whose tasks have ended, and drop its notification targets."""
+    with peer.home.db.atomic():
+        peer.home.state.delete(state_keys.NOTIFIER_STATE[address])
+        peer.home.state.delete(state_keys.TASK_SIGNER[f"{address} {key}"])

@@ -1,0 +1,134 @@
+"""Choose and sign the standbys of a squad's task, and decide whether a signed succession counts."""
+
+from __future__ import annotations
+
+from peer.extensions.tasks.labels import accepts_labels
+from peer.extensions.tasks.lifecycle import leases
+from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
+from peer.extensions.tasks.policy.workers import accepts_tasks
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.policy import evaluate_policy
+from peer.trust.governance.squads import (
+    find_squad_coordinator,
+    is_pool_worker,
+    list_own_machines,
+    list_squad_members,
+)
+from soma_protocol import canonical
+from soma_protocol.records import replace
+from soma_protocol.succession import MAX_RANKS, Rank, Succession
+from soma_protocol.task_messages import TaskSubmission
+
+
+def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:
+    """Return the succession of a task that is about to be submitted, or None without standbys."""
+    options = task.options
+    if not _may_have_standbys(options):
+        return None
+    store = peer.home.tasks
+    first = Rank(task.coordinator, leases.find_epoch(peer, task.coordinator))
+    candidates = [rank for rank in _list_candidates(peer, options) if rank != first]
+    # Tasks that share a queue or depend on each other should fail over to the same peer.
+    preferred = peer.home.task_sync.list_latest_standbys()
+    chosen = sorted(candidates, key=lambda rank: rank.address not in preferred)[: MAX_RANKS - 1]
+    ranks = (first, *(rank for rank in candidates if rank in chosen))
+    plan = store.list_by_plan(task.plan) if task.plan and options.plan_budget else []
+    plan_cost = sum(store.sum_task_usage(member)[1] for member in plan)
+    if shared := next((member.succession for member in plan if member.succession), None):
+        # One budget is divided between one set of peers.
+        if shared.ranks[0] != first or not set(shared.ranks[1:]) <= set(candidates):
+            return None
+        ranks, plan_cost = shared.ranks, shared.plan_cost
+    if len(ranks) == 1:
+        return None
+    queue = peer.home.merge_queues.find_submitted_state(task.code.queue)
+    unsigned = Succession(
+        task=task.id,
+        term=task.term,
+        ranks=ranks,
+        root=queue.root if queue else None,
+        plan_cost=plan_cost,
+        key=peer.signer.key,
+        signature="",
+    )
+    signature = peer.signer.sign(unsigned.encode_signed_part(peer.identity.network, peer.address))
+    return replace(unsigned, signature=canonical.encode_base64(signature))
+
+
+def _may_have_standbys(options: TaskOptions) -> bool:
+    # The files of a task for one machine must not reach any other.
+    return bool(options.squad) and not (options.on and (options.files or options.send_copies))
+
+
+def is_eligible_standby(peer: LocalPeer, options: TaskOptions, address: str) -> bool:
+    """Return whether the present roster lets a peer get a task without its submitter's command."""
+    members = list_squad_members(peer, options.squad)
+    return _may_have_standbys(options) and peer.short_name(address) in members
+
+
+def _list_candidates(peer: LocalPeer, options: TaskOptions) -> list[Rank]:
+    """Return the live members that could be assigned a task, the user's own machines first."""
+    neighbours = peer.home.neighbours.all()
+    own_machines = list_own_machines(peer)
+    names = set(list_squad_members(peer, options.squad)) & set(neighbours) - {peer.name}
+    ranks = []
+    for name in sorted(names, key=lambda name: (name not in own_machines, name)):
+        address = peer.full_address(name)
+        rank = Rank(address, leases.find_epoch(peer, address))
+        decision = evaluate_policy(peer, TaskSubmission.kind, address, by_user=True)
+        if (
+            leases.is_available(peer, rank)
+            and accepts_tasks(peer, name)
+            and accepts_labels(
+                leases.get_advertised_capacity(neighbours[name]).labels, options.labels
+            )
+            and decision.verdict in ("allowed", "notice")
+        ):
+            ranks.append(rank)
+    return ranks
+
+
+def find_acting_coordinator(peer: LocalPeer, squad: str) -> str:
+    """Return the address of the peer that should get a squad's next task, or "" if there is none.
+
+    New tasks join unmerged ones that have failed over, so that all are in one merge queue.
+    """
+    appointed = find_squad_coordinator(peer, squad)
+    if appointed in ("", peer.address):
+        return appointed
+    members = list_squad_members(peer, squad)
+    for task in reversed(peer.home.tasks.list_own_replicas()):
+        is_open = not task.is_finished or has_unmerged_commits(task)
+        if is_open and task.options.squad == squad:
+            if peer.short_name(task.coordinator) in members:
+                return task.coordinator
+            break
+    if leases.is_available(peer, Rank(appointed)):
+        return appointed
+    candidates = _list_candidates(peer, TaskOptions(squad=squad))
+    return candidates[0].address if candidates else appointed
+
+
+def is_genuine(peer: LocalPeer, succession: Succession, submitter: str, task_id: str) -> bool:
+    """Return whether a member has signed a succession for this task with a key that is trusted."""
+    authorization = get_authorization(peer)
+    if succession.task != task_id or not authorization.admits(submitter):
+        return False
+    member = authorization.find_member(peer.short_name(submitter))
+    if member is None or member.get_key_state(succession.key) not in ("active", "retired"):
+        return False
+    return succession.has_valid_signature(peer.identity.network, submitter)
+
+
+def may_coordinate(peer: LocalPeer, succession: Succession, term: int, address: str) -> bool:
+    """Return whether a peer owns a term of a genuine succession, is a member and is not halted."""
+    authorization = get_authorization(peer)
+    return (
+        succession.find_owner(term) == address
+        and authorization.admits(address)
+        and not is_pool_worker(address)
+        and not authorization.get_halts_for(address)
+    )

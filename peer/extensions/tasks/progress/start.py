@@ -1,0 +1,336 @@
+"""Decide how far submitted work has progressed, and whether this machine may sleep.
+
+`assess_start` takes every obstacle from `assess_progress`, and adds the steps of a start.
+A coordinator verifies a queue's commits before the baseline, which therefore also confirms them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal, get_args
+
+from peer.extensions.tasks.budgets.funding import lacks_allowance
+from peer.extensions.tasks.lifecycle import baselines
+from peer.extensions.tasks.lifecycle.merge_state import is_baseline_due, is_paused_by_baseline
+from peer.extensions.tasks.lifecycle.states import OPEN_STATES, is_unaccepted
+from peer.extensions.tasks.progress.assess import (
+    assess_tasks,
+    has_unconfirmed_command,
+    has_unsent_messages_for,
+)
+from peer.extensions.tasks.progress.machines import (
+    is_overdue,
+    list_present,
+    list_workers,
+    reports_sandbox,
+)
+from peer.extensions.tasks.progress.model import AbsenceCode, Progress
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.tool_servers import offers
+from peer.extensions.tasks.workspace.hints import list_task_hints
+from peer.kernel.base.clock import read_clock
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import JsonModel, format_duration
+from peer.kernel.delivery.heartbeat_age import estimate_silence_ms
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.statistics import is_watching
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.home_peers import find_home_peers, open_home_peer
+from soma_protocol.records import record, replace
+from soma_protocol.tasks import PLAN
+
+StoppedStage = Literal["baseline_failed", "failed", "blocked", "offline"]
+PendingStage = Literal["sending", "unknown", "accepting", "baseline", "assigning"]
+# Several tasks are at the first of these stages that applies to any of them.
+Stage = Literal[
+    StoppedStage, PendingStage, "local", "needs_user", "repairing", "untried", "ready", "idle"
+]
+
+_SUMMARIES: dict[Stage, str] = {
+    "baseline_failed": "the baseline failed on {}",
+    "failed": "a task has failed or was cancelled",
+    "blocked": "the work cannot start yet",
+    "offline": "{} is not available",
+    "sending": "the work has not been sent to {} yet",
+    "unknown": "the progress is unknown: {}",
+    "accepting": "{} has not accepted the work yet",
+    "baseline": "the baseline check on {} has not finished yet",
+    "assigning": "{} has not confirmed the start yet",
+    "local": "keep this machine awake: {}",
+    "needs_user": "the work on {} will need your answer or review",
+    "repairing": "{} runs the repair, and then the other tasks if the check passes",
+    "untried": "{} has the work and continues on its own, but without a baseline",
+    "ready": "{} has the work, so this machine may sleep",
+    "idle": "no task is pending",
+}
+
+
+@record
+class StartStatus(JsonModel):
+    """The progress of submitted work towards running unattended.
+
+    Attributes:
+        stage: The least advanced stage of any of the tasks.
+        summary: One sentence for the user, without untrusted text.
+        detail: The reason why the work is at that stage, or "". It is untrusted.
+        remedy: The suggested steps, one on each line, or "".
+        task: The id of a task at that stage, or "".
+        may_sleep: Whether other machines have all pending work, its baselines have passed, and
+            none of it is known to wait for an approval or for this machine.
+        standbys: The machines that can take over if the coordinator fails, in their order.
+        standby_summary: The same as a clause, or "" if no other machine coordinates the work.
+    """
+
+    stage: Stage
+    summary: str
+    detail: str = ""
+    remedy: str = ""
+    task: str = ""
+    may_sleep: bool = False
+    standbys: tuple[str, ...] = ()
+    standby_summary: str = ""
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a confirmation is expected without any action by the user."""
+        return self.stage in get_args(PendingStage)
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the work is not expected to start as things are."""
+        return self.stage in get_args(StoppedStage)
+
+
+def assess_start(peer: LocalPeer, task_ids: Sequence[str] | None = None) -> StartStatus:
+    """Return the status of some of the user's tasks, or by default of all pending work.
+
+    `may_sleep` always takes all work of this home into account.
+    """
+    if task_ids is None:
+        status = overall = _assess_home(peer)
+    else:
+        status = _combine_stages(peer, [*map(peer.home.tasks.get, task_ids)])
+        overall = _assess_home(peer) if status.stage == "ready" else status
+    if status.stage == "ready" and overall.is_pending:
+        return overall  # A wait continues until earlier work is confirmed too.
+    if status.stage == "ready" and overall.stage != "ready":
+        advice = (
+            overall.summary if overall.stage == "local" else "check `peer status` before you leave"
+        )
+        return replace(status, summary=f"this work is under way; for other work, {advice}")
+    return replace(status, may_sleep=status.stage == "ready")
+
+
+def has_passed_baseline(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task's repository has commands, and they passed on the user's commit."""
+    queue = peer.home.merge_queues.find(task.code.queue)
+    if queue is None or queue.state.baseline != "passed":
+        return False
+    return bool(queue.state.config.setup or queue.state.config.check)
+
+
+def _make_status(
+    stage: Stage, subject: str = "", detail: str = "", remedy: str = ""
+) -> StartStatus:
+    return StartStatus(stage, _SUMMARIES[stage].format(subject), detail, remedy)
+
+
+def _assess_home(peer: LocalPeer) -> StartStatus:
+    """Assess all work, except for recurring tasks and results that can wait for the morning."""
+    if peer.home.tasks.has_active_task():
+        return _make_status("local", "it runs or coordinates tasks")
+    if is_watching(peer.home.db) and not peer.home.state.has(state_keys.HAS_LEFT):
+        return _make_status("local", "it watches issues")
+    tasks = [
+        task
+        for task in peer.home.tasks.list_by_state(OPEN_STATES)
+        if task.is_own or task.is_coordinated_here
+        if task.state not in ("scheduled", "needs_input", "review") or is_paused_by_baseline(task)
+    ]
+    tasks += [
+        task
+        for task in peer.home.tasks.list_own_replicas()
+        if has_unconfirmed_command(task) or (is_unaccepted(task) and task.state == "failed")
+    ]
+    status = _combine_stages(peer, tasks)
+    for name in find_home_peers(peer.home) if status.stage == "ready" else ():
+        with open_home_peer(peer, peer.full_address(name)) as other:
+            if other is not None and other.home.tasks.has_active_task():
+                return _make_status("local", f"{name} has tasks here")
+    return status
+
+
+def _combine_stages(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
+    # A retry, a rebase or a repair names one task, but it also resumes others.
+    changing = {
+        task.code.queue or task.plan
+        for task in peer.home.tasks.list_own_replicas()
+        if task.state == "submitted" or has_unconfirmed_command(task)
+    } - {None}
+    local_names = {peer.name, *find_home_peers(peer.home)}
+    statuses = []
+    tasks = _add_awaited_tasks(peer, tasks)
+    results = assess_tasks(peer, tasks)
+    for task in tasks:
+        obstacle = _convert_obstacle(peer, task, results[task.id])
+        is_outdated = (task.code.queue or task.plan) in changing and not is_unaccepted(task)
+        if is_outdated or task.state == "submitted" or has_unconfirmed_command(task):
+            status = _assess_delivery(peer, task, local_names, obstacle)
+        elif task.state == "done" or (task.state == "cancelled" and task.origin.is_repair):
+            continue
+        else:
+            status = obstacle or _find_stage(peer, task, local_names)
+        if status.is_stopped:
+            remedy = "\n".join([*list_task_hints(peer, task), status.remedy])
+            status = replace(status, remedy=remedy)
+        statuses.append(replace(status, task=task.id))
+    stages = get_args(Stage)
+    status = min(
+        statuses, key=lambda status: stages.index(status.stage), default=_make_status("idle")
+    )
+    standbys, summary = _describe_standbys(peer, tasks)
+    return replace(status, standbys=standbys, standby_summary=summary)
+
+
+def _add_awaited_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
+    """Return tasks with their predecessors and the tasks that hold up their baselines."""
+    store = peer.home.tasks
+    pending = [*tasks]
+    for queue in map(peer.home.merge_queues.find, {task.code.queue for task in tasks}):
+        if queue is not None and queue.state.baseline in ("pending", "failed", "repairing"):
+            pending += [
+                other
+                for other in store.list_by_queue(queue.id)
+                if not other.is_finished
+                if other.origin.is_repair or other.is_blocked or is_paused_by_baseline(other)
+            ]
+    visited: dict[int, Task] = {}
+    for task in pending:  # The list grows.
+        if task.row_id not in visited:
+            visited[task.row_id] = task
+            pending += [other for other in store.list_dependencies(task) if not other.is_finished]
+    return [task for _, task in sorted(visited.items())]
+
+
+def _assess_delivery(
+    peer: LocalPeer, task: Task, local_names: set[str], obstacle: StartStatus | None
+) -> StartStatus:
+    """Explain why a coordinator has not confirmed a task or a command."""
+    name = peer.short_name(task.coordinator or peer.address)
+    if not get_authorization(peer).may_act:
+        return _make_status("blocked", name, f"{peer.name} may not send it", "see `peer status`")
+    if has_unsent_messages_for(peer, name):
+        return _make_status("sending", name, remedy="run `peer tick` before you leave")
+    if name in local_names:
+        return _make_status("accepting", name, remedy=f"next: `peer tick --as {name}`")
+    detail = ""
+    if neighbour := peer.home.neighbours.all().get(name):
+        age_s = estimate_silence_ms(neighbour, read_clock(peer.clock)) / 1000
+        detail = f"last seen {format_duration(age_s)} ago"
+    # Other obstacles come from a record that the pending change replaces.
+    if obstacle and obstacle.stage in ("offline", "unknown"):
+        return obstacle
+    return _make_status("accepting", name, detail)
+
+
+def _convert_obstacle(peer: LocalPeer, task: Task, progress: Progress) -> StartStatus | None:
+    """Return the status of a task that has failed or is not known to progress, or else None."""
+    name = progress.machine
+    if progress.state == "finished":
+        remedy = f"fix the cause, then run `peer task retry {task.id[:8]}`"
+        return _make_status("failed", name, task.reason or task.state, remedy)
+    # A predecessor has its own status, and another cluster confirms work only with its records.
+    if progress.predecessor or progress.code in ("allowance", "other_cluster", "unconfirmed"):
+        return None
+    if progress.code == "baseline_failed":
+        return _make_status("baseline_failed", name, progress.detail, progress.remedy)
+    if progress.state == "unknown":
+        return _make_status("unknown", progress.reason, progress.detail, progress.remedy)
+    if progress.code in get_args(AbsenceCode) and name != peer.name:
+        return _make_status("offline", name, progress.explanation, progress.remedy)
+    if progress.state == "stalled" or progress.code == "postponed":
+        return _make_status("blocked", name, progress.detail or progress.reason, progress.remedy)
+    return None
+
+
+def _describe_standbys(peer: LocalPeer, tasks: Sequence[Task]) -> tuple[tuple[str, ...], str]:
+    """Return the machines that could take over all delegated tasks, and a clause about them."""
+    delegated = [task for task in tasks if task.is_replica and not task.is_finished]
+    if not delegated:
+        return (), ""
+    first, *others = [list_present(peer, task.standbys) for task in delegated]
+    names = tuple(name for name in first if all(name in other for other in others))
+    coordinators = " or ".join(sorted({peer.short_name(task.coordinator) for task in delegated}))
+    if names:
+        return names, f"standby if {coordinators} fails: {', then '.join(names)}"
+    scope = " for all of it" if first or any(others) else ""
+    return (), f"no standby{scope}: if {coordinators} fails, the work waits for you"
+
+
+def _find_stage(peer: LocalPeer, task: Task, local_names: set[str]) -> StartStatus:
+    """Return the status of an accepted task that has no obstacle."""
+    name = peer.short_name(task.coordinator or peer.address)
+    queue = None if task.discards_changes else peer.home.merge_queues.find(task.code.queue)
+    baseline = queue.state.baseline if queue else "passed"
+    if queue and baseline == "repairing" and not baselines.find_active_repair(peer, queue.id):
+        baseline = "pending"
+    if queue and baseline != "repairing" and task.state != "scheduled":
+        is_due = baseline in ("pending", "failed") and (task.is_replica or is_baseline_due(queue))
+        # A dependent task's own check is tried only after its predecessors.
+        is_next = task.state == "waiting" and not task.open_dependencies
+        if is_due or (is_next and task.code.needs_baseline):
+            return _make_status("baseline", name, task.reason)
+    if task.state == "running" and task.reason_code == "start_unconfirmed":
+        return _make_status("assigning", peer.short_name(task.assignee or peer.address))
+    if _has_untried_servers(peer, task):
+        return _make_status("assigning", name, "its MCP servers have not started")
+    if role := _describe_local_role(peer, task, local_names):
+        return _make_status("local", role)
+    if is_overdue(peer, name):
+        return _make_status("unknown", f"the heartbeat of {name} is overdue")
+    if task.state in ("needs_input", "review") or task.method == PLAN:
+        return _make_status("needs_user", name)
+    stages: dict[str, Stage] = {"repairing": "repairing", "skipped": "untried"}
+    if task.origin.is_handoff and baseline == "skipped":  # Unfinished work has no baseline.
+        return _assess_handoff(peer, name)
+    return _make_status(stages.get(baseline, "ready"), name)
+
+
+def _assess_handoff(peer: LocalPeer, name: str) -> StartStatus:
+    """Return the status of a handoff that the peer `name` has accepted."""
+    if reports_sandbox(peer, name):
+        return _make_status("ready", name)
+    detail = f"{name} has not reported a working sandbox, so the task may fail"
+    return _make_status("untried", name, detail, f"run `peer doctor --fix` on {name}")
+
+
+def _has_untried_servers(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a queued task's MCP servers are unapproved or about to be started."""
+    if task.state not in ("open", "waiting") or not (keys := offers.list_needed_keys(peer, task)):
+        return False
+    if task.open_dependencies and not task.options.is_remote:
+        return False
+    running = peer.home.tasks.list_by_state(("running",))
+    for other in running:
+        is_alike = offers.list_needed_keys(peer, other) == keys
+        if is_alike and other.options.on == task.options.on and not other.reason_code:
+            return False
+    workers = list_workers(peer, task) if task.options.is_remote else [peer.name]
+    is_delayed = task.state == "waiting" and (task.open_dependencies or task.not_before_ms)
+    is_next = not (is_delayed or running)
+    return is_next or not offers.select_equipped_members(peer, task, workers)
+
+
+def _describe_local_role(peer: LocalPeer, task: Task, local_names: set[str]) -> str:
+    """Explain why a task needs this machine, or return ""."""
+    if not task.options.is_remote:
+        return "the work runs here"
+    if peer.short_name(task.coordinator or peer.address) in local_names:
+        return "it is the coordinator, which assigns the work"
+    if local_names.intersection([*list_workers(peer, task), peer.short_name(task.assignee or "")]):
+        return "it is one of the workers"
+    if peer.short_name(task.options.reviewer) in local_names:
+        return "it is the reviewer"
+    if lacks_allowance(peer, task):
+        return "the work waits for the charter's budget to recover"
+    return ""

@@ -1,0 +1,171 @@
+"""Route a received message about a task to the role that this peer has in that task."""
+
+from __future__ import annotations
+
+from peer.extensions.chat import notifier_exchange as notifiers
+from peer.extensions.tasks.dispatch import assignee, claims
+from peer.extensions.tasks.policy import stolen_keys
+from peer.extensions.tasks.replication import (
+    adoption,
+    coordinator,
+    lost_tasks,
+    replica,
+    standby,
+    successors,
+    takeover,
+)
+from peer.extensions.tasks.storage.rows import LOCAL_PEER, Task
+from peer.extensions.tasks.submission import commands
+from peer.extensions.tasks.transfer import (
+    allowances,
+    artifacts,
+    borrowing,
+    commit_transfer,
+    live_output,
+    settlement,
+    usage,
+)
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.messages import Item, TaskCommits, TaskRequest
+from soma_protocol.notifiers import TaskNotifier
+from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
+
+# These actions are valid even if the task is unknown here.
+_REQUEST_HANDLERS = {
+    "poll": adoption.answer_poll,
+    "offer": adoption.receive_offer,
+    "settle": settlement.store_request,
+    "settled": settlement.receive_answer,
+    "release": settlement.receive_release,
+    "recall": lost_tasks.answer_recall,
+    "recover": lost_tasks.return_task,
+}
+
+
+def receive_task_message(peer: LocalPeer, item: Item) -> str | None:
+    """Apply a submission, a record or an event. Must be called inside a transaction.
+
+    Returns:
+        The reason if the message was refused, otherwise None.
+    """
+    takeover.check_own_epoch(peer)
+    if reason := _check_signer(peer, item):
+        _refuse_message(peer, item, reason)
+        return reason
+    return _route_message(peer, item)
+
+
+def _route_message(peer: LocalPeer, item: Item) -> str | None:
+    body = item.body
+    if isinstance(body, TaskSubmission | TaskState) and standby.is_for_standby(peer, body):
+        return standby.store_message(peer, item, body)
+    if isinstance(body, TaskSubmission):
+        return coordinator.receive_submission(peer, item, body)
+    if isinstance(body, TaskState) and body.is_recalled:
+        lost_tasks.store_recalled_record(peer, item, body.task)
+        return None
+    if isinstance(body, TaskState):
+        return successors.receive_record(peer, item, body)
+    if isinstance(body, TaskNotifier):
+        return notifiers.receive_state(peer, item.head.author, body)
+    if isinstance(body, TaskCommits):
+        return commit_transfer.handle_commits_message(peer, item)
+    if isinstance(body, TaskEvent):
+        is_live = body.action in live_output.ACTIONS
+        return (live_output.receive_event if is_live else _receive_event)(peer, item, body)
+    assert isinstance(body, TaskRequest)
+    return "this kind is valid only inside an approval request"
+
+
+def _check_signer(peer: LocalPeer, item: Item) -> str | None:
+    """Record a message's key, or return a reason if it was withdrawn after the message arrived."""
+    author = item.head.author
+    key = peer.home.messages.get(item.id).key
+    if key is None or "@" in peer.short_name(author):
+        return None
+    if stolen_keys.is_stolen_key(peer, author, key):
+        return stolen_keys.describe_stolen_key(peer, author)
+    if stolen_keys.list_stolen_signers(peer):  # Otherwise, a new task would end with the thief's.
+        assignee.cancel_unauthorized_tasks(peer)
+    stolen_keys.record_signer(peer, author, key)
+    return None
+
+
+def _refuse_message(peer: LocalPeer, item: Item, reason: str) -> None:
+    """Drop a message, and tell its author, who may really have sent it and be waiting."""
+    peer.home.attachments.release([item.id])
+    if not get_authorization(peer).admits(item.head.author):
+        return
+    if isinstance(item.body, TaskSubmission):
+        coordinator.reply_to_batch(peer, [item], "deny", reason)
+    elif isinstance(item.body, TaskState) and item.body.assignment is not None:
+        assignee.reply_to_assignment(peer, item.head.author, item.body.task, "decline", reason)
+
+
+def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
+    author = item.head.author
+    task = peer.home.tasks.get(event.task) if peer.home.tasks.exists(event.task) else None
+    if task is not None and event.action in coordinator.WORKER_ACTIONS:
+        return coordinator.apply_worker_event(peer, task, item, event)
+    if task is not None and event.action == "rebase" and _is_commanded(task, author, event):
+        coordinator.apply_command_event(peer, task, event, author)
+        artifacts.record_received(peer, task, item, "rebase", keeps_code=True)
+        return None
+    peer.home.attachments.release([item.id])
+    if event.action == "move":
+        return successors.receive_announcement(peer, author, event)
+    if event.action in ("borrow", "cede"):
+        borrowing.receive_budget_event(peer, author, event)
+        return None
+    if handle := _REQUEST_HANDLERS.get(event.action):
+        handle(peer, task, author, event)
+        if task is not None and event.term == task.term:  # A replaced coordinator may be alive.
+            peer.home.state.delete(state_keys.PRESUMED_SILENT_AT[author])
+        return None
+    if event.action in (*commands.ACTIONS, "sync"):
+        return _receive_command(peer, task, author, event)
+    if task is None:
+        return f"task {event.task[:8]} is not known to this peer"
+    return _receive_reply(peer, task, author, event)
+
+
+def _is_commanded(task: Task, author: str, event: TaskEvent) -> bool:
+    """Return whether the submitter has sent an event to its coordinator in the current term."""
+    return (task.submitter, task.coordinator, task.term) == (author, LOCAL_PEER, event.term)
+
+
+def _receive_command(
+    peer: LocalPeer, task: Task | None, author: str, event: TaskEvent
+) -> str | None:
+    if task is not None and task.is_own and event.action == "sync":
+        takeover.repeat_announcement(peer, task, author, event.term)
+        return None
+    if task is not None and task.submitter != author:
+        return f"task {task.id[:8]} was not submitted by {author}"
+    if task is not None and _is_commanded(task, author, event):
+        allowances.receive_allowance(peer, author, event.allowance, task.allowance_holder)
+        if event.action == "sync":
+            peer.home.task_sync.raise_revision(task.row_id)
+        else:
+            coordinator.apply_command_event(peer, task, event, author)
+    else:
+        coordinator.send_resignation(peer, author, event.task, event.term, task.term if task else 0)
+    return None
+
+
+def _receive_reply(peer: LocalPeer, task: Task, author: str, event: TaskEvent) -> str | None:
+    if event.action == "usage":
+        return usage.receive_late_usage(peer, task, author, event)
+    if event.term != task.term:
+        return None
+    if event.action == "claim" and task.is_coordinated_here:
+        claims.handle_claim(peer, task, author)
+    elif event.action == "deny" and author == task.coordinator:
+        replica.handle_denial(peer, task, event)
+    elif event.action == "resign" and author == task.coordinator and task.is_own:
+        takeover.record_resignation(peer, task, event.seq)
+    else:
+        return f"task {task.id[:8]}: {author} may not send the action {event.action}"
+    return None

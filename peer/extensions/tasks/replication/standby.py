@@ -1,0 +1,222 @@
+"""Keep what a standby needs to replace a coordinator; `transfer.checkpoints` sends it.
+
+For each task, a standby keeps the submitter's latest submission and the coordinator's latest
+checkpoint, with their attachments. Only the progress is ever taken from a checkpoint. Every
+function that writes must be called inside a transaction.
+"""
+
+from __future__ import annotations
+
+from peer.extensions.chat.scan import awaits_chat_answer
+from peer.extensions.tasks.lifecycle import leases
+from peer.extensions.tasks.policy import permissions, stolen_keys
+from peer.extensions.tasks.policy.forge_rights import combine_origins
+from peer.extensions.tasks.policy.succession import is_genuine, may_coordinate
+from peer.extensions.tasks.policy.workers import accepts_tasks
+from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.standby import StandbyEntry
+from peer.extensions.tasks.storage.transfers import PendingTransfer
+from peer.extensions.tasks.transfer import commit_transfer, records
+from peer.extensions.tasks.transfer.artifacts import release_items
+from peer.kernel.base.local_peer import LocalPeer
+from soma_protocol.messages import Item, load_stored_item
+from soma_protocol.records import field_names, replace
+from soma_protocol.task_messages import (
+    ForgeOrigin,
+    TaskProgress,
+    TaskRecord,
+    TaskState,
+    TaskSubmission,
+)
+from soma_protocol.task_records import MergeQueueState
+from soma_protocol.tasks import PLAN
+
+ACTIVE_STATES = ("submitted", "waiting", "open", "running", "merging", "reviewing")
+_MAX_ENTRIES = 10_000  # Per submitter.
+_MAX_ROOTS = 20  # Per task.
+_PROGRESS_FIELDS = (
+    *field_names(TaskProgress),
+    "state",
+    "result_metadata",
+    "attempts",
+    "incidents",
+    "usage",
+    "notes",
+)
+
+
+def is_for_standby(peer: LocalPeer, message: TaskSubmission | TaskState) -> bool:
+    """Return whether a message addresses the local peer as a standby."""
+    if isinstance(message, TaskState):
+        return message.is_checkpoint
+    succession = message.task.origin.succession
+    return succession is not None and succession.find_term(peer.address) > succession.term
+
+
+def store_message(peer: LocalPeer, item: Item, message: TaskSubmission | TaskState) -> str | None:
+    """Keep a submission or a checkpoint unless it is outdated; return the reason for a refusal."""
+    record = message.task
+    succession = record.origin.succession
+    store = peer.home.standby
+    problem = _find_problem(peer, message, item.head.author)
+    entry = store.find(record.submitter, record.id)
+    earlier_ids = [entry.submission, entry.checkpoint] if entry else []
+    if problem is None and succession is not None:
+        if entry is None or entry.succession.term < succession.term >= entry.term:
+            entry = StandbyEntry(
+                record.submitter, record.id, succession, record.term, roots=succession.root or ""
+            )
+        if entry.succession == succession and is_waiting(peer, entry):
+            _save_entry(peer, _add_message(peer, entry, item, message))
+    release_items(peer, item.id, *earlier_ids)
+    return problem and f"task {record.id[:8]}: {problem}"
+
+
+def _find_problem(peer: LocalPeer, message: TaskSubmission | TaskState, author: str) -> str | None:
+    record = message.task
+    succession = record.origin.succession
+    if succession is None or not is_genuine(peer, succession, record.submitter, record.id):
+        return "its submitter has not signed its succession"
+    is_shared = record.options.squad in permissions.list_shared_squads(peer, record.submitter)
+    if (
+        not (is_shared and accepts_tasks(peer, peer.name, record.submitter))
+        or not succession.term <= record.term < succession.find_term(peer.address)
+        or peer.home.standby.count(record.submitter) >= _MAX_ENTRIES
+    ):
+        return f"{peer.name} is not one of its standbys"
+    if isinstance(message, TaskSubmission):
+        if author != record.submitter:
+            return f"it was not submitted by {author}"
+        return records.find_inconsistency(record, peer.address)
+    if not may_coordinate(peer, succession, record.term, author):
+        return f"{author} is not its coordinator in term {record.term}"
+    return records.find_inconsistency(record, author)
+
+
+def is_waiting(peer: LocalPeer, entry: StandbyEntry) -> bool:
+    """Return whether the local peer's term is still to come, and it has not forfeited its rank."""
+    succession = entry.succession
+    own_term = succession.find_term(peer.address)
+    epoch = succession.ranks[own_term - succession.term].epoch
+    return entry.term < own_term and not leases.is_lost_epoch(peer, epoch)
+
+
+def _add_message(
+    peer: LocalPeer, entry: StandbyEntry, item: Item, message: TaskSubmission | TaskState
+) -> StandbyEntry:
+    record = message.task
+    entry = entry._replace(term=max(entry.term, record.term))
+    if isinstance(message, TaskState):
+        known = load_checkpoint(peer, entry)
+        is_newer = known is None or _get_version(record) > _get_version(known)
+        return entry._replace(checkpoint=item.id) if is_newer else entry
+    if record.queue is not None:
+        _receive_repository(peer, item, record.queue)
+        roots = [*dict.fromkeys([*entry.roots.split(), record.queue.root])][-_MAX_ROOTS:]
+        entry = entry._replace(queue_id=record.queue.id, roots=" ".join(roots))
+    return entry._replace(submission=item.id)
+
+
+def _receive_repository(peer: LocalPeer, item: Item, state: MergeQueueState) -> None:
+    """Have the user's commits imported now, because later submissions leave them out."""
+    queues = peer.home.merge_queues
+    submitter = item.head.author
+    if queues.find(state.id) is None:
+        initial = replace(state, tip=state.root, revision=0, baseline=state.initial_baseline)
+        queues.put(MergeQueue(submitter, "", "", initial))
+    queues.set_received_state(state)
+    if peer.folder is not None:
+        channel = commit_transfer.name_channel(peer, queues.get(state.id), submitter)
+        peer.home.transfers.add_pending(
+            PendingTransfer(
+                item.id,
+                submitter,
+                "standby",
+                channel,
+                base=state.root,
+                attachments=item.head.attachments,
+            )
+        )
+
+
+def _save_entry(peer: LocalPeer, entry: StandbyEntry) -> None:
+    is_active = False
+    if not is_waiting(peer, entry):
+        entry = entry._replace(submission="", checkpoint="", queue_id="")
+    elif entry.submission:
+        submission = combine_messages(peer, entry)
+        actions = {command.action for command in submission.commands} - {"merged"}
+        is_active = submission.task.state in ACTIVE_STATES or bool(actions)
+        # Even a cancelled task that has moved waits until a coordinator accepts it.
+        is_active |= not (entry.checkpoint or submission.commands or submission.task.code.merged)
+        is_active |= awaits_chat_answer(
+            peer, submission.task.state, submission.task.origin.notifiers
+        )
+        if submission.task.code.merged:
+            entry = entry._replace(checkpoint="")
+    peer.home.standby.put(entry._replace(is_active=is_active, day=peer.home.state.age_days))
+
+
+def record_term(peer: LocalPeer, submitter: str, task_id: str, term: int) -> None:
+    """Watch the owner of a term that has begun, or stop if the local peer's turn has passed."""
+    entry = peer.home.standby.find(submitter, task_id)
+    if entry is not None and term >= entry.term:
+        _save_entry(peer, entry._replace(term=term))
+        release_items(peer, entry.submission, entry.checkpoint)
+
+
+def load_item(peer: LocalPeer, item_id: str) -> Item:
+    """Return one of the messages of an entry."""
+    return load_stored_item(peer.home.messages.get(item_id).data, understood=True)
+
+
+def load_checkpoint(peer: LocalPeer, entry: StandbyEntry) -> TaskRecord | None:
+    """Return the untrusted record in an entry's checkpoint, or None without a usable one."""
+    item = load_item(peer, entry.checkpoint) if entry.checkpoint else None
+    if item is None or stolen_keys.is_stolen_message(peer, item.head.author, item.id):
+        return None
+    return item.body.task if isinstance(item.body, TaskState) else None
+
+
+def _get_version(record: TaskRecord) -> tuple[int, int]:
+    return record.term, record.revision
+
+
+def combine_messages(peer: LocalPeer, entry: StandbyEntry) -> TaskSubmission:
+    """Return an entry's submission with the latest progress, and the commands still to apply."""
+    submission = load_item(peer, entry.submission).body
+    assert isinstance(submission, TaskSubmission)
+    record = submission.task
+    checkpoint = load_checkpoint(peer, entry)
+    if checkpoint is not None and _is_usable(checkpoint, submission):
+        if reported := checkpoint.origin.forge:  # Only the submitter names an issue or a budget.
+            reported = ForgeOrigin(repository=reported.repository, is_private=reported.is_private)
+        record = replace(
+            record,
+            **{name: getattr(checkpoint, name) for name in _PROGRESS_FIELDS},
+            # A task counts as merged only together with a base that contains it.
+            code=replace(checkpoint.code, queue=record.code.queue, merged=False),
+            origin=replace(
+                record.origin,
+                review_cost=checkpoint.origin.review_cost,
+                forge=combine_origins(record.origin.forge, reported),
+            ),
+        )
+    commands = [each for each in submission.commands if each.seq > record.processed_commands]
+    return replace(submission, task=record, commands=tuple(commands))
+
+
+def _is_usable(checkpoint: TaskRecord, submission: TaskSubmission) -> bool:
+    """Return whether a checkpoint is newer than the submitter's record, and does not undo it."""
+    record = submission.task
+    actions = [each.action for each in submission.commands if each.action in ("cancel", "retry")]
+    is_cancelled = actions[-1] == "cancel" if actions else record.state == "cancelled"
+    has_commits = bool(checkpoint.code.saved or checkpoint.code.landed)
+    return (
+        _get_version(checkpoint) > _get_version(record)
+        and not record.code.merged
+        and (checkpoint.state == "cancelled" or not is_cancelled)
+        and (checkpoint.queue is None) == (record.queue is None)
+        and not (has_commits and record.method == PLAN)
+        and records.has_plausible_counters(checkpoint, record)
+    )

@@ -1,0 +1,75 @@
+"""Detect the setup and the check of a commit, and ignore the files that they create."""
+
+from __future__ import annotations
+
+from functools import cache
+
+from peer.extensions.engines.ecosystems.detection import (
+    Detection,
+    detect_commands,
+    is_installed,
+    list_output_patterns,
+    list_used_ecosystems,
+)
+from peer.extensions.engines.ecosystems.project import Project
+from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.git.mirror import TaskMirror
+from peer.extensions.tasks.git.rules import GitRules
+from peer.extensions.tasks.git.trees import Tree
+from soma_protocol.records import replace
+
+_MAX_REMEMBERED_COMMITS = 32
+# A submission asks several times. Each entry has the answers about programs on which it depends.
+_detections: dict[str, tuple[Detection, dict[str, bool]]] = {}
+
+
+def detect_in_commit(git: Git, commit: str) -> Detection:
+    """Return the commands for a commit or a tree, given the programs on this machine."""
+    tree = git.resolve_tree(commit)
+    detection, programs = _detections.get(tree, (None, {}))
+    if detection and all(is_installed(name) == answer for name, answer in programs.items()):
+        return detection
+    answers: dict[str, bool] = {}
+    project = replace(
+        _open_project(git, tree),
+        has_program=lambda name: answers.setdefault(name, is_installed(name)),
+    )
+    detection = detect_commands(project)
+    if len(_detections) >= _MAX_REMEMBERED_COMMITS:
+        _detections.clear()
+    _detections[tree] = (detection, answers)
+    return detection
+
+
+def describe_missing_programs(detection: Detection) -> str:
+    """Return a message about the programs that the detected commands lack, or ""."""
+    if not detection.missing_programs:
+        return ""
+    names = " and ".join(detection.missing_programs)
+    return (
+        f"the detected commands need {names}, which this machine lacks; install {names}, or set"
+        " other commands in .peer.toml"
+    )
+
+
+def read_workspace_rules(mirror: TaskMirror, commit: str, check: str) -> GitRules:
+    """Return the user's git rules, extended to ignore the files that a check creates.
+
+    The patterns have the lowest precedence, so a `.gitignore` can override them.
+    """
+    rules = mirror.read_rules()
+    if not list_used_ecosystems(check):
+        return rules
+    patterns = list_output_patterns(_open_project(mirror.git, commit), check)
+    return replace(rules, excludes="\n".join([*patterns, rules.excludes]))
+
+
+def _open_project(git: Git, commit: str) -> Project:
+    tree = Tree(git, commit)
+    return Project(
+        paths=tree.entries,
+        executables={path for path, entry in tree.entries.items() if entry.mode == "100755"},
+        read=lambda path: tree.read_text(path) or "",
+        search=cache(lambda pattern, names: tree.search_files(pattern, f":(top){names}")),
+        has_program=is_installed,
+    )

@@ -1,0 +1,1 @@
+"""Simulated workers, merge queues and users."""

@@ -1,0 +1,1 @@
+"""The MCP tools for running, submitting and reading tasks."""

@@ -1,0 +1,128 @@
+"""Decide which repository and which tasks the tools of a session may use (SESS-45, SESS-46).
+
+Reading a task and sending a message are both pre-approved, so a model can be talked into passing on
+whatever it may read. A session always reads the tasks that it submitted. The owner's other tasks
+are readable only in a turn that the user started, and their code and logs only if the repository is
+one that the session can read anyway. Other peers' tasks are readable only by claiming them.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from peer.extensions.sessions.runtime.registry import find_successor, list_live_sessions
+from peer.extensions.sessions.storage.agent_sessions import AgentSession
+from peer.extensions.tasks.dispatch.claims import find_most_urgent
+from peer.extensions.tasks.git.user_repository import UserRepository
+from peer.extensions.tasks.storage.rows import Task
+from peer.interfaces.formatting.output import ID_CHARS
+from peer.kernel.base.caller import UNREGISTERED
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.repository import find_repository
+from soma_protocol.errors import HumanNeededError, UsageError
+
+NO_REPOSITORY = "none"
+
+
+class TaskAccess:
+    """The reach of one session's tools.
+
+    Attributes:
+        added_ids: The tasks that these tools have submitted. The home records them only for a
+            registered session.
+    """
+
+    def __init__(self) -> None:
+        self._start_repository = repository = find_repository(os.curdir)
+        self._start_root = repository.root if repository else os.path.realpath(os.curdir)
+        self.added_ids: set[str] = set()
+
+    def may_read(self, peer: LocalPeer, task: Task) -> bool:
+        """Return whether the session may see a task's text, state and result now."""
+        return task.is_own and (not is_woken(peer) or self._has_submitted(peer, task))
+
+    def may_read_code(self, peer: LocalPeer, task: Task) -> bool:
+        """Return whether the session may also see a task's diff and log, and build on it."""
+        if not self.may_read(peer, task):
+            return False
+        queue = peer.home.merge_queues.find(task.code.queue)
+        if queue is None or self._has_submitted(peer, task):
+            return True
+        return Path(os.path.realpath(queue.path)).is_relative_to(self._get_root(peer))
+
+    def get_task(self, peer: LocalPeer, prefix: str, *, with_code: bool = False) -> Task:
+        """Return the task with an ID prefix, if `may_read` or `may_read_code` allows it.
+
+        Raises:
+            NotFoundError: No task's ID starts with the prefix.
+            UsageError: The prefix is empty or ambiguous.
+            HumanNeededError: The task is out of the session's reach.
+        """
+        if not prefix:
+            raise UsageError("`id` is missing; read_tasks with the view list shows the IDs")
+        task = peer.home.tasks.get(prefix.lower())
+        if task.is_foreign:
+            problem = "belongs to another peer"
+        elif not self.may_read(peer, task):
+            problem = "is not this session's, and your user did not start this turn"
+        elif with_code and not self.may_read_code(peer, task):
+            problem = "works in a repository outside this session's directory"
+        else:
+            return task
+        short_id = task.id[:ID_CHARS]
+        raise HumanNeededError(
+            f"task {short_id} {problem}; your user can see it with `peer task show {short_id}`"
+        )
+
+    def select_claimable(self, peer: LocalPeer, prefix: str) -> Task:
+        """Return the task to claim, by default the most urgent one. Raises like `get_task`.
+
+        A claim shows the task's details, which include the output of its check.
+        """
+        if not prefix:
+            return find_most_urgent(
+                peer, lambda task: task.is_foreign or self.may_read_code(peer, task)
+            )
+        task = peer.home.tasks.get(prefix.lower())
+        return task if task.is_foreign else self.get_task(peer, task.id, with_code=True)
+
+    def resolve_repository(self, peer: LocalPeer, path: str = os.curdir) -> str:
+        """Return the top directory of the session's repository, given a path that names it.
+
+        Raises:
+            UsageError: The path names something else, or tasks cannot run in that repository.
+        """
+        session = _get_session(peer)
+        root = self._get_root(peer)
+        remedy = "your user can choose a repository with `peer do --repo DIR TEXT`"
+        if not (session.repository if session else self._start_repository):
+            raise UsageError(f"this session did not start in a git repository; {remedy}")
+        if Path.home().resolve().is_relative_to(root):
+            raise UsageError(f"the repository {root} contains the home directory; {remedy}")
+        if "\0" in path or os.path.realpath(os.path.join(root, os.path.expanduser(path))) != root:
+            raise UsageError(f'repo must be "." ({root}) or "{NO_REPOSITORY}"; {remedy}')
+        return UserRepository(root).path
+
+    def _get_root(self, peer: LocalPeer) -> str:
+        session = _get_session(peer)
+        return session.root if session else self._start_root
+
+    def _has_submitted(self, peer: LocalPeer, task: Task) -> bool:
+        """Return whether this session or its predecessor submitted a task."""
+        if task.id in self.added_ids:
+            return True
+        sessions = peer.home.agent_sessions
+        submitter = sessions.get(sessions.get_submitter_id(task.id) or UNREGISTERED)
+        successor = find_successor(submitter, list_live_sessions(peer.home)) if submitter else None
+        return successor is not None and successor.id == peer.caller.session_id
+
+
+def is_woken(peer: LocalPeer) -> bool:
+    """Return whether a wake-up, and not the user, started the calling session's turn."""
+    session = _get_session(peer)
+    return session is not None and session.wake_depth > 0
+
+
+def _get_session(peer: LocalPeer) -> AgentSession | None:
+    return peer.home.agent_sessions.get(peer.caller.session_id or UNREGISTERED)

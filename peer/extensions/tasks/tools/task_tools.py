@@ -1,0 +1,380 @@
+"""The MCP tools for an agent that runs a task, used when PEER_TASK names an attempt.
+
+They replace the tools of an interactive session, and none of them reads the peer's messages. A task
+submitted by another peer gets only `finish`, `ask_submitter`, `read_notes` and `recall`. The tools
+act on the home that owns the task; those that send act as PEER_AGENT, if it is set. Every call is
+refused once the attempt has ended.
+
+The docstring of a tool is the description that the model reads, so it is kept short.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING
+
+from peer.extensions.memory.embedding.postgres import open_shared_index
+from peer.extensions.sessions.tools import server
+from peer.extensions.sessions.tools.mail_tools import format_sent, send_message
+from peer.extensions.tasks.equipment.selection import load_task_equipment
+from peer.extensions.tasks.git.message_text import MAX_PROPOSAL_BYTES, limit_proposal
+from peer.extensions.tasks.git.saved_work import find_message_secret
+from peer.extensions.tasks.learning import feedback
+from peer.extensions.tasks.learning.file_history import open_task_history
+from peer.extensions.tasks.lifecycle.context_files import collect_context_files
+from peer.extensions.tasks.lifecycle.evidence import qualify_state
+from peer.extensions.tasks.lifecycle.methods import (
+    find_skill,
+    list_automatic_skills,
+    list_skill_problems,
+)
+from peer.extensions.tasks.policy import confinement
+from peer.extensions.tasks.policy.permissions import get_access_level, may_read_other_tasks
+from peer.extensions.tasks.policy.readers import list_readers
+from peer.extensions.tasks.repository.repositories import identify_task_repository
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.commands import submit_command
+from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.task_paths import EQUIPMENT, INPUTS, get_task_dir
+from peer.extensions.tasks.terminal.state import take_pending_prompt
+from peer.extensions.tasks.tools.overlap import OverlapGuard
+from peer.extensions.tasks.transfer.result_files import collect_result_files
+from peer.extensions.tasks.turns.task_records import find_task_depth
+from peer.extensions.tasks.views.task_notes import format_note
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.formatting.messages import format_quoted_text, format_search_hit
+from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
+from peer.interfaces.locator import Locator
+from peer.interfaces.mcp.insight_tools import rate_insight
+from peer.interfaces.mcp.runner import MAX_ITEMS, ToolHandler, ToolRunner, check_range
+from peer.kernel.base.caller import CallingTask
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
+from peer.kernel.base.validation import validate_text
+from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
+from peer.knowledge.insights.scope import describe_scope
+from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy
+from peer.knowledge.insights.visibility import filter_visible
+from soma_protocol.errors import SecretError, UsageError
+from soma_protocol.records import replace
+from soma_protocol.tasks import MAX_QUESTION_CHARS
+
+if TYPE_CHECKING:
+    from mcp.server.mcpserver.tools import Tool
+
+
+INSTRUCTIONS = f"Tools for your current task. Submit its result with `finish`. {UNTRUSTED_NOTICE}"
+MAX_RESULT_CHARS = 4_000
+_MAX_INSTRUCTION_CHARS = 300_000
+MAX_HITS = 20
+
+
+def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
+    """Return the MCP tools that the agent of a task attempt is allowed to use.
+
+    Args:
+        locator: Selects the home and the network.
+        attempt: The value of PEER_TASK, in the form `address/task_id:attempt_number`.
+    """
+    address, _, name = attempt.partition("/")
+    owner_runner = ToolRunner(
+        Locator(home=locator.home, network=locator.network, name=address, environment=os.environ)
+    )
+    tools = AttemptTools(name, owner_runner.get_peer)
+    owner = owner_runner.get_peer().local
+    owner_runner.precondition = tools.check_running
+    owner_runner.calling_task = _describe_calling_task(owner, tools.task)
+
+    def make_tool(handler: ToolHandler) -> Tool:
+        tool = owner_runner.make_tool(handler)
+        if tool.name in ("read_notes", "read_skill"):
+            # Claude Code would replace a long prompt or skill with its first lines.
+            tool.meta = {"anthropic/maxResultSizeChars": _MAX_INSTRUCTION_CHARS}
+        return tool
+
+    handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
+    is_own = get_access_level(owner, tools.task) == "own"
+    if is_own or os.path.isdir(_locate_skills(owner, tools.task)):
+        handlers.append(tools.read_skill)
+    if tools.task.can_ask:
+        handlers.append(tools.ask_submitter)
+    if tools.task.origin.is_public:  # The agent could publish the team's knowledge (FORGE-54).
+        return [*map(make_tool, handlers)]
+    if not is_own:
+        return [*map(make_tool, handlers), owner_runner.make_tool(tools.recall)]
+    recall = tools.recall if list_readers(owner, tools.task) else _OwnerRecall(tools).recall
+    handlers += [tools.add_task, tools.tell_task, recall]
+    sending_handlers: list[ToolHandler] = [send_message, share_insight]
+    if confinement.is_trusted(owner, tools.task):
+        # Only the user's own words may lead an agent to withdraw an insight (TRUST-4).
+        sending_handlers = [send_message, server.share_insight, rate_insight]
+    return [*map(make_tool, handlers + sending_handlers)]
+
+
+def _locate_skills(peer: LocalPeer, task: Task) -> str:
+    return os.path.join(get_task_dir(peer, task.id), INPUTS, EQUIPMENT, "skills")
+
+
+def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
+    ancestry = peer.home.tasks.list_ancestry(task)
+    depth = max(
+        peer.home.agent_sessions.get_task_depth(relative.id)
+        or find_task_depth(peer, relative.origin.turn_agent, relative.id)
+        for relative in ancestry
+    )
+    return CallingTask(identify_task_repository(peer, task), depth, task.id)
+
+
+class AttemptTools:
+    """The tools that act on the calling agent's own task attempt."""
+
+    def __init__(self, name: str, get_owner: Callable[[], Peer]) -> None:
+        """Bind the tools to the attempt `TASK_ID:NUMBER` of the peer that `get_owner` returns."""
+        self._id, _, self._attempt = name.partition(":")
+        self._get_owner = get_owner
+        self._overlap_guard = OverlapGuard()
+
+    @property
+    def task(self) -> Task:
+        """The current state of the attempt's task."""
+        return self._get_owner().home.tasks.get(self._id)
+
+    def check_running(self) -> None:
+        """Raise `UsageError` if this attempt is no longer the running one."""
+        task = self.task
+        if task.state != "running" or str(task.attempt) != self._attempt:
+            raise UsageError(
+                f"this attempt has ended and the task is {task.state}; stop working on it"
+            )
+
+    def finish(
+        self,
+        peer: Peer,
+        text: str,
+        files: str = "",
+        learned: str = "",
+        *,
+        commit_message: str = "",
+        helped: str = "",
+        wrong: str = "",
+        failed: bool = False,
+    ) -> Iterator[str]:
+        """Submit the result of your task, then end your turn.
+
+        `files`: to attach, one path per line; not repository changes. `learned`: advice for
+        similar tasks, in a sentence or two. `helped`, `wrong`: ids of insights that you were shown.
+        `failed`: you could not do the task. `commit_message`: for your changes to a repository.
+        """
+        task = self.task
+        text = validate_text(text)
+        if len(commit_message.encode(errors="replace")) > MAX_PROPOSAL_BYTES:
+            raise UsageError(
+                f"`commit_message` is too long; use {MAX_PROPOSAL_BYTES} bytes at most"
+            )
+        if secret := find_message_secret(peer.local, commit_message):
+            raise SecretError(f"`commit_message` contains {secret}", "finish again without it")
+        paths = [line.strip() for line in files.splitlines() if line.strip()]
+        metadata = ResultMetadata(
+            gave_up=failed,
+            commit_message=limit_proposal(commit_message) or None,
+            files=tuple(collect_result_files(peer.local, task, paths)) if paths else (),
+            learned=validate_text(learned) if learned.strip() else None,
+        )
+        with peer.home.transaction():
+            unknown_ids = feedback.store_verdicts(peer.local, task, helped, wrong)
+            accepted = peer.home.tasks.submit_result(task.id, task.attempt, text, metadata)
+        if not accepted:
+            self.check_running()
+        if unknown_ids:
+            yield f"Ignored, since no such insight was shown to you: {' '.join(unknown_ids)}"
+        yield "Result submitted; end your turn"
+
+    def ask_submitter(self, peer: Peer, question: str) -> Iterator[str]:
+        """Ask for a decision that blocks your task, then end your turn; you resume with the answer.
+
+        The submitter sees only `question`, so include the options.
+        """
+        if len(validate_text(question)) > MAX_QUESTION_CHARS:
+            raise UsageError(
+                f"the question is too long; use {MAX_QUESTION_CHARS} characters at most"
+            )
+        with peer.home.transaction():
+            self.check_running()
+            peer.home.tasks.submit_question(self.task, question)
+        yield "Question submitted; end your turn without calling `finish`"
+
+    def read_notes(self, peer: Peer) -> Iterator[str]:
+        """Show your task's notes, earlier results, check output and the tasks that you added."""
+        tasks = peer.home.tasks
+        task = self.task
+        notes = tasks.list_notes(task)
+        subtasks = tasks.list_subtasks(task)
+        with peer.home.transaction():
+            tasks.mark_notes_delivered(notes)
+        if prompt := take_pending_prompt(get_task_dir(peer.local, task.id)):
+            yield prompt
+        for note in notes:
+            text = format_note(peer.local, task, note)
+            yield text if note.sender or task.origin.forge else f"Your owner: {text}"
+        context_files = collect_context_files(peer.local, task)
+        if subtasks or context_files:
+            yield UNTRUSTED_NOTICE
+        for name, text in context_files.items():
+            yield f"{name}.txt"
+            yield from format_quoted_text(text[:MAX_RESULT_CHARS])
+        for subtask in subtasks:
+            yield f"{subtask.id[:ID_CHARS]}  {qualify_state(subtask)}"
+            if subtask.reason:
+                yield from format_quoted_text(subtask.reason)
+            yield from format_quoted_text((subtask.result or "")[:MAX_RESULT_CHARS])
+            if subtask.state == "needs_input":
+                yield from format_quoted_text(subtask.question or "")
+                yield "Answer its question with `tell_task`, or leave it to your owner"
+        if not (prompt or notes or subtasks or context_files):
+            yield "No notes"
+
+    def read_skill(self, peer: Peer, name: str = "") -> Iterator[str]:
+        """Show the instructions of a skill; without a name, list the available skills."""
+        local, task = peer.local, self.task
+        # The agent may have changed the copies, so they are not read.
+        bundled = load_task_equipment(local, task).skills
+        names = [key for key, skill in bundled.items() if not skill.document.is_manual]
+        if name in names:
+            yield bundled[name].format_instructions(os.path.join(_locate_skills(local, task), name))
+            return
+        problems = []
+        if get_access_level(local, task) == "own":
+            if skill := find_skill(local, name):
+                location = f"(from {skill.folder})\n" if skill.folder else ""
+                yield location + skill.format_instructions()
+                return
+            names += [skill.name for skill in list_automatic_skills(local)]
+            problems = [str(error) for _, error in list_skill_problems(local)]
+        if name:
+            raise UsageError(f"unknown skill {name[:40]!r}; choose from: {', '.join(names)}")
+        yield "\n".join([*dict.fromkeys(names), *problems]) or "No skills"
+
+    def recall(self, peer: Peer, query: str) -> Iterator[str]:
+        """Search this peer's knowledge; the best match comes first."""
+        visible = partial(filter_visible, peer.local, list_readers(peer.local, self.task))
+        trustworthy = partial(filter_trustworthy, peer.local)
+        search = KnowledgeSearch(
+            peer.home,
+            peer.address,
+            peer.local.clock.wall_ms(),
+            lambda nodes: filter_for_agent(peer.local, visible(nodes)),
+            trustworthy=trustworthy,
+            shared=open_shared_index(peer.local.settings.memory.postgres, peer.local.identity),
+            history=open_task_history(peer.local, self.task),
+        )
+        semantic = None if peer.local.settings.memory.semantic == "auto" else False
+        request = Query(text=query, limit=MAX_HITS, semantic=semantic)
+        hits = search.run(request, ignore_progress).hits
+        feedback.record_shown_insights(peer.local, self.task, _list_quoted_ids(hits))
+        yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
+        for hit in hits:
+            yield from format_search_hit(hit)
+
+    def add_task(
+        self,
+        peer: Peer,
+        text: str,
+        after: str = "",
+        method: str = "",
+        on: str = "",
+        squad: str = "",
+        *,
+        engine: str = "",
+        model: str = "",
+    ) -> Iterator[str]:
+        """Submit a background task for another agent, which sees only this text.
+
+        `after`: IDs of tasks to wait for; it gets their results. `method`: a skill, or empty. `on`:
+        a peer to run it. `squad`: a squad to run it. `engine`, `model`: a program, such as codex,
+        and its model. Repeating a call adds no second task.
+        """
+        parent = self.task
+        arguments = (text, after, method, on, squad, engine, model)
+        digest = hashlib.sha256("\0".join(arguments).encode()).hexdigest()
+        key = f"{parent.id}:{digest}"
+        options = TaskOptions(on=on, squad=squad, engine=engine, model=model)
+        if model and not engine and not options.is_remote:
+            options = replace(options, engine=parent.options.engine.partition(":")[0])
+        request = NewTask(text, method, options, after=tuple(after.split()))
+        prepared = prepare_tasks(peer.local, request, "agent", key=key, parent=parent)
+        if warning := self._overlap_guard.warn_once(peer.local, prepared):
+            yield from warning
+            return
+        [task], _, warnings = submit.submit_tasks(peer.local, prepared)
+        yield f"{task.id[:ID_CHARS]}  {task.state}; call `read_notes` for its result"
+        yield from map(sanitize_line, "\n".join(warnings).splitlines())
+
+    def tell_task(self, peer: Peer, id: str, text: str) -> Iterator[str]:
+        """Send a note to the agent of a task that you added, or of the task that added yours."""
+        own_task = self.task
+        other = peer.home.tasks.get(id)
+        if own_task not in peer.home.tasks.list_ancestry(
+            other
+        ) and other not in peer.home.tasks.list_ancestry(own_task):
+            raise UsageError(f"{id} is neither a parent nor a subtask of your task")
+        is_answer = other.state == "needs_input" and other.cause == own_task.id
+        submit_command(peer.local, other, "answer" if is_answer else "tell", text)
+        yield "The note will be delivered"
+
+
+class _OwnerRecall:
+    """The search of all knowledge, for a task whose result no other peer can read."""
+
+    def __init__(self, tools: AttemptTools) -> None:
+        self._tools = tools
+
+    def recall(
+        self, peer: Peer, query: str = "", since: str = "", limit: int = 10
+    ) -> Iterator[str]:
+        """Search the network's knowledge; the best match comes first, with its certainty.
+
+        `since` is an age such as 7d, or the cursor of an earlier result to get only newer items.
+        """
+        results = peer.recall(
+            query,
+            since=since or None,
+            limit=check_range("limit", limit, 1, MAX_ITEMS),
+            private=may_read_other_tasks(peer.local, self._tools.task),
+        )
+        hit_ids = _list_quoted_ids(results.hits)
+        feedback.record_shown_insights(peer.local, self._tools.task, hit_ids)
+        yield from server.format_recall(results)
+
+
+def _list_quoted_ids(hits: Iterable[RecallHit]) -> list[str]:
+    """Return the ids of search hits, and of the replacements and originals shown with them."""
+    return [
+        entry.id
+        for hit in hits
+        for entry in (hit, hit.successor, *hit.corrections, *hit.corrects)
+        if entry is not None
+    ]
+
+
+def share_insight(
+    peer: Peer,
+    text: str,
+    topics: str = "",
+    confidence: float = 0.5,
+    *,
+    squad: str = "",
+    everywhere: bool = False,
+) -> Iterator[str]:
+    """Publish one fact you learned, for agents in this repository. `confidence` is 0 to 1."""
+    # This agent cannot supersede similar insights, and its readers may not be allowed to see them.
+    sent = peer.share(
+        text, topics=topics.split(), confidence=confidence, squad=squad, everywhere=everywhere
+    )
+    yield from format_sent(sent)
+    yield describe_scope(sent.repository, sent.squad)

@@ -1,0 +1,293 @@
+"""The MCP tools with which a session submits, steers and takes tasks. None is pre-approved.
+
+A model can be talked into any call, and a user may have allowed `add_task` permanently. Its
+arguments therefore reach nothing that is beyond the session's reach anyway (SESS-45, SESS-46):
+
+- The only repository is the one in which the session started. Any other could be private, or could
+  have been written by the agent with a git configuration that runs commands.
+- The repository leaves the user's machines only on request, and only for peers in a common squad.
+- A check is accepted only if the task's agent could run the same command in the same sandbox.
+- A task receives the results of its dependencies, so the session must be able to read those.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import asdict, dataclass
+from typing import ClassVar, Literal
+
+from peer.extensions.code.submission.checkout_warnings import (
+    list_config_warnings,
+    list_missing_file_warnings,
+)
+from peer.extensions.handoff.prepare import prepare_handoff
+from peer.extensions.tasks.formatting.tasks import describe_task_state, format_task_details
+from peer.extensions.tasks.policy import confinement
+from peer.extensions.tasks.policy.permissions import list_shared_squads
+from peer.extensions.tasks.progress.assess import has_unsent_messages_for
+from peer.extensions.tasks.progress.start import assess_start
+from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
+from peer.extensions.tasks.submission.agent_plan import parse_agent_plan
+from peer.extensions.tasks.submission.plan_file import Plan
+from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.tools.overlap import OverlapGuard
+from peer.extensions.tasks.tools.task_access import NO_REPOSITORY, TaskAccess
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
+from peer.interfaces.views.models import TaskSummary
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.trust.governance.refresh import read_local_documents
+from peer.trust.governance.squads import list_own_machines, list_squad_members
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.records import replace
+from soma_protocol.tasks import AGENT, PLAN, infer_method
+
+
+@dataclass(frozen=True)
+class PlannedTask:
+    """One task in the arguments of `submit_plan`."""
+
+    __pydantic_config__: ClassVar = {"extra": "forbid"}
+
+    name: str
+    text: str
+    after: tuple[str, ...] = ()
+    check: str = ""
+    engine: str = ""
+
+
+class TaskController:
+    """The tools `add_task`, `submit_plan`, `hand_off` and `update_task` of one session."""
+
+    def __init__(self, access: TaskAccess) -> None:
+        self._access = access
+        self._overlap_guard = OverlapGuard()
+        self._previewed_handoff: object = None
+
+    def add_task(
+        self,
+        peer: Peer,
+        text: str,
+        *,
+        on: str = "",
+        squad: str = "",
+        engine: str = "",
+        model: str = "",
+        uncommitted: bool = False,
+        repo: str = "",
+        check: str = "",
+        after: str = "",
+        plan: bool = False,
+    ) -> Iterator[str]:
+        """Give work to a background agent, which sees only `text` and your last commit.
+
+        on: a machine; default: your user's workers, else here. engine: claude, codex, etc.
+        uncommitted: include the working tree. repo: "none", or "." to send it to a teammate.
+        check: a command besides the project's tests. after: task IDs. plan: only draft a plan for
+        your user.
+        """
+        method = PLAN if plan else infer_method(text)
+        options = TaskOptions(
+            on=on, squad=squad, check=check, engine=engine, model=model, uncommitted=uncommitted
+        )
+        options, notes = self._complete_options(
+            peer.local, options, repo, runs_agent=plan or method == AGENT
+        )
+        dependencies = tuple(after.lower().replace(",", " ").split())
+        return self._submit(peer, NewTask(text, method, options, after=dependencies), notes)
+
+    def submit_plan(
+        self,
+        peer: Peer,
+        tasks: list[PlannedTask],
+        *,
+        on: str = "",
+        squad: str = "",
+        uncommitted: bool = False,
+    ) -> Iterator[str]:
+        """Start several tasks now, as for a night. Show your user first. See add_task.
+
+        Each text must stand alone, with acceptance criteria. after: names of tasks that it builds
+        on or shares files with. Set uncommitted if the spec file is.
+        """
+        options = TaskOptions(on=on, squad=squad, uncommitted=uncommitted)
+        options, notes = self._complete_options(peer.local, options, os.curdir, runs_agent=True)
+        return self._submit(peer, _build_plan(peer.local, tasks, options), notes)
+
+    def hand_off(
+        self, peer: Peer, *, text: str = "", on: str = "", engine: str = ""
+    ) -> Iterator[str]:
+        """Have another machine or agent continue this conversation and its uncommitted files."""
+        local = peer.local
+        options = TaskOptions(on=on, engine=engine, repo=self._access.resolve_repository(local))
+        handoff = prepare_handoff(local, text, options, "agent")
+        # The permission prompt shows only the arguments, not the files or the default recipient.
+        content = (handoff.request.key, handoff.request.tasks)
+        if handoff.steps and content != self._previewed_handoff:
+            self._previewed_handoff = content
+            yield "Nothing was sent yet. Show your user this, then repeat the call to send it:"
+            yield from map(quote_untrusted, (*handoff.steps, *handoff.warnings))
+            return
+        notes = list[str]()
+        task, _ = peer.submit_handoff(handoff, notes.append)
+        self._access.added_ids.add(task.id)
+        status = assess_start(local, [task.id])
+        notes.append(status.summary)
+        if status.is_pending or status.is_stopped:
+            notes.append("keep this machine awake until `peer status` says otherwise")
+        notes.append("`peer handoff back` returns the work")
+        yield _format_state(task)
+        yield "Stop working on this change, and tell your user:"
+        yield from (f"- {sanitize_line(note)}" for note in notes)
+
+    def update_task(
+        self,
+        peer: Peer,
+        action: Literal["tell", "answer", "cancel", "cancel_plan", "claim", "done", "fail"],
+        id: str = "",
+        text: str = "",
+    ) -> Iterator[str]:
+        """Steer (tell), answer or cancel a task; or claim one to do yourself, then done or fail."""
+        if action == "claim":
+            claimed = peer.claim_task(self._access.select_claimable(peer.local, id).id)
+            yield UNTRUSTED_NOTICE
+            yield from format_task_details(peer.task(claimed.id))
+            return
+        if action in ("done", "fail"):
+            task = peer.fail_task(id, text) if action == "fail" else peer.finish_task(id, text)
+            state = "reported as failed" if action == "fail" else task.state
+            yield f"{task.id[:ID_CHARS]}  {state}"
+            return
+        peer.sync_tasks()
+        # A task can be told to put its repository's files into its result.
+        task_id = self._access.get_task(peer.local, id, with_code=action in ("tell", "answer")).id
+        if action == "cancel_plan":
+            tasks = peer.cancel_plan(task_id, text)
+        else:
+            change: dict[str, Callable[[str, str], TaskSummary]] = {
+                "tell": peer.tell_task,
+                "answer": peer.answer_task,
+                "cancel": peer.cancel_task,
+            }
+            tasks = [change[action](task_id, text)]
+        yield from map(_format_state, tasks)
+        if action == "tell":
+            is_asking = tasks[0].question is not None
+            yield "the note is queued for its agent" + ", but only `answer` resumes it" * is_asking
+        if has_unsent_messages_for(peer.local, tasks[0].coordinator):
+            yield "not sent yet; keep this machine awake until `peer tick` succeeds"
+
+    def _complete_options(
+        self, peer: LocalPeer, options: TaskOptions, repo: str, *, runs_agent: bool
+    ) -> tuple[TaskOptions, list[str]]:
+        """Return the options with their repository, and a note if an agent gets none."""
+        read_local_documents(peer)  # A squad or a halt may be newer than the last tick.
+        machine, _, agent = options.on.partition("/")
+        if agent:
+            raise UsageError(f'`on` takes only a machine; use "{machine}", and set `engine`')
+        if repo == NO_REPOSITORY:
+            if options.uncommitted:
+                raise UsageError("uncommitted changes need the repository; omit `repo`")
+            return options, []
+        if repo or options.uncommitted:
+            root = self._access.resolve_repository(peer, repo or os.curdir)
+            _require_common_squad(peer, options)
+            return replace(options, repo=root), []
+        if not runs_agent:
+            return options, []
+        reason = 'repo "." sends it to a teammate'
+        own_names = ("", peer.name, *list_own_machines(peer))
+        if not options.squad and peer.short_name(machine) in own_names:
+            try:
+                return replace(options, repo=self._access.resolve_repository(peer)), []
+            except UsageError as error:
+                reason = str(error)
+        return options, [f"it has no repository and sees only your text: {reason}"]
+
+    def _submit(self, peer: Peer, request: NewTask | Plan, notes: list[str]) -> Iterator[str]:
+        """Submit a task or a plan, and yield the tasks' states, the warnings and the next step."""
+        local = peer.local
+        requests = request.tasks if isinstance(request, Plan) else {"": request}
+        for task in requests.values():
+            if task.options.check:
+                _require_sandboxed_shell(local, task.options)
+            for prefix in set(task.after) - requests.keys():
+                self._access.get_task(local, prefix, with_code=True)
+        prepared = prepare_tasks(local, request, "agent")
+        if warning := self._overlap_guard.warn_once(local, prepared):
+            yield from warning
+            return
+        options = next(iter(prepared.tasks.values())).options
+        if options.repo:
+            texts = "\n".join(task.text for task in requests.values())
+            repository = prepared.open_repository(options.repo)
+            notes += list_missing_file_warnings(repository, options, texts)
+            notes += list_config_warnings(repository, options)
+        tasks, is_new = peer.submit_prepared(prepared, notes.append)
+        yield from map(_format_state, tasks)
+        if not is_new:
+            yield (
+                "Nothing was added, because this plan was submitted before. Your user can restart "
+                f"it with `peer task retry --plan {tasks[0].id[:ID_CHARS]}`"
+            )
+            return
+        self._access.added_ids.update(task.id for task in tasks)
+        status = assess_start(local, [task.id for task in tasks])
+        notes += filter(None, [status.summary, status.standby_summary])
+        if status.is_pending or status.is_stopped:
+            notes.append("keep this machine awake until `peer status` says otherwise")
+        yield "Tell your user:"
+        if runners := dict.fromkeys(filter(None, prepared.runners.values())):
+            yield f"- to be run by {sanitize_line(', '.join(runners))}"
+        yield from (f"- {sanitize_line(note)}" for note in dict.fromkeys(notes))
+        later = "; it also appears in read_inbox" if peer.caller.session_id else ""
+        yield f"read_result waits for a task's outcome{later}"
+
+
+def _build_plan(peer: LocalPeer, tasks: Sequence[PlannedTask], options: TaskOptions) -> Plan:
+    """Write the tasks as a plan file, so that they pass the same rules as a drafted plan."""
+    if not tasks:
+        raise UsageError("the plan is empty; give `tasks` at least one entry")
+    lines = []
+    for task in tasks:
+        lines.append("[[task]]")
+        lines += (
+            f"{key} = {json.dumps(value, ensure_ascii=False)}"
+            for key, value in asdict(task).items()
+            if value
+        )
+    return parse_agent_plan(peer, "\n".join(lines), NewTask("", options=options))
+
+
+def _format_state(task: TaskSummary) -> str:
+    name = f"{task.name}: " if task.name else ""
+    return f"{task.id[:ID_CHARS]}  {name}{describe_task_state(replace(task, reason=None))}"
+
+
+def _require_sandboxed_shell(peer: LocalPeer, options: TaskOptions) -> None:
+    """Raise HumanNeededError unless a local task's agent could run any command, in a sandbox."""
+    if "Bash" not in peer.settings.work.tools.split():
+        raise HumanNeededError(
+            "a check is a shell command, and the setting work.tools does not allow every shell "
+            "command in tasks; omit `check`"
+        )
+    if (
+        confinement.select_sandbox_mode(peer, options, TaskOrigin(by_agent=True), trusted=False)
+        != "on"
+    ):
+        raise HumanNeededError(confinement.describe_missing_sandbox(peer, "a check"))
+
+
+def _require_common_squad(peer: LocalPeer, options: TaskOptions) -> None:
+    """Raise HumanNeededError if a peer outside the local peer's squads could get the task."""
+    names = [options.on] if options.on else list_squad_members(peer, options.squad)
+    for address in map(peer.full_address, names):
+        if address != peer.address and not list_shared_squads(peer, address):
+            raise HumanNeededError(
+                f"{peer.short_name(address)} is neither your user's machine nor a teammate, so "
+                "this tool does not send it the repository; ask your user to run `peer do`"
+            )

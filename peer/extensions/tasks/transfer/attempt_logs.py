@@ -1,0 +1,297 @@
+"""Cut a task's log and transcript into attempts, and append the attempts of other peers.
+
+Every peer keeps one log and one transcript per task, whichever peer ran the attempts. An index
+holds the offsets at which each attempt starts in both files; it ends where the next one starts. An
+attempt is named `TERM.ATTEMPT`, and is appended only once however often it is received.
+
+The live output of another peer's attempt may have gaps, so it is kept apart, as a `Preview`.
+Readers see it after the log until the attempt's final log arrives. It is never passed on.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
+
+from peer.extensions.engines.base.transcript import (
+    MAX_TRANSCRIPT_BYTES,
+    append_transcript,
+    parse_entries,
+)
+from peer.extensions.tasks.task_paths import LOG, TRANSCRIPT
+from peer.kernel.base import lock
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.trust.governance.own_secrets import mask_own_secrets
+
+MAX_ATTEMPT_BYTES = 256 << 10  # Per attempt, of the log and of the transcript.
+MAX_SENT_ATTEMPTS = 32  # Per message.
+MAX_INCREMENT_BYTES = 64 << 10  # Per message with live output, of each of the two files.
+GAP_LINE = "[some output was skipped]\n"
+_PREVIEW = "preview.json"
+_FILES = (LOG, TRANSCRIPT)
+_INDEX = "attempts.json"
+_LOCK = "attempts.lock"
+_MEMBER_NAME = re.compile(rf"(\d{{1,13}})\.(\d{{1,13}})/{LOG}")
+
+_Index = dict[str, list[int]]
+
+
+class Increment(NamedTuple):
+    """New lines by file name, and their byte offsets in the worker's log and transcript."""
+
+    start: list[int]
+    end: list[int]
+    members: dict[str, bytes]
+
+
+class Preview(NamedTuple):
+    """The live output that has arrived from another peer's attempt.
+
+    Attributes:
+        requested_at: The local time, in milliseconds, of the last request that was answered.
+        end: The `Increment.end` of the latest output.
+        log_chars: The length that `log` would have if its oldest lines were never dropped.
+    """
+
+    worker: str
+    term: int
+    attempt: int
+    requested_at: int = 0
+    end: Sequence[int] = (0, 0)
+    log: str = ""
+    transcript: str = ""
+    log_chars: int = 0
+
+
+def name_attempt(term: int, attempt: int) -> str:
+    """Return the name under which all peers know the log of an attempt."""
+    return f"{term}.{attempt}"
+
+
+def mark_attempt_start(task_folder: str, name: str) -> None:
+    """Record that the following output belongs to an attempt. A failure does not disturb it."""
+    with suppress(OSError), _edit_index(task_folder) as index:
+        index.setdefault(name, _measure_files(task_folder))
+
+
+def continue_attempt(task_folder: str, former_name: str, name: str) -> None:
+    """Count the output of an adopted attempt as that of the attempt which delivers its work."""
+    with suppress(OSError), _edit_index(task_folder) as index:
+        names = list(index)
+        if former_name in names[:-1] and names[-1] == name:
+            index[name] = index[former_name]
+            for other in names[names.index(former_name) : -1]:
+                del index[other]
+
+
+def list_attempt_names(task_folder: str) -> list[str]:
+    """Return the names of the attempts whose output this peer has, in the order of the log."""
+    return list(_load_index(task_folder))
+
+
+def read_attempt_logs(task_folder: str, names: Collection[str]) -> dict[str, bytes]:
+    """Return the ends of the named attempts' logs and transcripts, by `ATTEMPT/FILE`."""
+    index = _load_index(task_folder)
+    ends = [*list(index.values())[1:], _measure_files(task_folder)]
+    return {
+        f"{name}/{file_name}": _read_last_lines(os.path.join(task_folder, file_name), start, end)
+        for (name, start_offsets), end_offsets in zip(index.items(), ends, strict=False)
+        if name in names
+        for file_name, start, end in zip(_FILES, start_offsets, end_offsets, strict=True)
+    }
+
+
+def mask_logs(peer: LocalPeer, members: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Mask this machine's keys, codes and tokens in logs that are about to leave it."""
+    return {
+        name: mask_own_secrets(peer, data.decode("latin-1")).encode("latin-1")
+        for name, data in members.items()
+    }
+
+
+def append_attempt_logs(task_folder: str, members: Mapping[str, bytes]) -> None:
+    """Append another peer's untrusted `read_attempt_logs` to a task's log and transcript."""
+    matches = filter(None, map(_MEMBER_NAME.fullmatch, members))
+    attempts = sorted((int(match[1]), int(match[2])) for match in matches)
+    with _edit_index(task_folder) as index:
+        for term, attempt in attempts[-MAX_SENT_ATTEMPTS:]:
+            name = name_attempt(term, attempt)
+            offsets = _measure_files(task_folder)
+            if name in index or offsets[0] > MAX_TRANSCRIPT_BYTES:
+                continue
+            index[name] = offsets
+            log, transcript = (
+                members.get(f"{name}/{file_name}", b"")[-MAX_ATTEMPT_BYTES:] for file_name in _FILES
+            )
+            with open(os.path.join(task_folder, LOG), "ab") as file:
+                file.write(log and log.removesuffix(b"\n") + b"\n")
+            append_transcript(task_folder, parse_entries(transcript.splitlines()))
+
+
+def read_increment(task_folder: str, name: str, offsets: Sequence[int]) -> Increment:
+    """Return the latest whole lines of a running attempt after a watcher's untrusted offsets.
+
+    Part of a line is never returned, because part of a secret would not be masked. The start is 0
+    if the lines are the attempt's first.
+    """
+    increment = Increment([], [], {})
+    sizes = _measure_files(task_folder)
+    origins = _load_index(task_folder).get(name, sizes)
+    for file_name, origin, offset, size in zip(_FILES, origins, offsets, sizes, strict=True):
+        start = min(max(origin, offset, size - MAX_INCREMENT_BYTES), size)
+        path = os.path.join(task_folder, file_name)
+        if start == origin:
+            data = _read_range(path, start, size)
+        else:
+            data = _read_range(path, max(start - 1, 0), size).partition(b"\n")[2]
+            start = size - len(data)
+        if lines := data[: data.rfind(b"\n") + 1]:
+            increment.members[file_name] = lines
+        increment.start.append(0 if start == origin and offset <= 0 else start)
+        increment.end.append(start + len(lines))
+    return increment
+
+
+def extend_preview(task_folder: str, preview: Preview, increment: Increment) -> None:
+    """Store a preview with an untrusted increment added. Output that it already has is ignored."""
+    texts = []
+    ends = list(preview.end)
+    for position, file_name in enumerate(_FILES):
+        text = ""
+        if increment.start[position] >= ends[position]:
+            text = increment.members.get(file_name, b"").decode(errors="replace")
+            ends[position] = increment.end[position]
+        texts.append(text and text.removesuffix("\n") + "\n")
+    log, transcript = texts
+    if increment.start[0] > preview.end[0]:
+        log = GAP_LINE + log
+    preview = preview._replace(
+        end=ends,
+        log=_drop_oldest_lines(preview.log + log),
+        transcript=_drop_oldest_lines(preview.transcript + transcript),
+        log_chars=preview.log_chars + len(log),
+    )
+    write_private(os.path.join(task_folder, _PREVIEW), json.dumps(preview).encode())
+
+
+def load_preview(task_folder: str) -> Preview | None:
+    """Return a task's live output, unless the log has that attempt or a later one."""
+    try:
+        with open(os.path.join(task_folder, _PREVIEW), "rb") as file:
+            preview = Preview(*json.load(file))
+    except (OSError, ValueError):
+        return None
+    latest = max(map(_parse_name, _load_index(task_folder)), default=(0, 0))
+    return preview if latest < (preview.term, preview.attempt) else None
+
+
+def read_log_tail(task_folder: str, max_bytes: int, *, skip_bytes: int = 0) -> str:
+    """Return the end of a task's log and live output without the last `skip_bytes`, or ""."""
+    size = _measure_files(task_folder)[0]
+    preview = load_preview(task_folder)
+    live = preview.log.encode() if preview else b""
+    end = max(size + len(live) - skip_bytes, 0)
+    start = max(end - max_bytes, 0)
+    data = _read_range(os.path.join(task_folder, LOG), start, min(end, size))
+    return (data + live[max(start - size, 0) : max(end - size, 0)]).decode(errors="replace")
+
+
+class LogFollower:
+    """Reads a growing log and the live output, and leaves out what a final log repeats."""
+
+    def __init__(self, task_folder: str) -> None:
+        self._folder = task_folder
+        self._offset = max(_measure_files(task_folder)[0] - MAX_ATTEMPT_BYTES, 0)
+        self._shown: dict[int, Preview] = {}  # By attempt.
+
+    def read_lines(self) -> list[str]:
+        """Return the whole lines that are new. The first call returns the end of the log."""
+        text = ""
+        if _measure_files(self._folder)[0] > self._offset:
+            with _edit_index(self._folder) as index:  # No attempt is half appended meanwhile.
+                text = self._read_log(index)
+        if preview := load_preview(self._folder):
+            shown = self._shown.get(preview.attempt)
+            is_continued = shown and (shown.worker, shown.term) == (preview.worker, preview.term)
+            new_chars = preview.log_chars - (shown.log_chars if shown and is_continued else 0)
+            text += preview.log[max(len(preview.log) - new_chars, 0) :]
+            self._shown[preview.attempt] = preview
+        return text.split("\n")[:-1]
+
+    def _read_log(self, index: _Index) -> str:
+        attempts = {offsets[0]: _parse_name(name)[1] for name, offsets in index.items()}
+        parts = []
+        for end in [*attempts, _measure_files(self._folder)[0]]:
+            data = _read_range(os.path.join(self._folder, LOG), self._offset, end)
+            if lines := data[: data.rfind(b"\n") + 1]:
+                shown = self._shown.get(attempts.get(self._offset, -1))
+                text = lines.decode(errors="replace")
+                parts.append(_skip_shown(text, shown.log) if shown else text)
+                self._offset += len(lines)
+        return "".join(parts)
+
+
+def _skip_shown(log: str, shown: str) -> str:
+    """Return the part of a final log that follows the live output. In doubt, lines are repeated."""
+    shown = shown.removesuffix(GAP_LINE).rpartition(GAP_LINE)[2]
+    if (position := f"\n{log}".find(f"\n{shown}")) >= 0:
+        return log[position + len(shown) :]
+    for line_end in re.finditer("\n", shown):  # The final log may start within the live output.
+        if log.startswith(shown[line_end.end() :]):
+            return log[len(shown) - line_end.end() :]
+    return log
+
+
+def _parse_name(name: str) -> tuple[int, int]:
+    term, _, attempt = name.partition(".")
+    return int(term), int(attempt)
+
+
+def _drop_oldest_lines(text: str) -> str:
+    return text[-MAX_ATTEMPT_BYTES:].partition("\n")[2] if len(text) > MAX_ATTEMPT_BYTES else text
+
+
+def _read_range(path: str, start: int, end: int) -> bytes:
+    try:
+        with open(path, "rb") as file:
+            file.seek(start)
+            return file.read(max(end - start, 0))
+    except OSError:
+        return b""
+
+
+def _read_last_lines(path: str, start: int, end: int) -> bytes:
+    """Return the end of a range of a file. A cut line is dropped unless it is the only one."""
+    offset = max(start, end - MAX_ATTEMPT_BYTES)
+    data = _read_range(path, offset, end)
+    return data if offset == start else data.partition(b"\n")[2] or data
+
+
+def _measure_files(task_folder: str) -> list[int]:
+    paths = [os.path.join(task_folder, name) for name in _FILES]
+    return [os.path.getsize(path) if os.path.exists(path) else 0 for path in paths]
+
+
+def _load_index(task_folder: str) -> _Index:
+    try:
+        with open(os.path.join(task_folder, _INDEX), "rb") as file:
+            index: _Index = json.load(file)
+    except (FileNotFoundError, ValueError):
+        return {}
+    return index
+
+
+@contextmanager
+def _edit_index(task_folder: str) -> Iterator[_Index]:
+    make_private_folder(task_folder)
+    with lock.wait_for_lock(task_folder, _LOCK, lambda: None):
+        index = _load_index(task_folder)
+        count = len(index)
+        yield index
+        if len(index) != count:
+            write_private(os.path.join(task_folder, _INDEX), json.dumps(index).encode())

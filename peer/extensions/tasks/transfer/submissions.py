@@ -1,0 +1,253 @@
+"""Send new and moved tasks, and the user's commands on them, to their coordinator.
+
+A task is stored as `submitted` first, so that a killed command loses nothing. All unsent tasks for
+one coordinator then go out as one batch. A command stays in the task's list of pending commands
+until a record confirms it, and is sent again to the next coordinator if the task moves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from typing import Any
+
+from peer.extensions.chat import notifier_exchange as notifiers
+from peer.extensions.tasks.budgets import limits
+from peer.extensions.tasks.budgets.funding import get_terms
+from peer.extensions.tasks.lifecycle import faults, leases, updates
+from peer.extensions.tasks.lifecycle.states import is_unaccepted
+from peer.extensions.tasks.policy.notifiers import choose_notifiers
+from peer.extensions.tasks.policy.succession import sign_succession
+from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.rows import UNASSIGNED, PendingCommand, Task
+from peer.extensions.tasks.transfer import allowances, artifacts, records
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import one_line
+from peer.kernel.storage import state_keys
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import canonical
+from soma_protocol.errors import SomaError
+from soma_protocol.messages import Attachment
+from soma_protocol.records import project, replace
+from soma_protocol.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskSubmission
+from soma_protocol.task_records import MergeQueueState
+from soma_protocol.tasks import State
+
+
+def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State = "waiting") -> None:
+    """Turn a task into a replica that is about to be sent to its coordinator.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer, which is the submitter.
+        task: The task.
+        coordinator: The coordinator's full address.
+        state: The state in which the coordinator should continue.
+    """
+    origin = peer.home.tasks.get_by_row_id(task.row_id).origin
+    peer.home.tasks.update(
+        task.row_id,
+        origin=replace(origin, notifiers=choose_notifiers(peer, coordinator)),
+        coordinator=coordinator,
+        state="submitted",
+        resume_state=state,
+        since_ms=peer.clock.wall_ms(),
+        assignee=UNASSIGNED,
+        slot=None,
+        revision=-1,
+        finished_day=None,
+    )
+    peer.home.task_sync.subscribe(task.row_id, coordinator)
+    task = peer.home.tasks.get_by_row_id(task.row_id)
+    # A term is signed only once, so that it never has two owners.
+    origin = replace(task.origin, succession=task.succession or sign_succession(peer, task))
+    peer.home.tasks.update(task.row_id, origin=origin)
+    peer.home.task_sync.set_standbys(task.row_id, task._replace(origin=origin).standbys)
+
+
+def store_own_queue(peer: LocalPeer, coordinator: str, state: MergeQueueState, path: str) -> None:
+    """Store the user's commit for a merge queue on another peer, inside a transaction.
+
+    The replica follows the coordinator's records. Submissions and takeovers start from this commit.
+
+    Args:
+        peer: The local peer, which is the submitter.
+        coordinator: The full address of the peer that runs the queue.
+        state: The queue as `prepare_submission` describes it.
+        path: The user's repository.
+    """
+    known = peer.home.merge_queues.find(state.id)
+    replica = state if known is None else replace(known.state, config=state.config)
+    peer.home.merge_queues.put(MergeQueue("", coordinator, path, replica))
+    peer.home.merge_queues.set_submitted_state(state)
+
+
+def list_unsent_batches(peer: LocalPeer) -> dict[str, list[Task]]:
+    """Return the tasks that wait to be sent, by coordinator, each after its predecessors."""
+    unsent = peer.home.task_sync.list_unsent_submissions()
+    batches: dict[str, list[Task]] = {}
+    for row_id, coordinator in unsent if unsent and get_authorization(peer).may_act else ():
+        batches.setdefault(coordinator, []).append(peer.home.tasks.get_by_row_id(row_id))
+    return batches
+
+
+def send_submissions(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
+    """Queue all unsent tasks, and return their coordinators. A batch that cannot be sent fails.
+
+    Args:
+        peer: The local peer.
+        may_pack: False in a tick, which leaves the batches with attachments to a worker.
+    """
+    recipients = []
+    for coordinator, unsent in list_unsent_batches(peer).items():
+        tasks = unsent[:MAX_BATCH_TASKS]
+        if not may_pack and any(
+            artifacts.needs_packing(peer, task, "submission") for task in tasks
+        ):
+            continue
+        try:
+            recipients += notifiers.publish_state(peer)
+            if _send_batch(peer, coordinator, tasks):
+                recipients.append(coordinator)
+        except (OSError, SomaError) as error:
+            if faults.diagnose_failure(peer, error):
+                continue  # It is sent after the repair.
+            with peer.home.transaction():
+                for task in tasks:
+                    fail_submission(peer, task, str(error))
+    return recipients
+
+
+def build_submission(peer: LocalPeer, task: Task, recipient: str) -> TaskSubmission:
+    """Return the message that gives a task to its coordinator or a standby, as a batch of one."""
+    state = task.state
+    if state == "submitted":
+        state = peer.home.task_sync.get_resume_state(task.row_id)
+    origin = peer.home.merge_queues.find_submitted_state(task.code.queue)
+    predecessors = peer.home.tasks.list_dependencies(task)
+    return TaskSubmission(
+        task=replace(records.build_record(peer, task), state=state, revision=0, queue=origin),
+        batch=task.id,
+        epoch=leases.find_epoch(peer, recipient),
+        requires=tuple(other.id for other in predecessors if other.state != "done"),
+    )
+
+
+def _send_batch(peer: LocalPeer, coordinator: str, tasks: Sequence[Task]) -> bool:
+    """Queue one message per task, and return False if another process has changed the batch."""
+    batch_id = canonical.encode_base32(peer.entropy.random_bytes(16))
+    epoch = leases.find_epoch(peer, coordinator)
+    messages: list[tuple[TaskSubmission, tuple[Attachment, ...]]] = []
+    for task in tasks:
+        files: tuple[Attachment, ...] = ()
+        if artifacts.needs_packing(peer, task, "submission"):
+            task = artifacts.unpack_received(peer, task)  # noqa: PLW2901
+            files = artifacts.pack_artifacts(peer, task, coordinator, "submission")
+        submission = replace(
+            build_submission(peer, task, coordinator), batch=batch_id, size=len(tasks)
+        )
+        messages.append((records.fit_message(peer, submission, coordinator), files))
+    with peer.home.db.atomic(durable=True):
+        unsent = {task.id: task for task in list_unsent_batches(peer).get(coordinator, ())}
+        if any(task.id not in unsent or unsent[task.id].term != task.term for task in tasks):
+            return False
+        was_open = allowances.is_open(peer, coordinator)
+        terms = allowances.grant_allowance(peer, coordinator, was_open=was_open)
+        for submission, files in messages:
+            funded = replace(submission, allowance=terms)
+            updates.send_update(peer, coordinator, funded, files=files)
+        for task in tasks:
+            peer.home.task_sync.subscribe(task.row_id, coordinator, 0)
+            send_pending_commands(peer, unsent[task.id])
+        _record_epoch(peer, coordinator, epoch, unsent.keys())
+    return True
+
+
+def _record_epoch(
+    peer: LocalPeer, coordinator: str, epoch: str | None, new_ids: Container[str]
+) -> None:
+    """Store a coordinator's epoch, unless earlier tasks were sent to it in another one."""
+    key = state_keys.COORDINATOR_EPOCH[coordinator]
+    has_earlier_tasks = any(
+        task.coordinator == coordinator and task.id not in new_ids
+        for task in peer.home.tasks.list_own_replicas()
+    )
+    if epoch is not None and not (has_earlier_tasks and peer.home.state.get(key)):
+        peer.home.state.put(key, epoch)
+
+
+def fail_submission(peer: LocalPeer, task: Task, reason: str) -> None:
+    """Fail a task that never reached its coordinator; a retry submits it again.
+
+    A task that was done before it moved stays done. Must be called inside a transaction.
+    """
+    current = peer.home.tasks.get_by_row_id(task.row_id)
+    if (current.state, current.term) == ("submitted", task.term):
+        artifacts.forget_sent_commits(peer, current)
+        was_done = peer.home.task_sync.get_resume_state(task.row_id) == "done"
+        peer.home.tasks.update(task.row_id, reason=one_line(reason, 300), pending_commands=())
+        state: State = "done" if was_done and not current.code.queue else "failed"
+        peer.home.tasks.set_replica_state(current, state, peer.clock.wall_ms())
+        peer.home.task_sync.set_standbys(task.row_id, current.standbys)
+
+
+def resubmit_task(peer: LocalPeer, task: Task) -> None:
+    """Submit a task again that its coordinator never accepted, with its unaccepted dependents.
+
+    Must be called inside a transaction.
+    """
+    retried_ids = {task.id}
+    for other in peer.home.tasks.list_own_replicas():
+        predecessor_ids = {earlier.id for earlier in peer.home.tasks.list_dependencies(other)}
+        is_related = other.id in retried_ids or predecessor_ids & retried_ids
+        if is_related and is_unaccepted(other) and other.state != "done":
+            retried_ids.add(other.id)
+            state = peer.home.task_sync.get_resume_state(other.row_id)
+            mark_submitted(peer, other, other.coordinator, state)
+            peer.home.tasks.update(other.row_id, reason="")
+
+
+def queue_command(
+    peer: LocalPeer,
+    task: Task,
+    action: str,
+    text: str,
+    data: dict[str, Any],
+    files: tuple[Attachment, ...],
+) -> None:
+    """Store a user's command on a replica and queue it for the coordinator, in a transaction."""
+    pending = task.pending_commands
+    command = PendingCommand(
+        seq=max([task.processed_commands, *(earlier.seq for earlier in pending)]) + 1,
+        attempt=task.attempt,
+        action=action,
+        text=updates.truncate_for_message(text),
+        data=data,
+        at=peer.clock.wall_ms(),
+    )
+    was_open = allowances.is_open(peer, task.allowance_holder)
+    peer.home.task_sync.set_standbys(task.row_id, task.standbys)
+    peer.home.tasks.update(task.row_id, pending_commands=(*pending, command))
+    if (task.row_id, task.coordinator) not in peer.home.task_sync.list_unsent_submissions():
+        if limits.can_restart(task, action):
+            allowances.grant_allowance(peer, task.allowance_holder, was_open=was_open)
+        _send_command(peer, task, command, files)
+
+
+def send_pending_commands(peer: LocalPeer, task: Task) -> None:
+    """Queue all unconfirmed commands on a task again. The coordinator ignores duplicates."""
+    for command in task.pending_commands:
+        _send_command(peer, task, command, ())
+
+
+def _send_command(
+    peer: LocalPeer, task: Task, command: PendingCommand, files: tuple[Attachment, ...]
+) -> None:
+    terms = get_terms(peer, task.allowance_holder)
+    event = replace(build_command_event(task, command), allowance=terms)
+    updates.send_update(peer, task.coordinator, event, files=files)
+
+
+def build_command_event(task: Task, command: PendingCommand) -> TaskEvent:
+    """Return the message for one of a task's pending commands."""
+    return project(TaskEvent, command, task=task.id, term=task.term)

@@ -1,0 +1,1 @@
+"""The tasks that an agent adds in its turns."""

@@ -1,0 +1,63 @@
+"""Read the ends and the costs of an agent's tasks from the database of its host.
+
+`peer.extensions.tasks.turns.tasks` adds these tasks, each with a cause in the agent's own database.
+An agent without such a cause never opens its host's database here. Every tick of an agent imports
+this module, so it needs only the storage layer.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing, suppress
+
+from peer.kernel.base.agent_config import find_host_folder, list_agent_folders
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import Home, open_home_in
+from peer.kernel.storage.turns import Cause
+from soma_protocol.errors import NotFoundError
+
+
+def list_ended_tasks(agent: LocalPeer) -> list[Cause]:
+    """Return the awaited causes whose tasks have ended or are missing, with their texts."""
+    awaited = [cause for cause in agent.home.turns.list_causes("awaited") if cause.kind == "task"]
+    host_folder = find_host_folder(agent.folder) if awaited else None
+    if host_folder is None:
+        return []
+    # This is read first, because a running turn may be about to commit a task.
+    running = agent.home.turns.get_running_turn()
+    ended = []
+    with closing(open_home_in(host_folder)) as host_home:
+        for cause in awaited:
+            is_being_added = running is not None and running.id == cause.parent_turn
+            if end := _describe_end(host_home, cause.subject, is_being_added=is_being_added):
+                ended.append(cause._replace(text=f"Your task {cause.subject[:8]} {end}."))
+    return ended
+
+
+def _describe_end(host_home: Home, task_id: str, *, is_being_added: bool) -> str:
+    """Return how a task has ended, as a predicate, or "" if it has not."""
+    with suppress(NotFoundError):
+        state = host_home.tasks.get(task_id).state
+        return {"done": "is done", "failed": "has failed", "cancelled": "was cancelled"}.get(
+            state, ""
+        )
+    return "" if is_being_added else "does not exist: adding it was interrupted, or it was deleted"
+
+
+def find_task_depth(host: LocalPeer, agent_name: str, task_id: str) -> int:
+    """Return the depth of the turn in which an agent of a host added a task, or 0 if none did."""
+    for folder in list_agent_folders(host.folder) if agent_name else ():
+        if os.path.basename(folder).partition(".")[0] == agent_name:
+            with closing(open_home_in(folder)) as home:
+                cause = home.turns.find_cause("task", task_id)
+            return cause.depth if cause else 0
+    return 0
+
+
+def compute_task_cost(agent: LocalPeer, since_ms: int) -> int:
+    """Return what an agent's tasks and their subtasks have cost since a time, in micro-USD."""
+    host_folder = find_host_folder(agent.folder) if agent.home.turns.has_task_causes() else None
+    if host_folder is None:
+        return 0
+    with closing(open_home_in(host_folder)) as host_home:
+        return host_home.tasks.sum_agent_cost(agent.name, since_ms)

@@ -1,0 +1,386 @@
+"""Add an agent's tasks, and describe them for its briefing.
+
+A task is submitted on the agent's host, so that the user handles it like any other. It runs on that
+machine, in the sandbox. Its cause is committed first, so a crash between the two databases leaves a
+cause without a task, which the next turn is told about, and never a task without a cause.
+
+The guards against a loop that creates work are all in `add_task`. A refusal is stored as a cause
+that starts no turn. Too many repetitions hold that cause, as too long a chain holds the end of a
+task. Either tells the owner, and the agent adds no further task until `peer agent resume`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+
+from peer.agents.turns.causes import ITEM_KINDS, find_message
+from peer.agents.turns.directory import read_checklist
+from peer.agents.turns.limits import compute_remaining_budget
+from peer.extensions.tasks.budgets import limits as budgets
+from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
+from peer.extensions.tasks.lifecycle.methods import list_automatic_skills, uses_agent
+from peer.extensions.tasks.lifecycle.states import OPEN_STATES
+from peer.extensions.tasks.policy.provenance import list_involved_peers
+from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.submission.submit import submit_tasks
+from peer.kernel.base import lock
+from peer.kernel.base.agent_config import load_agent_config
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.repository import identify_repository
+from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.text import Row, one_line, truncate
+from peer.kernel.base.validation import validate_text
+from peer.kernel.platform.shell import quote_argument
+from peer.kernel.storage.turns import Cause, TurnRecord
+from peer.knowledge.insights.overlap import measure_overlap
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.home_peers import open_host
+from peer.trust.governance.message_trust import find_trusted_ids
+from peer.trust.governance.own_secrets import refuse_own_secrets
+from peer.trust.governance.policy import evaluate_run_policy
+from peer.trust.governance.refresh import read_local_documents
+from peer.trust.governance.trusted_peers import is_trusted_name
+from soma_protocol import DAY_MS
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.tasks import AGENT, PLAN, infer_method
+
+MAX_OPEN_TASKS = 5  # Both counts include subtasks.
+MAX_DAILY_TASKS = 20  # The budget alone would not stop an engine that costs nothing.
+MAX_REPETITIONS = 3  # Turns within `RECENT_DAYS` that try to repeat a task.
+RECENT_DAYS = 7
+MAX_RESULT_CHARS = 4_000  # For a task whose end has caused the turn.
+_MIN_BUDGET_MICRO_USD = 10_000
+_SUMMARY_CHARS = 200
+_SIMPLE_METHODS = (AGENT, "echo", "noop", "sleep")
+# A refusal's cause has one of these subjects, followed by the id of the turn.
+_REFUSED = "refused-"
+_REPEATED = "repeated-"
+_REFUSAL_HEADING = "Your tasks were stopped because you repeated them. Your owner allows new ones."
+_TASKS_LOCK = "tasks.lock"
+
+
+class RepeatedTaskError(UsageError):
+    """A task repeats an open or recent one."""
+
+
+def add_task(
+    agent: LocalPeer,
+    text: str,
+    *,
+    repository: str = "",
+    method: str = "",
+    goal: str = "",
+    budget: float = 0,
+    risky: bool = False,
+) -> Task:
+    """Submit a task for the agent's running turn, and return it. See `Turn.add_task`.
+
+    Raises:
+        UsageError: No turn is running, an argument is invalid, or a guard refuses the task.
+        HumanNeededError: Only the owner or a steward can allow the task.
+    """
+    if agent.folder is None:
+        raise UsageError("a simulation runs no tasks", "do the work in the turn")
+    # A model may call several tools at once, and each call must see the tasks of the others.
+    with lock.wait_for_lock(agent.folder, _TASKS_LOCK, lambda: None), open_host(agent) as host:
+        turn = agent.home.turns.get_running_turn()
+        if turn is None:
+            raise UsageError("the turn has ended, so it cannot add a task")
+        _require_not_held(agent)
+        text = validate_text(text)
+        refuse_own_secrets(agent, text, "the task")
+        read_local_documents(agent)  # The charter may be newer than the last tick.
+        read_local_documents(host)
+        try:
+            path = _resolve_repository(agent, repository)
+            if task := _adopt_task(agent, host, turn, text, path):
+                return task
+            method = _validate_method(host, method or infer_method(text))
+            _refuse_stale(agent, turn, goal)
+            _refuse_duplicate(agent, host, turn, text, path)
+            _check_counts(agent, host)
+            options = TaskOptions(
+                repo=path, labels=tuple(goal.split()), budget=_choose_budget(agent, host, budget)
+            )
+            return _submit(agent, host, turn, NewTask(text, method, options), risky=risky)
+        except (UsageError, HumanNeededError) as error:
+            _record_refusal(agent, turn, text, error)
+            raise
+
+
+def _require_not_held(agent: LocalPeer) -> None:
+    if any(cause.kind == "task" for cause in agent.home.turns.list_causes("held")):
+        raise HumanNeededError(
+            "your tasks are stopped, because they may be a loop",
+            f"your owner can allow more with `peer agent resume {agent.name}`",
+        )
+
+
+def _resolve_repository(agent: LocalPeer, repository: str) -> str:
+    """Return the granted repository that has a path, or "" for none."""
+    if not repository:
+        return ""
+    if "\0" in repository:
+        raise UsageError("the repository is not a valid path")
+    config = load_agent_config(agent.home)
+    path = os.path.realpath(os.path.join(config.directory, repository))
+    if path not in config.repositories:
+        raise HumanNeededError(
+            f"your tasks may not use {path} (allowed: {', '.join(config.repositories) or 'none'})",
+            f"your owner can allow it with `peer agent add {agent.name} --repo "
+            f"{quote_argument(path)}`",
+        )
+    return path
+
+
+def _adopt_task(
+    agent: LocalPeer, host: LocalPeer, turn: TurnRecord, text: str, path: str
+) -> Task | None:
+    """Return the same task if a failed turn has added it, and let this turn wait for it."""
+    store = agent.home.turns
+    failed_ids = {
+        other.id
+        for other in store.list_turns_since(agent.clock.wall_ms() - RECENT_DAYS * DAY_MS)
+        if other.outcome == "failed"
+    }
+    with agent.home.transaction():
+        for task in _list_recent_tasks(agent, host):
+            cause = store.find_cause("task", task.id)
+            is_same = (task.text, task.options.repo) == (text, path)
+            if is_same and cause and cause.parent_turn in failed_ids and cause.turn_id is None:
+                store.save_cause(cause._replace(parent_turn=turn.id))
+                return task
+    return None
+
+
+def _list_recent_tasks(agent: LocalPeer, host: LocalPeer) -> list[Task]:
+    """Return the agent's open tasks and those that have ended recently, newest first."""
+    since_ms = agent.clock.wall_ms() - RECENT_DAYS * DAY_MS
+    tasks = host.home.tasks.list_by_agent(agent.name)
+    return [task for task in tasks if not task.is_finished or task.since_ms > since_ms]
+
+
+def _validate_method(host: LocalPeer, method: str) -> str:
+    if method not in _SIMPLE_METHODS:
+        skills = [skill.name for skill in list_automatic_skills(host) if skill.name != PLAN]
+        if method not in skills:
+            raise UsageError(
+                f"a turn cannot use the method {method[:40]!r}",
+                f"leave it out, or choose from {', '.join([*_SIMPLE_METHODS, *skills])}",
+            )
+    return method
+
+
+def _list_turn_causes(agent: LocalPeer, turn: TurnRecord) -> list[Cause]:
+    return [cause for cause in agent.home.turns.list_causes("pending") if cause.turn_id == turn.id]
+
+
+def _refuse_stale(agent: LocalPeer, turn: TurnRecord, goal: str) -> None:
+    """Raise `UsageError` if the goal is not current, or all causes of the turn are out of date."""
+    goal_ids = [entry.id for entry in get_authorization(agent).policy.goals]
+    if goal and goal not in goal_ids:
+        raise UsageError(
+            f"the goal {goal[:40]!r} is retired or unknown",
+            f"the current goals are: {', '.join(goal_ids) or 'none'}",
+        )
+    reasons = [_explain_staleness(agent, turn, cause) for cause in _list_turn_causes(agent, turn)]
+    if reasons and all(reasons):
+        raise UsageError(f"the reason for this turn is out of date: {reasons[0]}", "end the turn")
+
+
+def _explain_staleness(agent: LocalPeer, turn: TurnRecord, cause: Cause) -> str:
+    """Return what has happened to a cause since its turn began, or "" if it still holds."""
+    if cause.kind in ITEM_KINDS:
+        message = find_message(agent, cause.subject)
+        if message is None or not find_trusted_ids(agent, [message]):
+            return f"message {cause.subject[:8]} was erased, or its sender is no longer trusted"
+        later = [
+            other
+            for other in agent.home.messages.list_thread(message.thread)
+            if other.row_id > turn.after_row_id and not (other.is_local or other.auto)
+            if other.kind in ("note", "question", "answer", "alert")
+        ]
+        if find_trusted_ids(agent, later):
+            return f"message {cause.subject[:8]} has been answered or amended"
+    elif cause.kind in ("schedule", "charter"):
+        checklist = read_checklist(load_agent_config(agent.home).directory)
+        if not (get_authorization(agent).policy.goals or checklist):
+            return "no goal is left"
+    elif cause.kind == "task":
+        with open_host(agent) as host:
+            tasks = host.home.tasks
+            if tasks.exists(cause.subject) and not tasks.get(cause.subject).is_finished:
+                return f"task {cause.subject[:8]} was restarted"
+    return ""
+
+
+def _extract_words(text: str) -> frozenset[str]:
+    return frozenset(re.findall(r"\w+", text.casefold()))
+
+
+def _refuse_duplicate(
+    agent: LocalPeer, host: LocalPeer, turn: TurnRecord, text: str, path: str
+) -> None:
+    """Raise `UsageError` if a task repeats a recent one, or overlaps work that is under way."""
+    # A person may ask for the same work again. Only mail from outside a turn has depth 0.
+    is_requested = any(
+        cause.kind == "message" and not cause.depth for cause in _list_turn_causes(agent, turn)
+    )
+    recent = [] if is_requested else _list_recent_tasks(agent, host)
+    for task in (*host.home.tasks.list_by_state(OPEN_STATES), *recent):
+        is_similar = not task.is_finished and measure_overlap(text, task.text)
+        is_same = _extract_words(text) == _extract_words(task.text)
+        if task.is_own and task.options.repo == path and (is_same or is_similar):
+            raise RepeatedTaskError(
+                f"the task repeats task {task.id[:8]}, whose state is {task.state}",
+                "do not add it again",
+            )
+    repository = identify_repository(path) if path else None
+    for work in find_overlapping_work(agent, text, repository=repository):
+        # The host's heartbeat is older than its database, which was just searched.
+        if work.state == "announced" or work.peer != host.name:
+            raise UsageError(
+                f"the task overlaps the work of {work.peer}: {one_line(work.text, 80)}",
+                f"ask {work.peer} about it",
+            )
+
+
+def _check_counts(agent: LocalPeer, host: LocalPeer) -> None:
+    tasks = _list_recent_tasks(agent, host)
+    if sum(not task.is_finished for task in tasks) >= MAX_OPEN_TASKS:
+        raise UsageError(f"you have {MAX_OPEN_TASKS} open tasks", "wait until one has ended")
+    since_ms = agent.clock.wall_ms() - DAY_MS
+    if sum(task.added_at > since_ms for task in tasks) >= MAX_DAILY_TASKS:
+        raise UsageError(f"you have added {MAX_DAILY_TASKS} tasks within 24 hours", "wait")
+
+
+def _choose_budget(agent: LocalPeer, host: LocalPeer, dollars: float) -> int:
+    """Return a task's budget in micro-USD: the requested one, or half of what is available."""
+    if not 0 <= dollars <= budgets.MAX_BUDGET_DOLLARS:
+        raise UsageError("the budget is invalid", "give it in dollars, or leave it out")
+    reserved = sum(
+        max(task.options.budget - budgets.sum_cost(host, task), 0)
+        for task in _list_recent_tasks(agent, host)
+        if not task.is_finished
+    )
+    available = max(compute_remaining_budget(agent) - reserved, 0)
+    budget = budgets.to_micro_usd(dollars) or max(available // 2, _MIN_BUDGET_MICRO_USD)
+    if budget > available:
+        raise UsageError(
+            f"only {budgets.format_dollars(available)} of your daily budget is neither spent nor "
+            "reserved for your open tasks",
+            "wait, or choose a smaller budget",
+        )
+    return budget
+
+
+def _submit(
+    agent: LocalPeer, host: LocalPeer, turn: TurnRecord, request: NewTask, *, risky: bool
+) -> Task:
+    """Apply the agent's own charter, which may be stricter than its host's, and add the task."""
+    methods = [request.method, AGENT] if uses_agent(host, request.method) else [request.method]
+    decision = evaluate_run_policy(agent, methods)
+    if decision.verdict == "forbidden":
+        raise HumanNeededError(decision.rule, "only a steward can change that")
+    if not get_authorization(agent).may_act:
+        raise HumanNeededError("a steward has halted or removed you", "end the turn")
+    reason = f"{agent.name} marked the task as risky" if risky else ""
+    origin = TaskOrigin(
+        by_agent=True,
+        agent=agent.name,
+        turn_agent=agent.name,
+        approval_reason=decision.rule if decision.verdict == "approve" else reason,
+    )
+
+    def await_end(task: Task) -> None:
+        cause = Cause("task", task.id, "awaited", agent.clock.wall_ms())
+        with agent.home.transaction():
+            agent.home.turns.add_cause(cause._replace(depth=turn.depth, parent_turn=turn.id))
+
+    prepared = prepare_tasks(host, request, "internal", origin=origin)
+    return submit_tasks(host, prepared, in_transaction=await_end).tasks[0]
+
+
+def _list_refusals(agent: LocalPeer) -> list[Cause]:
+    since_ms = agent.clock.wall_ms() - RECENT_DAYS * DAY_MS
+    return [
+        cause
+        for cause in agent.home.turns.list_task_causes()
+        if cause.subject.startswith((_REFUSED, _REPEATED)) and cause.added_at > since_ms
+    ]
+
+
+def _record_refusal(agent: LocalPeer, turn: TurnRecord, text: str, error: SomaError) -> None:
+    """Store a refusal, and hold it if too many turns have tried to repeat a task."""
+    is_repetition = isinstance(error, RepeatedTaskError)
+    subject = f"{_REPEATED if is_repetition else _REFUSED}{turn.id}"
+    count = 1
+    for earlier in _list_refusals(agent):
+        if earlier.subject.startswith(_REPEATED) and earlier.subject != subject:
+            # Only a held refusal is ever given to a turn, after the owner has resumed the agent.
+            count = count + 1 if earlier.turn_id is None else 1
+    title = one_line(mask_secrets(text), _SUMMARY_CHARS)
+    # A turn is shown the first line as its cause, and the others among its tasks.
+    description = f"{_REFUSAL_HEADING}\n{title}\n{one_line(str(error), 2 * _SUMMARY_CHARS)}"
+    cause = Cause("task", subject, "handled", agent.clock.wall_ms(), description)
+    if is_repetition and count >= MAX_REPETITIONS:
+        cause = cause._replace(state="held")
+    with agent.home.transaction():
+        agent.home.turns.save_cause(cause)
+
+
+def list_task_rows(agent: LocalPeer, given: Sequence[Cause]) -> list[Row]:
+    """Return the rows of `TurnBriefing.tasks`, given the causes of the turn.
+
+    The tasks that have caused the turn come first, then the open ones, then the others and the
+    refusals, newest first. A refusal has the state `refused`, no id, and the reason as its result.
+    """
+    given_ids = {cause.subject for cause in given}
+    entries = []
+    with open_host(agent) as host:
+        store = host.home.tasks
+        tasks = {task.id: task for task in _list_recent_tasks(agent, host) if not task.depth}
+        tasks |= {task_id: store.get(task_id) for task_id in given_ids if store.exists(task_id)}
+        for task in tasks.values():
+            max_chars = MAX_RESULT_CHARS if task.id in given_ids else _SUMMARY_CHARS
+            row = {
+                "id": task.id,
+                "state": task.state,
+                "text": one_line(task.text, _SUMMARY_CHARS),
+                "result": truncate(_describe_result(agent, host, task), max_chars),
+            }
+            entries.append(((task.id in given_ids, not task.is_finished, task.since_ms), row))
+    for cause in _list_refusals(agent):
+        _, title, reason = cause.text.split("\n")
+        row = {"id": "", "state": "refused", "text": title, "result": reason}
+        entries.append(((cause.subject in given_ids, False, cause.added_at), row))
+    return [row for _, row in sorted(entries, key=lambda entry: entry[0], reverse=True)]
+
+
+def _describe_result(agent: LocalPeer, host: LocalPeer, task: Task) -> str:
+    """Return a task's result, or the reason for its state, unless a stranger had a part in it."""
+    if task.awaiting_approval:
+        return "It needs a steward's approval."
+    if not all(
+        is_trusted_name(agent, agent.short_name(address))
+        for address in _list_contributors(host, task)
+    ):
+        return "Not shown, because a peer that you do not trust has worked on it."
+    if task.state != "done":
+        return task.question or task.reason
+    is_unmerged = task.code.landed and not task.is_merged
+    remark = "(Its commits wait until your owner merges them.)\n" if is_unmerged else ""
+    return remark + (task.result or "")
+
+
+def _list_contributors(host: LocalPeer, task: Task) -> set[str]:
+    """Return the addresses of the other peers that were involved in a task or its subtasks."""
+    subtasks = host.home.tasks.list_subtasks(task)
+    return list_involved_peers(host, task).union(
+        *(_list_contributors(host, subtask) for subtask in subtasks)
+    )

@@ -1,0 +1,111 @@
+"""The details of one task: its attempts, checks and branch."""
+
+from __future__ import annotations
+
+from peer.extensions.code.views.results import is_on_peer_branch
+from peer.extensions.engines.selection.candidate import get_run_engine
+from peer.extensions.tasks.git.user_repository import name_integration_branch
+from peer.extensions.tasks.lifecycle import baselines
+from peer.extensions.tasks.lifecycle.context_files import expand_note
+from peer.extensions.tasks.storage.rows import AgentRun, Task
+from peer.extensions.tasks.task_paths import get_task_dir
+from peer.extensions.tasks.views.progress import summarize_incidents
+from peer.extensions.tasks.views.tasks import name_peer
+from peer.kernel.base.caller import format_author
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row, format_timestamp
+from peer.trust.governance.squads import describe_squad
+from soma_protocol import wire
+from soma_protocol.records import project, replace
+from soma_protocol.task_messages import SharedMetadata
+
+
+def get_task_details(peer: LocalPeer, task: Task) -> Row:
+    """Return a task's non-default options, attempts, check, notes and result metadata."""
+    queue = peer.home.merge_queues.find(task.code.queue)
+    # Only the submitter has the branch, and the field `commit` replaces the one in the metadata.
+    shared = project(
+        SharedMetadata,
+        task.result_metadata,
+        branch=None,
+        commit=None,
+        commit_message=None,
+        lacks=None,
+    )
+    metadata = dict(sorted(wire.dump_changed(shared).items()))
+    if queue is not None and is_on_peer_branch(peer, task) and not queue.state.partition:
+        coordinator = name_peer(peer, queue.coordinator)
+        metadata["branch"] = name_integration_branch(coordinator, queue.state.target)
+    return {
+        "options": wire.dump_changed(task.options),
+        "destination": describe_squad(peer, task.options.squad) if task.options.squad else None,
+        "origin": wire.dump_changed(
+            replace(task.origin, account="", model="", worker_models=None, lacks=())
+        ),
+        "failed_attempts": task.failed_attempts,
+        "key": task.key,
+        "attempts": _summarize_attempts(peer, task),
+        "incidents": summarize_incidents(peer, [task]),
+        "check": get_check_result(task),
+        "can_repair": baselines.can_repair(peer, task),
+        "notes": [
+            {
+                "at": format_timestamp(note.at),
+                "from": format_author(peer.short_name(note.author), note.agent)
+                if note.agent
+                else note.sender,
+                "text": expand_note(note),
+                "delivered": bool(note.delivered) or (None if _is_delegated(task) else False),
+            }
+            for note in peer.home.tasks.list_notes(task)
+        ],
+        "result_metadata": metadata,
+        "folder": get_task_dir(peer, task.id),
+    }
+
+
+def get_check_result(task: Task) -> Row | None:
+    """Return the exit `status` and the `output` of a task's latest check, or None."""
+    check = task.result_metadata.check
+    return None if check is None else {"status": check.status, "output": check.output}
+
+
+def _is_delegated(task: Task) -> bool:
+    """Return whether another peer coordinates an own task, and so alone tracks its notes."""
+    return task.is_replica and task.is_own
+
+
+def _summarize_attempts(peer: LocalPeer, task: Task) -> list[Row]:
+    runs = peer.home.tasks.list_runs(task)
+    attempts = {attempt.attempt: attempt for attempt in peer.home.tasks.list_attempts(task)}
+    choices = peer.home.tasks.get_choices(task)
+    times = peer.home.tasks.get_attempt_times(task)
+    return [
+        {"attempt": number, "worker": name_peer(peer, worker), "outcome": outcome}
+        | {"choice": choices.get(number), "remote": worker not in ("", peer.address)}
+        | {"has_daily_budget": task.origin.has_daily_budget}
+        | {
+            name: format_timestamp(time_ms) if time_ms else None
+            for name, time_ms in zip(("started_at", "ended_at"), times[number], strict=True)
+        }
+        | _summarize_runs([run for run in runs if run.attempt == number])
+        for number, worker, outcome in sorted(attempts.values())
+    ]
+
+
+def _summarize_runs(runs: list[AgentRun]) -> Row:
+    """Return the agent and total usage of an attempt, which may have had no agent."""
+    usage = {
+        "tokens": sum(run.tokens for run in runs),
+        "cost": sum(run.micro_usd for run in runs) / 1_000_000,
+    }
+    if not runs:
+        return dict.fromkeys(("engine", "model", "session_id", "reason")) | usage
+    last = runs[-1]
+    engine, model = get_run_engine(last) or (last.engine, "")
+    return usage | {
+        "engine": engine,
+        "model": model,
+        "session_id": last.session_id,
+        "reason": last.reason or None,
+    }

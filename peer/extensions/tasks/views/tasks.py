@@ -1,0 +1,245 @@
+"""Read-only summaries of tasks, as the rows of a list."""
+
+from __future__ import annotations
+
+from typing import get_args
+
+from peer.extensions.code.views.results import (
+    find_holders,
+    get_handoff_state,
+    list_open_results,
+    needs_acceptance,
+    summarize_pull_request,
+)
+from peer.extensions.engines.selection.candidate import Candidate, get_run_engine
+from peer.extensions.tasks.budgets.cluster import find_exhausted_reason
+from peer.extensions.tasks.labels import format_label, parse_label
+from peer.extensions.tasks.lifecycle.evidence import derive_evidence, list_changed_tests
+from peer.extensions.tasks.lifecycle.merge_records import is_reverted, is_stranded
+from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
+from peer.extensions.tasks.lifecycle.methods import uses_agent
+from peer.extensions.tasks.policy.provenance import is_approved
+from peer.extensions.tasks.progress.assess import assess_progress
+from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
+from peer.extensions.tasks.workspace.hints import list_task_hints
+from peer.interfaces.views import models
+from peer.kernel.base.caller import format_author
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.lock import is_held
+from peer.kernel.base.task_environment import slot_lock_name
+from peer.kernel.base.text import Row, format_timestamp
+from peer.trust.governance.squads import describe_squad
+from peer.trust.governance.trusted_peers import is_hidden_from_caller
+from soma_protocol import wire
+from soma_protocol.errors import HumanNeededError
+from soma_protocol.tasks import Lifecycle, State
+
+HIDDEN_STATES = ("done", "cancelled")  # `peer task list` omits these, unless they need the user.
+MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
+
+
+def _select_awaited(task: Task, dependencies: list[Task]) -> list[Task]:
+    """Return the dependencies for which a task waits, or with which it has failed."""
+    if task.state == "failed" and task.open_dependencies:
+        return [other for other in dependencies if other.state in ("failed", "cancelled")]
+    return [other for other in dependencies if task.state == "waiting" and not other.is_finished]
+
+
+def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> models.TaskSummary:
+    """Convert a stored task to its API model, with any additional values as its `details`."""
+    if is_hidden_task(peer, task):
+        raise HumanNeededError(
+            f"task {task.id[:8]} is from an untrusted peer; only your user can see it, with `peer "
+            f"task show {task.id[:8]}` in a terminal"
+        )
+    runs = peer.home.tasks.list_runs(task)
+    attempts = peer.home.tasks.list_attempts(task)
+    dependencies = peer.home.tasks.list_dependencies(task)
+    is_waiting = task.state == "waiting"
+    is_asking = task.state == "needs_input" and not is_paused_by_baseline(task)
+    has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
+    state, reason = get_displayed_state(peer, task)
+    ran = _find_last_engine(runs)
+    answers = (command.text for command in task.pending_commands if command.action == "answer")
+    return models.TaskSummary(
+        id=task.id,
+        text=task.text,
+        method=task.method,
+        state=state,
+        progress=assess_progress(peer, task),
+        name=task.name,
+        plan=task.plan,
+        question=task.question if is_asking else None,
+        reason=reason or None,
+        reason_code=task.reason_code or None,
+        hints=list_task_hints(peer, task),
+        result=task.result,
+        evidence=derive_evidence(task),
+        changed_tests=list_changed_tests(task),
+        needs_acceptance=needs_acceptance(peer, task),
+        held_by=tuple(other.id for other in find_holders(peer, [task])[task.id]),
+        submitter=name_peer(peer, task.submitter),
+        submitted_by=format_author(name_peer(peer, task.submitter), task.origin.agent),
+        coordinator=name_peer(peer, task.coordinator),
+        worker=name_peer(peer, attempts[-1].worker) if attempts else None,
+        after=tuple(dependency.id for dependency in dependencies),
+        commit=task.code.landed[-1] if task.code.landed else None,
+        merged=task.is_merged and bool(task.code.landed) and not is_reverted(peer, task),
+        reverted=is_reverted(peer, task),
+        stranded=is_stranded(peer, task),
+        handoff=get_handoff_state(task),
+        pull_request=summarize_pull_request(peer, task),
+        pending_action=task.pending_action,
+        pending_answer=next(answers, None),
+        agent=str(ran or runs[-1].engine) if runs else None,
+        engine=ran.engine if ran else None,
+        model=(ran.model if ran else task.origin.model) or None,
+        worker_models=None if ran else task.origin.worker_models,
+        lacks=_list_lacks(task),
+        lease_renewed_at=_get_last_renewal(peer, task),
+        lifecycle=_get_agent_lifecycle(peer, task, runs),
+        priority=task.priority,
+        labels=tuple(map(format_label, task.options.labels)),
+        added_at=format_timestamp(task.added_at),
+        since=format_timestamp(task.since_ms),
+        starts_at=format_timestamp(task.not_before_ms) if has_start_time else None,
+        waits_for=tuple(other.id for other in _select_awaited(task, dependencies)),
+        awaiting_approval=bool(task.awaiting_approval) or peer.home.tasks.is_held_by_assignee(task),
+        terminal=task.options.terminal,
+        tokens=sum(run.tokens for run in runs),
+        cost=sum(run.micro_usd for run in runs) / 1_000_000,
+        details=details or {},
+        runner=describe_runner(peer, task),
+        is_own=task.is_own,
+        is_claimed_by_user=task.assignee == peer.address,
+        is_claimable=_is_claimable(task),
+    )
+
+
+def _list_lacks(task: Task) -> tuple[Row, ...]:
+    """Combine the submitter's prediction with the report of the worker, which knows the engine."""
+    reported = task.result_metadata.lacks
+    expected = [lack for lack in task.origin.lacks if reported is None or lack.kind != "engine"]
+    return tuple(map(wire.dump, dict.fromkeys([*expected, *(reported or ())])))
+
+
+def _find_last_engine(runs: list[AgentRun]) -> Candidate | None:
+    return get_run_engine(runs[-1]) if runs else None
+
+
+def describe_agent(peer: LocalPeer, task: Task) -> str | None:
+    """Return the engine and model that last ran a task, and their peer if it is another one."""
+    runs = peer.home.tasks.list_runs(task)
+    if (ran := _find_last_engine(runs)) is None:
+        return None
+    worker = runs[-1].engine
+    return f"{ran} on {peer.short_name(worker)}" if "@" in worker else str(ran)
+
+
+def list_tasks(peer: LocalPeer, everything: bool, label: str, limit: int) -> list[Task]:
+    """Return the unfinished, failed and unmerged tasks, newest first.
+
+    Args:
+        peer: The local peer.
+        everything: Whether to include all other tasks.
+        label: If not empty, only tasks with this label are returned.
+        limit: The maximum number of tasks.
+    """
+    states = [state for state in get_args(State) if everything or state not in HIDDEN_STATES]
+    tasks = peer.home.tasks.list_by_state(states, parse_label(label), limit)
+    if not everything:
+        tasks += list_open_results(peer, label)
+        handoffs = [] if label else peer.home.tasks.list_handoffs()
+        tasks += [task for task in handoffs if task.is_open_handoff and task not in tasks]
+    tasks = [task for task in tasks if not is_hidden_task(peer, task)]
+    return sorted(tasks, key=lambda task: -task.row_id)[:limit]
+
+
+def is_hidden_task(peer: LocalPeer, task: Task) -> bool:
+    """Return whether the caller is an agent, and an untrusted peer sent a task unapproved."""
+    parties = (task.submitter, task.coordinator) if task.is_foreign else ()
+    is_untrusted = any(is_hidden_from_caller(peer, address) for address in parties)
+    return is_untrusted and not is_approved(peer, task)
+
+
+def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
+    """Return the state to show for a task, and the reason for it.
+
+    An assigned task is stored as running, but it waits while its worker holds it for approval.
+    An open task waits while the cluster's budget lets no agent start, or no peer offers its engine.
+    """
+    if peer.home.tasks.is_held_by_assignee(task):
+        name = peer.short_name(task.assignee or "")
+        return "waiting", task.reason or f"has not started: {name} held it for an approval"
+    if task.state == "open" and task.reason_code == "engine_missing":
+        return "waiting", task.reason
+    causes = (task.reason, task.not_before_ms, task.open_dependencies, task.awaiting_approval)
+    if task.state == "waiting" and not any(causes) and task.code.needs_baseline:
+        queue = peer.home.merge_queues.find(task.code.queue)
+        if queue is not None and queue.state.baseline == "repairing":
+            return "waiting", "waits for the repair of the failing check"
+        return "waiting", "waits for the baseline check"
+    is_open = task.state == "open" and task.assignee != peer.address
+    reason = find_exhausted_reason(peer) if is_open else ""
+    if reason and uses_agent(peer, task.method):
+        return "waiting", reason
+    return task.state, task.reason
+
+
+def _get_agent_lifecycle(peer: LocalPeer, task: Task, runs: list[AgentRun]) -> Lifecycle | None:
+    """Return the state of a task's latest local agent; `dead` if its slot lock is free."""
+    # An address means another peer or a user, not a local agent.
+    if not runs or task.is_finished or "@" in runs[-1].engine:
+        return None
+    run = runs[-1]
+    # Only the run of another peer has these states.
+    assert run.state != "lease-expired"
+    assert run.state != "held"
+    if run.ended_at or run.reason:
+        return "idle" if task.is_stopping else run.state  # A requested stop is no crash.
+    is_current = task.slot is not None and run.attempt == task.attempt
+    return (
+        run.state if is_current and is_held(peer.folder, slot_lock_name(task.slot or 0)) else "dead"
+    )
+
+
+def _get_last_renewal(peer: LocalPeer, task: Task) -> str | None:
+    """Return when the remote worker's heartbeat last renewed a task's lease, if it has."""
+    if task.state != "running" or task.assignee in (LOCAL_WORKERS, UNASSIGNED, peer.address):
+        return None
+    neighbour = peer.home.neighbours.all().get(peer.short_name(task.assignee or ""))
+    return (
+        format_timestamp(neighbour.seen_wall_ms - (neighbour.delay_ms or 0))
+        if neighbour and task.lease_id in neighbour.work
+        else None
+    )
+
+
+def name_peer(peer: LocalPeer, address: str) -> str:
+    """Return the short name of a peer, given its address or "" for the local peer."""
+    return peer.short_name(address or peer.address)
+
+
+def _is_claimable(task: Task) -> bool:
+    """Return whether the coordinator of another peer's task has only advertised it."""
+    return task.state == "open" and task.is_foreign and task.is_replica and task.is_unassigned
+
+
+def describe_runner(peer: LocalPeer, task: Task) -> str:
+    """Return a short label for the peer, user or engine that runs, will run or last ran a task."""
+    options = task.options
+    if task.assignee == peer.address:
+        return "you"
+    if _is_claimable(task):
+        return "none"
+    attempts = peer.home.tasks.list_attempts(task)
+    is_pending = not attempts or task.state in ("submitted", "waiting", "open")
+    if is_pending and not task.runs_here and (options.on or options.squad):
+        return peer.short_name(options.on) or describe_squad(peer, options.squad)
+    if attempts and attempts[-1].worker not in ("", peer.address):
+        return peer.short_name(attempts[-1].worker)
+    runs = peer.home.tasks.list_runs(task)
+    engine = runs[-1].engine if runs else task.method
+    if runs and "@" not in engine:
+        return str(get_run_engine(runs[-1]))
+    return "you" if engine == peer.address else peer.short_name(engine)

@@ -1,0 +1,605 @@
+"""Supervise one agent run: send the prompt, follow its events, relay notes and enforce limits.
+
+The result is the text that the agent submits with the tool `finish`, or else its last message. The
+agent sends messages through the peer that owns the task, under the name of its engine.
+
+A session is resumed after a restart, a note, an answer or a rejected result. Its lifecycle state is
+derived from the events that the engine prints.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from uuid import UUID
+
+from peer.extensions.engines.acp.permissions import collect_answers
+from peer.extensions.engines.api.engine import ApiEngine
+from peer.extensions.engines.base.command import CommandEngine
+from peer.extensions.engines.base.engine import (
+    EngineEvent,
+    EngineRequest,
+    HookedEngine,
+    InterruptibleEngine,
+)
+from peer.extensions.engines.base.error_kinds import is_lost_session
+from peer.extensions.engines.base.event_fields import clean_event, clean_text, parse_object
+from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
+from peer.extensions.engines.base.turn_progress import TurnProgress
+from peer.extensions.engines.sandbox.policy import Sandbox
+from peer.extensions.engines.selection import rate_limits
+from peer.extensions.engines.selection.billing import describe_api_keys, estimate_cost
+from peer.extensions.engines.selection.candidate import Candidate
+from peer.extensions.engines.selection.engines import pause_engine, select_engine_variables
+from peer.extensions.engines.selection.ranking import is_model_name
+from peer.extensions.engines.selection.status import ALL_PAUSED_REASON
+from peer.extensions.engines.selection.usage_windows import get_reserve_pause
+from peer.extensions.tasks.budgets import daily, limits
+from peer.extensions.tasks.dispatch.launcher import start_worker
+from peer.extensions.tasks.dispatch.select_engine import EngineChoice, check_login, select_engine
+from peer.extensions.tasks.equipment.selection import may_use_personal_files
+from peer.extensions.tasks.git.message_text import MAX_MESSAGE_BYTES
+from peer.extensions.tasks.learning import feedback
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.policy.permissions import get_access_level
+from peer.extensions.tasks.storage.rows import ResultMetadata, Task, TaskNote
+from peer.extensions.tasks.task_paths import AGENT_STATE
+from peer.extensions.tasks.views.task_notes import format_note, is_from_submitter
+from peer.extensions.tasks.worker.attempt import Attempt, follow_output
+from peer.extensions.tasks.worker.equipment import EquipmentError, install_equipment, list_subagents
+from peer.extensions.tasks.worker.prompt import build_opening_prompt, build_prompt, join_sections
+from peer.extensions.tasks.worker.terminal_run import Terminal
+from peer.extensions.tasks.worker.tool_insights import TaskInsights
+from peer.extensions.tasks.worker.tool_servers import open_tool_servers
+from peer.kernel.base.child_process import TaskProcess, locate_group_records
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.task_environment import GATEWAY_VARIABLE
+from peer.kernel.base.text import one_line
+from peer.kernel.base.version import PEER_COMMAND
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
+from soma_protocol.tasks import Lifecycle
+
+_COMPACTED = "Your context was compacted. Here is your task again; continue where you left off."
+_RESTARTED = "An earlier session may have begun this task. Check its files before you repeat work."
+_TURN_OVER = AttemptOutcome()  # Stops a process whose events decide the outcome.
+_STUCK = "You have produced no output for a long time. Continue, or explain what is blocking you."
+# An agent that is silent outside a tool call is nudged after half of this time, then stopped.
+MAX_IDLE_MS = 30 * 60_000
+COMMAND_SILENCE_MS = 10_000  # After its JSON result, a command may still have to save files.
+
+
+def run_agent(attempt: Attempt) -> AttemptOutcome:
+    """Run one attempt of a task with the best available agent program, and return its outcome.
+
+    If that program is paused, for example by a usage limit, the next one continues at once. A task
+    of another peer or a squad is declined only when all are paused.
+    """
+    pause_reasons: dict[tuple[str, str], str] = {}
+    while True:
+        if (budget_outcome := check_budget(attempt.peer, attempt.task)) is not None:
+            return budget_outcome
+        choice = select_engine(attempt.peer, attempt.task, attempt.sandbox_mode)
+        if isinstance(choice, AttemptOutcome):
+            return choice
+        if postponed := check_login(attempt.peer, attempt.task, choice.name, choice.engine):
+            return postponed
+        if reason := pause_reasons.get((choice.name, choice.model)):  # Its pause is already over.
+            now_ms = attempt.peer.clock.wall_ms()
+            return AttemptOutcome(
+                error=f"{ALL_PAUSED_REASON}: {reason}",
+                reason_code="engines_paused",
+                retry_at_ms=now_ms,
+            )
+        try:
+            with (
+                attempt.place_git_directory(choice.engine),
+                open_tool_servers(attempt, has_tools=choice.engine.has_task_tools) as gateway,
+                install_equipment(attempt, choice),
+                attempt.open_sandbox(choice.engine.arguments) as sandbox,
+                attempt.collect_refusals(sandbox) as scan_output,
+            ):
+                if isinstance(gateway, AttemptOutcome):
+                    return gateway
+                run = _RunSupervisor(attempt, choice, sandbox, scan_output, gateway)
+                outcome = run.run()
+        except (OSError, EquipmentError) as error:
+            attempt.failure = error
+            reason = f"cannot prepare the agent's files ({error})"
+            return AttemptOutcome(error=reason, is_permanent=isinstance(error, EquipmentError))
+        # A requeued task of this peer gets the next engine anyway; any other would be declined.
+        if not run.is_engine_paused or not (attempt.task.is_replica or attempt.task.options.squad):
+            return outcome
+        pause_reasons[choice.name, choice.model] = outcome.error
+        if (interruption := attempt.check_interrupt()) is not None:
+            return interruption
+
+
+def check_budget(peer: LocalPeer, task: Task) -> AttemptOutcome | None:
+    """Return an outcome if a budget is exhausted. It is a failure if the budget never refills."""
+    budget = limits.find_exhausted_budget(peer, task)
+    if budget is None:
+        return None
+    if not budget.refills:
+        return AttemptOutcome(error=budget.exhausted_reason, is_permanent=True)
+    retry_at_ms = peer.clock.wall_ms() + budget.retry_ms
+    return AttemptOutcome(
+        error=budget.exhausted_reason, reason_code=budget.reason_code, retry_at_ms=retry_at_ms
+    )
+
+
+class _RunSupervisor:
+    """One run of an engine, which may span several turns.
+
+    Attributes:
+        is_engine_paused: Whether the run ended because its engine cannot be used for a while.
+    """
+
+    def __init__(
+        self,
+        attempt: Attempt,
+        choice: EngineChoice,
+        sandbox: Sandbox | None,
+        scan_output: Callable[[str], None],
+        gateway: str,
+    ) -> None:
+        self.is_engine_paused = False
+        self._sandbox = sandbox
+        self._gateway = gateway
+        self._scan_output = scan_output
+        self._subtask_starts = set[tuple[str, int]]()
+        self._attempt = attempt
+        self._choice = choice
+        self._peer = attempt.peer
+        self._tokens = self._micro_usd = self._open_tool_calls = 0
+        self._started_ms = self._last_output_ms = attempt.peer.clock.monotonic_ms()
+        # A daily budget must also bound an engine that reports no cost, or reports it only late.
+        self._is_cost_estimated = any(
+            task.origin.has_daily_budget
+            for task in self._peer.home.tasks.list_ancestry(attempt.task)
+        )
+        previous = choice.previous_run
+        self._task_runs = runs = attempt.peer.home.tasks.list_runs(attempt.task)
+        self._session = (previous and previous.session_id) or str(
+            UUID(bytes=attempt.peer.entropy.random_bytes(16))
+        )
+        # The name is derived, so that the log is found even if the start was never recorded.
+        if isinstance(choice.engine, ApiEngine) and previous is None:
+            failures = sum(bool(run.ended_at and run.reason) for run in runs)
+            self._session = f"{choice.name}-{failures}"
+        self._state: Lifecycle = "idle"
+        self._resumed = previous is not None
+        self._reserve_reason = ""
+        self._terminal = Terminal(attempt, choice.name)
+        self._insights = TaskInsights(attempt)
+        self._permission_answers: dict[str, bool] = {}
+        # The usage of these runs has already been recorded.
+        self._earlier_runs = [run for run in runs if run.session_id == self._session]
+        with self._peer.home.transaction():
+            now_ms = self._peer.clock.wall_ms()
+            self._run_id = self._peer.home.tasks.start_run(
+                attempt.task, choice.name, choice.model, previous and previous.session_id, now_ms
+            )
+            self._set_state("warm")
+
+    def run(self) -> AttemptOutcome:
+        """Run turns until one ends without new notes, and record the end of the run."""
+        has_tools = self._choice.engine.has_task_tools
+        new_notes = self._peer.home.tasks.list_notes(self._attempt.task, undelivered=True)
+        prompt = build_opening_prompt(
+            self._attempt, self._task_runs, self._choice.previous_run, has_tools=has_tools
+        )
+        agent = f"{self._choice.name} {self._choice.model}".rstrip()
+        self._attempt.write_log(f"--- {agent}")
+        append_transcript(self._attempt.folder, [TranscriptEntry("session", agent)])
+        if not self._choice.model:  # Some programs never report their model.
+            with suppress(OSError, UsageError):  # The launch reports damaged settings.
+                self._record_event(EngineEvent(model=self._choice.engine.find_default_model()))
+        self._transcribe_notes(new_notes)
+        self._permission_answers = self._collect_permission_answers(new_notes)
+        if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
+            self._attempt.write_log(f"--- {notice}")
+        portion = limits.remaining_micro_usd(self._peer, self._attempt.task)
+        while True:
+            self._final_event = EngineEvent()
+            outcome = self._run_prompt(prompt)
+            if self._final_event.lost_session and self._resumed:
+                prompt = self._replace_lost_session()
+                continue
+            self._permission_answers = {}  # A yes must not count again in another process.
+            notes = [] if outcome.error else self._take_new_notes() or self._take_insights(outcome)
+            if not notes:
+                break
+            prompt = join_sections(notes)
+            self._resumed = True
+        if outcome.retry_at_ms is None:  # An engine that is rate-limited or logged out is free.
+            self._estimate_cost(minimum=min(daily.MIN_RUN_COST, portion))
+        with self._peer.home.transaction():
+            # A postponed run stays open, so that it can be resumed.
+            ended_ms = self._peer.clock.wall_ms() if outcome.retry_at_ms is None else None
+            self._peer.home.tasks.end_run(self._run_id, outcome.error, ended_ms)
+            if ended_ms is None:
+                self._set_state("paused")
+            else:
+                self._set_state("dead" if outcome.error else "idle")
+        return outcome
+
+    def _take_insights(self, outcome: AttemptOutcome) -> list[str]:
+        """Return the prompt of a further turn, if the agent has finished without some insights."""
+        if (
+            outcome.question
+            or outcome.ending == "cut_off"
+            or check_budget(self._peer, self._attempt.task)
+        ):
+            return []
+        prompts = list(filter(None, [self._insights.take_follow_up()]))
+        append_transcript(self._attempt.folder, [TranscriptEntry("note", text) for text in prompts])
+        return prompts
+
+    def _collect_permission_answers(self, notes: list[TaskNote]) -> dict[str, bool]:
+        """Return the submitter's answers. Only the user can extend the rights of their own task."""
+        attempt = self._attempt
+        return collect_answers(
+            note
+            for note in notes
+            if is_from_submitter(self._peer, attempt.task, note)
+            and not (attempt.is_trusted and note.sender)
+            and not note.agent
+        )
+
+    def _replace_lost_session(self) -> str:
+        """Prepare a new session, and return its prompt, which has the whole task and all notes."""
+        self._attempt.write_log("--- the earlier session is gone; starting a new one")
+        self._resumed = False
+        self._session = str(UUID(bytes=self._peer.entropy.random_bytes(16)))
+        self._earlier_runs = []
+        prompt = build_prompt(self._attempt, None, has_tools=self._choice.engine.has_task_tools)
+        return join_sections([prompt, _RESTARTED])
+
+    def _set_state(self, state: Lifecycle) -> None:
+        if state != self._state:
+            self._state = state
+            with self._peer.home.db.atomic():
+                self._peer.home.tasks.set_run_state(self._run_id, state)
+            if state in ("stuck", "compacted"):
+                self._attempt.write_log(f"--- {state}")
+
+    def _idle_ms(self) -> int:
+        return (
+            0 if self._open_tool_calls else self._peer.clock.monotonic_ms() - self._last_output_ms
+        )
+
+    def _run_prompt(self, prompt: str) -> AttemptOutcome:
+        """Run a prompt in the background, or in a terminal until the user quits its interface."""
+        if self._terminal.is_wanted():
+            turn = self._build_turn(prompt)
+            ending = self._terminal.run(turn, self._record_event, self._check_terminal_run)
+            self._resumed = ending.is_resumable
+            self._permission_answers = {}
+            if (outcome := ending.outcome or self._find_submission()) is not None:
+                return outcome
+            if ending.event.error:
+                return self._build_outcome("", ending.event)
+            prompt = ending.prompt
+        self._last_output_ms = self._peer.clock.monotonic_ms()
+        return self._run_turn(prompt)
+
+    def _check_terminal_run(self) -> AttemptOutcome | None:
+        self._start_subtasks()
+        self._estimate_cost()
+        if (outcome := check_budget(self._peer, self._attempt.task)) is not None:
+            outcome = self._find_submission() or outcome
+        return self._attempt.check_interrupt() or outcome
+
+    def _run_turn(self, prompt: str) -> AttemptOutcome:
+        """Run the engine's process for one prompt, relaying notes while it works."""
+        attempt = self._attempt
+        engine = self._choice.engine
+        turn = self._build_turn(prompt)
+        self._progress = progress = TurnProgress(
+            self._peer.clock, accepts_notes=engine.accepts_live_input
+        )
+        self._reserve_reason = ""
+        self._open_tool_calls = 0
+        self._earlier_submission = self._read_submission()
+        try:
+            process = attempt.start(engine.launch(turn), self._handle_stderr)
+        except UsageError as error:
+            return AttemptOutcome(error=str(error), is_permanent=True)
+        except OSError as error:
+            reason = f"cannot run {error.filename or engine.program} ({error.strerror})"
+            return AttemptOutcome(error=reason, is_permanent=True)
+        process.write(engine.encode_input(prompt), last=not engine.accepts_live_input)
+        interruption = follow_output(
+            process,
+            lambda line: self._handle_line(process, line),
+            lambda: self._poll(process),
+        )
+        exit_code = process.stop()
+        if interruption is not None and interruption is not _TURN_OVER:
+            return self._mark_cut_off(interruption)
+        if (event := progress.get_final_event(exit_code)) is None:
+            event = progress.explain_exit(clean_event(engine.handle_exit(exit_code)))
+            self._record_event(event)
+        is_lost = event.lost_session or is_lost_session(event.error)
+        self._final_event = replace(event, lost_session=is_lost)
+        if event.question:
+            return self._build_question_outcome(event.question)
+        outcome = self._build_outcome(event.answer or progress.answer, event)
+        return self._mark_cut_off(outcome) if event.error or event.is_cut_off else outcome
+
+    def _mark_cut_off(self, outcome: AttemptOutcome) -> AttemptOutcome:
+        """Mark the result of an aborted turn if its agent had gone back to work after `finish`."""
+        is_outdated = outcome.result and self._progress.has_call_after_finish
+        return replace(outcome, ending="cut_off") if is_outdated else outcome
+
+    def _handle_line(self, process: TaskProcess, line: str) -> None:
+        engine = self._choice.engine
+        progress = self._progress
+        event = clean_event(engine.parse_line(line))
+        progress.add_event(event)
+        self._record_event(event)
+        if event.reply:
+            process.write(event.reply)
+        if event.hook_input and isinstance(engine, HookedEngine):
+            call = parse_object(event.hook_input)
+            process.write(engine.encode_hook_reply(call, self._insights.answer_hook(call)))
+        if event.compacted and progress.accepts_notes:
+            prompt = build_prompt(self._attempt, None)
+            process.write(engine.encode_input(f"{_COMPACTED}\n\n{prompt}"))
+            progress.add_note()
+        if event.ended:
+            if event.error or not self._deliver_notes(process):
+                progress.end_turn(event)
+                process.write("", last=True)
+        elif event.calls < 0 and not self._open_tool_calls:
+            self._pause_for_reserve(process)
+
+    def _handle_stderr(self, line: str) -> None:
+        self._last_output_ms = self._peer.clock.monotonic_ms()
+        self._progress.add_stderr(clean_text(line))
+        self._scan_output(line)
+        self._attempt.write_log(clean_text(line))
+
+    def _poll(self, process: TaskProcess) -> AttemptOutcome | None:
+        """Relay notes and enforce limits. Return an outcome or `_TURN_OVER` to stop the process."""
+        progress = self._progress
+        self._deliver_notes(process)
+        if self._state != "stuck" and 2 * self._idle_ms() > MAX_IDLE_MS:
+            self._set_state("stuck")
+            if progress.accepts_notes:
+                process.write(self._choice.engine.encode_input(_STUCK))
+        self._start_subtasks()
+        self._estimate_cost()
+        if (interruption := self._attempt.check_interrupt()) is not None:
+            return interruption
+        if progress.is_exit_expected:
+            return _TURN_OVER if progress.is_exit_overdue() else None
+        if (event := progress.find_stalled_retry() or self._find_printed_result()) is not None:
+            progress.end_turn(event)
+            return _TURN_OVER
+        has_submitted = self._read_submission() != self._earlier_submission
+        if has_submitted and progress.is_lingering_after_submission(self._idle_ms()):
+            self._interrupt(process)
+        return self._check_limits()
+
+    def _find_printed_result(self) -> EngineEvent | None:
+        """Return the outcome of a command that has printed its JSON result but does not exit."""
+        engine = self._choice.engine
+        if isinstance(engine, CommandEngine) and self._idle_ms() >= COMMAND_SILENCE_MS:
+            return clean_event(engine.handle_exit(0)) if engine.has_final_output() else None
+        return None
+
+    def _read_submission(self) -> tuple[str | None, str | None]:
+        """Return the result and the question that the agent has submitted with a tool."""
+        task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+        return task.result, task.question
+
+    def _pause_for_reserve(self, process: TaskProcess) -> None:
+        """End the turn between two tool calls if the rest of the subscription is the user's."""
+        pause = get_reserve_pause(self._peer, self._choice.name)
+        if pause and not self._progress.is_exit_expected and self._find_submission() is None:
+            self._reserve_reason = pause[1]
+            self._interrupt(process)
+
+    def _interrupt(self, process: TaskProcess) -> None:
+        """End a turn early, in a way that lets the program report its cost if it can."""
+        engine = self._choice.engine
+        if not (
+            isinstance(engine, InterruptibleEngine)
+            and process.write(engine.encode_interrupt(), last=True)
+        ):
+            process.terminate()
+        self._progress.expect_exit()
+
+    def _start_subtasks(self) -> None:
+        """Start a worker when the agent has added a task or answered the question of one.
+
+        The agent's MCP server cannot do this, because a worker would inherit its environment.
+        """
+        subtasks = self._peer.home.tasks.list_subtasks(self._attempt.task)
+        # An answered task is open again, with a higher attempt number than before.
+        starts = {(task.id, task.attempt if task.state == "open" else 0) for task in subtasks}
+        if not starts <= self._subtask_starts:
+            self._subtask_starts |= starts
+            start_worker(self._peer)
+
+    def _build_turn(self, prompt: str) -> EngineRequest:
+        peer = self._peer
+        attempt = self._attempt
+        task = attempt.task
+        access_level = get_access_level(peer, task)
+        address = peer.address if access_level == "own" else ""
+        environment, login = select_engine_variables(
+            peer,
+            self._choice.engine,
+            self._sandbox.environment if self._sandbox else attempt.unconfined_environment(),
+            is_restricted=self._sandbox is not None or not attempt.is_trusted,
+        )
+        spent_micro_usd = sum(run.micro_usd for run in self._earlier_runs)
+        return EngineRequest(
+            prompt=prompt,
+            folder=attempt.workdir,
+            session=self._session,
+            resumed=self._resumed,
+            model=self._choice.model,
+            tools=peer.settings.work.tools.split(),
+            server=[*PEER_COMMAND, "mcp"],
+            server_environment=attempt.identity_variables(address, self._choice.name)
+            | {GATEWAY_VARIABLE: self._gateway},
+            environment=environment,
+            login=login,
+            access_level=access_level,
+            inputs=attempt.inputs_directory,
+            state_directory=os.path.join(attempt.folder, f"{AGENT_STATE}-{self._choice.name}"),
+            record_prefix=locate_group_records(peer.folder, attempt.name),
+            is_trusted=attempt.is_trusted,
+            sandbox_mode=attempt.sandbox_mode,
+            sandbox=self._sandbox,
+            budget_micro_usd=limits.remaining_micro_usd(peer, task),
+            subagents=list_subagents(attempt),
+            may_use_personal_files=may_use_personal_files(peer, task),
+            has_hooks=self._insights.is_enabled,
+            can_ask=task.can_ask,
+            permission_answers=tuple(self._permission_answers.items()),
+            spent_tokens=self._tokens + sum(run.tokens for run in self._earlier_runs),
+            spent_micro_usd=spent_micro_usd + (0 if self._is_cost_estimated else self._micro_usd),
+        )
+
+    def _take_new_notes(self) -> list[str]:
+        """Return the task's undelivered notes as prompt text, and mark them as delivered."""
+        tasks = self._peer.home.tasks
+        notes = tasks.list_notes(self._attempt.task, undelivered=True)
+        if notes:
+            with self._peer.home.transaction():
+                tasks.mark_notes_delivered(notes)
+        return self._transcribe_notes(notes)
+
+    def _transcribe_notes(self, notes: list[TaskNote]) -> list[str]:
+        """Add notes to the transcript, and return them as the agent sees them."""
+        texts = [format_note(self._peer, self._attempt.task, note) for note in notes]
+        append_transcript(self._attempt.folder, [TranscriptEntry("note", text) for text in texts])
+        return texts
+
+    def _deliver_notes(self, process: TaskProcess) -> bool:
+        """Send new notes to a program that reads them while it works; return whether any were."""
+        notes = self._take_new_notes() if self._progress.accepts_notes else []
+        for text in notes:
+            self._attempt.write_log(f"< {text}")
+            self._progress.add_note()
+        return bool(notes) and process.write(self._choice.engine.encode_input(join_sections(notes)))
+
+    def _record_event(self, event: EngineEvent) -> None:
+        """Update the log, lifecycle state and recorded usage from an engine event."""
+        self._last_output_ms = self._peer.clock.monotonic_ms()
+        self._open_tool_calls = max(self._open_tool_calls + event.calls, 0)
+        if event.compacted:
+            self._set_state("compacted")
+        elif event.ended:
+            self._set_state("idle")
+        elif event.text or event.calls:
+            self._set_state("busy")
+        outputs = [entry.text for entry in event.transcript if entry.kind in ("result", "error")]
+        self._scan_output("\n".join(outputs))
+        if event.transcript:
+            self._insights.track(event.transcript)
+            append_transcript(self._attempt.folder, event.transcript)
+        elif event.text:
+            append_transcript(self._attempt.folder, [TranscriptEntry("message", event.text)])
+        if event.text:
+            self._attempt.write_log(event.text)
+        if event.usage_windows:
+            rate_limits.record_usage_windows(self._peer, self._choice.name, event.usage_windows)
+        if event.is_free:
+            with self._peer.home.transaction(durable=False):
+                self._peer.home.tasks.mark_run_free(self._run_id)
+        if is_model_name(event.model):
+            with self._peer.home.transaction(durable=False):
+                self._peer.home.tasks.set_run_model(self._run_id, event.model)
+        if event.session or event.tokens or event.micro_usd:
+            self._session = event.session or self._session
+            if event.tokens:
+                self._tokens = max(event.tokens - sum(run.tokens for run in self._earlier_runs), 0)
+            if event.micro_usd:
+                self._is_cost_estimated = False
+                self._micro_usd = max(
+                    event.micro_usd - sum(run.micro_usd for run in self._earlier_runs),
+                    0,
+                )
+            self._save_usage(self._session)
+
+    def _estimate_cost(self, minimum: int = 0) -> None:
+        """Charge a run to a daily budget by its tokens or time until the engine reports."""
+        elapsed_ms = self._peer.clock.monotonic_ms() - self._started_ms
+        estimate = max(estimate_cost(self._tokens, elapsed_ms), minimum)
+        if self._is_cost_estimated and estimate > self._micro_usd:
+            self._micro_usd = estimate
+            self._save_usage(None)
+
+    def _save_usage(self, session_id: str | None) -> None:
+        with self._peer.home.transaction(durable=False):
+            self._peer.home.tasks.update_run(
+                self._run_id, session_id, self._tokens, self._micro_usd
+            )
+
+    def _check_limits(self) -> AttemptOutcome | None:
+        """Return an outcome if the agent has exhausted its budget or been idle for too long."""
+        # It is not called after the turn's end, so an answer is accepted even if its cost, which
+        # arrives with it, exceeds the budget.
+        outcome = check_budget(self._peer, self._attempt.task)
+        if self._idle_ms() > MAX_IDLE_MS:
+            outcome = AttemptOutcome(
+                error=f"the agent produced no output for {MAX_IDLE_MS // 60_000} minutes"
+            )
+        return None if outcome is None else self._find_submission() or outcome
+
+    def _find_submission(self) -> AttemptOutcome | None:
+        """Return the result or question that the agent has submitted with a tool, if any."""
+        task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+        if task.question is not None:
+            return AttemptOutcome(question=task.question)
+        if task.result is not None:
+            return AttemptOutcome(result=task.result, metadata=task.result_metadata)
+        return None
+
+    def _parse_answer(self, answer: str, event: EngineEvent) -> AttemptOutcome:
+        """Take from an agent's last message what it would otherwise have passed to `finish`."""
+        report = feedback.parse_closing_report(answer)
+        feedback.store_verdicts(self._peer, self._attempt.task, report.helped, report.wrong)
+        message = (
+            event.commit_message[:MAX_MESSAGE_BYTES] if self._attempt.task.options.repo else ""
+        )
+        metadata = ResultMetadata(gave_up=report.has_failed, commit_message=message or None)
+        outcome = AttemptOutcome(result=report.text, metadata=metadata)
+        return feedback.extract_lesson(outcome) if self._attempt.task.leaves_lesson else outcome
+
+    def _build_question_outcome(self, question: str) -> AttemptOutcome:
+        if self._attempt.task.can_ask:
+            return AttemptOutcome(question=question)
+        error = f"the agent asked a question that nobody can answer: {one_line(question, 200)}"
+        return AttemptOutcome(error=error)
+
+    def _build_outcome(self, answer: str, event: EngineEvent) -> AttemptOutcome:
+        """Return the outcome of a turn from the agent's last answer and the final event."""
+        choice = self._choice
+        candidate = Candidate(choice.name, choice.model)
+        is_paused = pause_engine(
+            self._peer, candidate, choice.engine, event, is_trusted=self._attempt.is_trusted
+        )
+        outcome = self._find_submission()
+        if outcome is None and answer.strip() and not event.error:
+            outcome = self._parse_answer(answer, event)
+            if event.is_cut_off or not event.is_submitted:
+                outcome = replace(outcome, ending="cut_off" if event.is_cut_off else "message")
+        if outcome is not None:
+            rate_limits.clear_finished_cooldowns(self._peer, self._choice.name, self._choice.model)
+            return outcome
+        if (budget_outcome := check_budget(self._peer, self._attempt.task)) is not None:
+            return budget_outcome  # The engine probably stopped for this reason.
+        error = self._reserve_reason or event.error or "the agent exited without a result"
+        if not is_paused and not self._reserve_reason:
+            return AttemptOutcome(error=one_line(error, 300))
+        self.is_engine_paused = True
+        self._attempt.write_log(f"--- {self._choice.name} is paused: {one_line(error, 300)}")
+        return AttemptOutcome(error=one_line(error, 300), retry_at_ms=self._peer.clock.wall_ms())

@@ -1,0 +1,518 @@
+"""One attempt at a task: its directories, log, sandbox, processes and reasons to stop early."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import cached_property
+from pathlib import Path
+
+from peer.extensions.code.git.snapshot import Confine, run_unconfined
+from peer.extensions.code.workspace import setup
+from peer.extensions.code.workspace.checkout import detach_git_directory
+from peer.extensions.code.workspace.home import prepare_additions
+from peer.extensions.code.workspace.worktree import load_state
+from peer.extensions.engines.base.engine import Engine
+from peer.extensions.engines.sandbox.editable import redirect_variables
+from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
+from peer.extensions.engines.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxMode, open_sandbox
+from peer.extensions.engines.sandbox.refusals import RefusalFinder
+from peer.extensions.engines.sandbox.spawn import build_unconfined_environment, start_process
+from peer.extensions.tasks.dispatch.launcher import start_requested_worker
+from peer.extensions.tasks.equipment.loader import Equipment
+from peer.extensions.tasks.equipment.selection import load_task_equipment
+from peer.extensions.tasks.lifecycle.context_files import collect_context_files
+from peer.extensions.tasks.lifecycle.leases import HEARTBEATS_PER_LEASE
+from peer.extensions.tasks.lifecycle.methods import Skill, UnusableSkillError, find_skill
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.policy import confinement, permissions
+from peer.extensions.tasks.policy.blockers import find_work_blocker
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.task_paths import FILES, INPUTS, LOG, get_task_dir
+from peer.extensions.tasks.transfer.live_output import OutputSender
+from peer.extensions.tasks.transfer.result_files import locate_working_directory
+from peer.extensions.tasks.worker.open_attempts import record_attempt, record_directory
+from peer.extensions.tasks.workspace.resources import ResourceMonitor
+from peer.extensions.tasks.workspace.runner import (
+    AccessNeededError,
+    CheckBlockedError,
+    CheckStoppedError,
+    CommandRunner,
+)
+from peer.kernel.base import lock
+from peer.kernel.base.caller import PROGRAM_VARIABLE
+from peer.kernel.base.child_process import TaskProcess
+from peer.kernel.base.clock import sleep_ms
+from peer.kernel.base.departure import is_departing
+from peer.kernel.base.local_peer import LocalPeer, load_announced_interval_ms
+from peer.kernel.base.secret_formats import mask_prefixed_secrets
+from peer.kernel.base.task_environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
+from peer.kernel.delivery.between_ticks import fetch_orders
+from peer.kernel.platform.deletion import delete_tree
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.paths import get_home_root, make_private_folder
+from soma_protocol import HOUR_MS, canonical
+from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
+from soma_protocol.task_messages import Lack
+from soma_protocol.task_records import Refusal
+from soma_protocol.tasks import PLAN
+
+SKILL_INPUT = "skill"  # In the inputs directory.
+SETUP_OUTPUT = "setup-output.txt"  # Also there, if setup has failed.
+_UNCONFINED_MARKER = "unconfined"  # In the task's folder.
+POLL_INTERVAL_S = 0.5
+_HALT_CHECK_INTERVAL_MS = 1_000
+_LOCK_RETRY_MS = 100
+MAX_LOG_BYTES = 256 * 1024 * 1024  # Per task. Further output is discarded.
+
+
+class Attempt:
+    """The resources for running one attempt of a task on the local machine.
+
+    Attributes:
+        peer: The local peer.
+        task: The task as it was when the attempt started.
+        lock_fd: The slot lock that child processes inherit, or None if leftover processes of an
+            earlier task still hold it.
+        is_trusted: Whether the user wrote the task and no other peer has influenced it.
+        write_log: Appends a line to the task's log.
+        lacks: The customisations that the agent does not get. They are reported with the outcome.
+        remarks: Sections for the agent's next prompt about the state of its working directory.
+        refusals: The resources that its setup, command or agent could not use.
+        failure: The last exception that was turned into an outcome, if any.
+    """
+
+    def __init__(
+        self, peer: LocalPeer, task: Task, lock_fd: int | None, log: Callable[[str], None]
+    ) -> None:
+        self.peer = peer
+        self._detached_git_directory: str | None = None
+        self.task = task
+        self.lock_fd = lock_fd
+        self.lacks: list[Lack] = []
+        self.remarks: list[str] = []
+        self.refusals: list[Refusal] = []
+        self.failure: Exception | None = None
+        self.write_log = log
+        self._output_sender = OutputSender(peer, task)
+        self._last_check_ms = peer.clock.monotonic_ms()
+        self._heartbeat_seq = self._lease_age_ms = 0
+        self.is_trusted = confinement.is_trusted(peer, task)
+
+    @property
+    def folder(self) -> str:
+        """The task's directory in the peer's home."""
+        return get_task_dir(self.peer, self.task.id)
+
+    @property
+    def name(self) -> str:
+        """The attempt's unique ID, which its processes get in `PEER_TASK` as an idempotency key."""
+        return format_attempt_id(self.peer, self.task)
+
+    @property
+    def workdir(self) -> str:
+        """The working directory. It is untrusted: read it only with `untrusted_files`."""
+        return locate_working_directory(self.peer, self.task)
+
+    @property
+    def inputs_directory(self) -> str:
+        """The directory with copies of the task's inputs. It is never read back."""
+        return os.path.join(self.folder, INPUTS)
+
+    @cached_property
+    def monitor(self) -> ResourceMonitor:
+        """The attempt's use of resources since the first access."""
+        return ResourceMonitor(self.peer, self.name, self.folder)
+
+    @cached_property
+    def equipment(self) -> Equipment:
+        """The rules, skills and subagents of the task's agent; fixed while it runs."""
+        return load_task_equipment(self.peer, self.task)
+
+    @cached_property
+    def _skill_or_error(self) -> Skill | UnusableSkillError | None:
+        try:
+            return find_skill(self.peer, self.task.method, self.task)
+        except UnusableSkillError as error:
+            return error
+
+    @property
+    def skill(self) -> Skill | None:
+        """The skill that the task's method names, if it is usable; fixed while it runs."""
+        return self._skill_or_error if isinstance(self._skill_or_error, Skill) else None
+
+    def describe_missing_skill(self) -> str:
+        """Explain why `skill` is None. Another peer is not told any local path."""
+        error = self._skill_or_error
+        method = self.task.method
+        if not isinstance(error, UnusableSkillError):
+            return f"the skill {method} was withdrawn, or is not available for this task"
+        if not (self.task.is_foreign or self.task.is_replica):
+            return str(error)
+        return (
+            f"the skill {method} cannot be used on {self.peer.name}: {error.cause}; run "
+            "`peer agent skills` there"
+        )
+
+    @cached_property
+    def sandbox_mode(self) -> SandboxMode:
+        """Whether and how this attempt's commands are sandboxed; fixed while it runs."""
+        origin = self.task.origin
+        if self.task.code.has_agent_commits:  # Setup and the agent's commands run that code.
+            origin = replace(origin, by_agent=True)
+        mode = confinement.select_sandbox_mode(
+            self.peer, self.task.options, origin, trusted=self.is_trusted
+        )
+        if mode in ("off", "unavailable"):
+            Path(self.folder, _UNCONFINED_MARKER).write_text(mode, encoding="utf-8")
+        return mode
+
+    def weakest_sandbox_mode(self) -> str:
+        """Return the sandbox mode to report: unconfined if any attempt at this task ran that way.
+
+        A result includes the work of earlier attempts.
+        """
+        marker = Path(self.folder, _UNCONFINED_MARKER)
+        return marker.read_text(encoding="utf-8") if marker.exists() else self.sandbox_mode
+
+    def prepare_inputs(self) -> None:
+        """Fill the inputs directory with the task's attachments, context files and skill.
+
+        Raises:
+            OSError: A file cannot be copied.
+        """
+        directory = self.inputs_directory
+        delete_tree(directory)
+        make_private_folder(directory)
+        if self.task.options.files:
+            shutil.copytree(os.path.join(self.folder, FILES), os.path.join(directory, FILES))
+        for name, text in collect_context_files(self.peer, self.task).items():
+            Path(directory, f"{name}.txt").write_bytes(text.encode())
+        skill = self.skill
+        if skill is None or not skill.folder:
+            return
+        is_own = permissions.get_access_level(self.peer, self.task) == "own"
+        if is_own or skill.document.shares_files:
+            shutil.copytree(
+                skill.folder,
+                os.path.join(directory, SKILL_INPUT),
+                symlinks=True,
+                ignore=shutil.ignore_patterns(".git" if is_own else ".*"),
+            )
+
+    def run_setup(self) -> AttemptOutcome | None:
+        """Copy files into the workspace and run the repository's setup, after `prepare_inputs`.
+
+        Returns:
+            An outcome if the agent must not start. It starts despite a failed setup if its own work
+            may be the cause, or if the user has skipped the baseline.
+        """
+        queue = self.peer.home.merge_queues.find(self.task.code.queue)
+        if queue is None or self.task.method == PLAN:  # A broken setup must not prevent planning.
+            return None
+        # Another peer can replace the queue's commands after the attempt was authorized.
+        if self.task.is_foreign and (
+            permissions.find_missing_approval(self.peer, self.task)
+            or self.peer.home.merge_queues.get(queue.id).state.config != queue.state.config
+        ):
+            error = "the repository's setup or check has changed since the attempt was approved"
+            return AttemptOutcome(error=error, retry_at_ms=0)
+        interruption = None
+
+        def should_stop() -> bool:
+            nonlocal interruption
+            interruption = self.check_interrupt()
+            return interruption is not None
+
+        runner = CommandRunner(
+            peer=self.peer,
+            name=self.name,
+            lock_fd=self.lock_fd,
+            sandbox_mode=self.sandbox_mode,
+            is_trusted=self.is_trusted,
+            timeout_minutes=queue.state.config.timeout,
+            log=self.write_log,
+            should_stop=should_stop,
+            monitor=self.monitor,
+        )
+        try:
+            state = load_state(self.folder)
+            assert state is not None
+            with self.confine_snapshot() as confine:
+                result = setup.run_setup(runner, queue, self.task, state.commit, confine)
+        except CheckStoppedError:
+            return interruption
+        except CheckBlockedError as error:
+            return AttemptOutcome(
+                error=str(error),
+                reason_code="access_needed" if isinstance(error, AccessNeededError) else "",
+                retry_at_ms=self.peer.clock.wall_ms() + HOUR_MS,
+            )
+        except (OSError, SomaError) as error:
+            self.failure = error
+            return AttemptOutcome(error=f"cannot set up the working directory: {error}")
+        self.refusals += result.refusals
+        if result.status == 0:
+            return None
+        if self.monitor.exceeded or (
+            queue.state.baseline != "skipped"
+            and not setup.has_saved_changes(self.peer, queue, self.task)
+        ):
+            return AttemptOutcome(error=result.describe())
+        Path(self.inputs_directory, SETUP_OUTPUT).write_bytes(result.output.encode())
+        return None
+
+    def check_interrupt(self) -> AttemptOutcome | None:
+        """Return an outcome if the attempt must stop early, or None if it may continue.
+
+        It must stop if the task was cancelled, the peer was halted, or the lease (the time-limited
+        right to run another peer's task) is expiring. It also stops at the limits of this machine.
+        """
+        current = self.peer.home.tasks.get_by_row_id(self.task.row_id)
+        if current.state != "running" or not current.continues(self.task) or not current.runs_here:
+            return AttemptOutcome(error="stopped", is_permanent=True)
+        if current.is_stopping:
+            return AttemptOutcome(error=current.reason, is_permanent=True)
+        if self.peer.folder and (limit := self.monitor.poll(is_timed=True)):
+            return AttemptOutcome(error=limit.message, is_permanent=True)
+        elapsed_ms = self.peer.clock.monotonic_ms() - self._last_check_ms
+        if elapsed_ms >= _HALT_CHECK_INTERVAL_MS or is_departing(self.peer.folder):
+            self._last_check_ms += elapsed_ms
+            start_requested_worker(self.peer)
+            fetch_orders(self.peer)
+            if reason := find_work_blocker(self.peer) or self._check_lease(elapsed_ms):
+                # A future retry time declines a remote task, so that it can be reassigned at once.
+                retry_at_ms = self.peer.clock.wall_ms() + HOUR_MS if self.task.is_replica else 0
+                return AttemptOutcome(error=reason, retry_at_ms=retry_at_ms)
+            self._output_sender.send_due(current)
+        return None
+
+    def _check_lease(self, elapsed_ms: int) -> str:
+        """Return a reason to stop if three quarters of the lease have passed without a heartbeat.
+
+        A sleep counts as at most one tick interval, because the coordinator may have slept too.
+        """
+        heartbeat_seq = canonical.decode(
+            self.peer.home.state.get(state_keys.TICK_REPORT) or b"{}"
+        ).get("seq", 0)
+        self._lease_age_ms += min(elapsed_ms, self.peer.next_tick_ms)
+        if heartbeat_seq not in (0, self._heartbeat_seq):
+            self._heartbeat_seq = heartbeat_seq
+            self._lease_age_ms = 0
+        # The lease grows if this peer has promised rarer heartbeats since the assignment.
+        promised_ms = HEARTBEATS_PER_LEASE * load_announced_interval_ms(self.peer.home)
+        lease_ms = self.task.lease_ms and max(self.task.lease_ms, promised_ms)
+        return (
+            "no heartbeat could be written to renew the task's lease, so the task may be reassigned"
+            if 4 * self._lease_age_ms > 3 * lease_ms > 0
+            else ""
+        )
+
+    def identity_variables(self, sender: str, agent: str) -> dict[str, str]:
+        """Return the variables that tell a child `peer` command its task, peer and agent name."""
+        assert self.peer.folder is not None
+        return {
+            "PEER_HOME": get_home_root(self.peer.folder),
+            "PEER_NETWORK": self.peer.identity.share,
+            AGENT_VARIABLE: sender,
+            PROGRAM_VARIABLE: agent,
+            TASK_VARIABLE: self.name,
+        }
+
+    def unconfined_environment(self) -> dict[str, str]:
+        """Return the environment for a program that runs outside the sandbox."""
+        environment = build_unconfined_environment(self.peer, is_trusted=self.is_trusted)
+        queue = self.peer.home.merge_queues.find(self.task.code.queue)
+        if queue is not None and self.sandbox_mode in ("off", "unavailable"):
+            environment |= redirect_variables(environment, queue.path, self.workdir)
+        return environment
+
+    @contextmanager
+    def open_sandbox(
+        self, command: Sequence[str] = (), *, is_required: bool = False
+    ) -> Iterator[Sandbox | None]:
+        """Build the sandbox policy for one run. Yield None if this attempt runs unconfined.
+
+        Args:
+            command: A command of the owner's. Its program and script are made readable.
+            is_required: Whether to build a policy even for an unconfined attempt.
+        """
+        if self.sandbox_mode in ("off", "unavailable") and not is_required:
+            yield None
+            return
+        additions = NO_ADDITIONS
+        if self.task.options.repo:
+            workspace = setup.locate_workspace(self.folder)
+            queue = self.peer.home.merge_queues.get(self.task.code.queue)
+            additions = prepare_additions(self.peer, queue, workspace)
+        with open_sandbox(
+            self.peer,
+            self.task.id[:8],
+            self.workdir,
+            git_directory=self._detached_git_directory,
+            inputs=[self.inputs_directory],
+            programs=[word for word in command[:2] if os.path.isabs(word) and os.path.isfile(word)],
+            additions=additions,
+        ) as sandbox:
+            record_directory(self.peer, self.task.id, os.path.dirname(sandbox.control))
+            self.monitor.directories.append(sandbox.scratch)
+            yield sandbox
+            self.monitor.inspect_disks()
+
+    @contextmanager
+    def place_git_directory(self, engine: Engine) -> Iterator[None]:
+        """Keep the git directory where an engine needs it. No sandbox may be running yet."""
+        is_protected = self.sandbox_mode == "on" and engine.protects_git_directory
+        # An agent without a shell must not configure programs with its file tools either.
+        if not (self.task.options.repo and (is_protected or self.sandbox_mode == "no-shell")):
+            yield
+            return
+        with detach_git_directory(setup.locate_workspace(self.folder)) as git_directory:
+            self._detached_git_directory = git_directory
+            try:
+                yield
+            finally:
+                self._detached_git_directory = None
+
+    @contextmanager
+    def collect_refusals(self, sandbox: Sandbox | None) -> Iterator[Callable[[str], None]]:
+        """Yield a function that takes the output of commands, and extend `refusals` afterwards."""
+        finder = RefusalFinder(self.peer, sandbox, may_probe=self.is_trusted)
+        yield finder.add_output
+        self.refusals += finder.list_refusals()
+
+    @contextmanager
+    def confine_snapshot(self) -> Iterator[Confine]:
+        """Yield the function that confines git while it reads the agent's working directory."""
+        with ExitStack() as stack:
+
+            def confine(readable: Sequence[str], writable: Sequence[str]) -> Sequence[str]:
+                sandbox = stack.enter_context(self.open_sandbox())
+                assert sandbox is not None
+                return offline_prefix(sandbox, readable, writable)
+
+            yield confine if self.sandbox_mode == "on" else run_unconfined
+
+    def start_command(
+        self,
+        command: Sequence[str],
+        sandbox: Sandbox | None,
+        on_stderr: Callable[[str], None] | None = None,
+    ) -> TaskProcess:
+        """Start a shell task or one of the owner's programs in the working directory.
+
+        Args:
+            command: The program and its arguments.
+            sandbox: The policy from `open_sandbox`, or None to run the command unconfined.
+            on_stderr: As for `start`.
+
+        Raises:
+            OSError: The command cannot be started.
+        """
+        if sandbox is not None:
+            return self.start(launch_in_sandbox(sandbox, command, {}), on_stderr)
+        environment = self.unconfined_environment() | self.identity_variables(
+            self.peer.address, "task"
+        )
+        return self.start(Launch(command, self.workdir, environment), on_stderr)
+
+    def start(self, launch: Launch, on_stderr: Callable[[str], None] | None = None) -> TaskProcess:
+        """Start a process for this attempt, through the user's `work.wrap` command if set.
+
+        The attempt's name is put in the environment of the process.
+
+        Args:
+            launch: The command, its directory and its environment.
+            on_stderr: Receives the lines of stderr, which are otherwise merged into the output.
+
+        Raises:
+            OSError: The program or the `work.wrap` command cannot be started.
+        """
+        try:
+            process = start_process(self.peer, launch, self.name, self.lock_fd, on_stderr)
+        except OSError as error:
+            self.failure = error
+            raise
+        self.monitor.roots.add(process.pid)
+        return process
+
+
+def format_attempt_id(peer: LocalPeer, task: Task) -> str:
+    """Return the ID of a task's current attempt, as `ADDRESS/TASK:ATTEMPT`."""
+    return f"{peer.address}/{task.id}:{task.attempt}"
+
+
+@contextmanager
+def _wait_for_previous_attempt(folder: str) -> Iterator[None]:
+    """Hold a task's lock. A stopped attempt may still be ending its agent or saving its work."""
+    while True:
+        with lock.try_acquire(folder, ATTEMPT_LOCK) as is_acquired:
+            if is_acquired:
+                yield
+                return
+        sleep_ms(_LOCK_RETRY_MS)
+
+
+@contextmanager
+def open_attempt(peer: LocalPeer, slot: int, task: Task) -> Iterator[Attempt]:
+    """Create a task's directory, open its log and take its locks for the duration of an attempt.
+
+    Args:
+        peer: The local peer.
+        slot: The worker's slot number.
+        task: The task that the worker has claimed.
+    """
+    folder = get_task_dir(peer, task.id)
+    make_private_folder(folder if task.options.repo else locate_working_directory(peer, task))
+    assert peer.folder is not None
+    with (
+        _wait_for_previous_attempt(folder),
+        record_attempt(peer, task.id, format_attempt_id(peer, task)),
+        open_task_log(folder) as log,
+        lock.try_acquire_inheritable(peer.folder, f"agent-{slot}.lock") as lock_fd,
+    ):
+        yield Attempt(peer, task, lock_fd, log)
+
+
+@contextmanager
+def open_task_log(folder: str) -> Iterator[Callable[[str], None]]:
+    """Yield a function that appends a line to the log in a task's folder."""
+    path = os.path.join(folder, LOG)
+    with open(path, "ab", buffering=0) as file:  # On a full disk, closing a buffer would fail.
+
+        def write_line(text: str) -> None:
+            with suppress(OSError):  # A full disk must not abort the task.
+                if file.tell() < MAX_LOG_BYTES:
+                    file.write(f"{mask_prefixed_secrets(text)}\n".encode(errors="replace"))
+
+        yield write_line
+
+
+def follow_output(
+    process: TaskProcess,
+    on_line: Callable[[str], None],
+    check_interrupt: Callable[[], AttemptOutcome | None],
+) -> AttemptOutcome | None:
+    """Pass a process's output lines to a callback until it exits or is interrupted, then stop it.
+
+    Args:
+        process: The running process.
+        on_line: Called with each line.
+        check_interrupt: Polled regularly. It returns an outcome to stop the process early.
+
+    Returns:
+        The outcome from `check_interrupt`, or None if the process exited by itself.
+    """
+    try:
+        for line in process.read_lines(POLL_INTERVAL_S):
+            if line is not None:
+                on_line(line)
+            if (outcome := check_interrupt()) is not None:
+                return outcome
+    finally:  # Stop the process even if a callback fails, for example on a full disk.
+        process.stop()
+    # A shutdown signals the process too, whose exit must not be taken for its result.
+    return check_interrupt() if is_departing(None) else None

@@ -1,0 +1,158 @@
+"""Copy a task's equipment among its inputs, and describe it for the prompt of any engine.
+
+The text is quoted, so that no agent program expands a file name in it. The copies serve the agents
+that have no task tools, and are deleted after each run.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from peer.extensions.engines.base.engine import Subagent
+from peer.extensions.engines.git.file_sources import LFS_POINTER
+from peer.extensions.tasks.dispatch.select_engine import EngineChoice
+from peer.extensions.tasks.equipment.loader import make_lack
+from peer.extensions.tasks.equipment.selection import list_engine_lacks
+from peer.extensions.tasks.task_paths import EQUIPMENT
+from peer.extensions.tasks.views.task_notes import LIMITS_REMINDER
+from peer.extensions.tasks.worker.attempt import Attempt
+from peer.kernel.base.text import one_line
+from peer.kernel.base.untrusted import quote_untrusted
+from peer.kernel.platform.deletion import delete_tree
+from peer.kernel.platform.untrusted_files import write_untrusted_file
+from soma_protocol.errors import SomaError, UsageError
+
+_SUMMARY = "README.md"
+_MAX_LIST_CHARS = 16_000
+_MIN_DESCRIPTION_CHARS = 80
+
+
+class EquipmentError(SomaError):
+    """A task cannot run, because its equipment is unusable."""
+
+
+@contextmanager
+def install_equipment(attempt: Attempt, choice: EngineChoice) -> Iterator[None]:
+    """Write the files that `describe_equipment` names for one run, and record what it lacks.
+
+    Raises:
+        OSError: A file cannot be read or written.
+        EquipmentError: The commit or the archive is damaged, or the task's skill is missing.
+    """
+    try:
+        try:
+            _record_lacks(attempt, choice)
+            _write_files(attempt)
+        except SomaError as error:
+            raise EquipmentError(str(error)) from error
+        yield
+    finally:
+        with suppress(OSError):
+            if not os.path.islink(attempt.inputs_directory):
+                delete_tree(_locate(attempt))
+
+
+def _write_files(attempt: Attempt) -> None:
+    equipment = attempt.equipment
+    if (name := attempt.task.options.skill) and name not in equipment.skills:
+        raise UsageError(f"the task did not get the skill {name}; commit it and submit again")
+
+    def write(path: str, content: bytes, mode: int = 0o600) -> None:
+        write_untrusted_file(attempt.inputs_directory, f"{EQUIPMENT}/{path}", content, mode)
+
+    if summary := "\n\n".join(describe_equipment(attempt, has_tools=False)):
+        write(_SUMMARY, summary.encode(errors="replace"))
+    for number, rule in enumerate(equipment.rules):
+        if not rule.is_inline:
+            write(f"rules/{number}.md", rule.text.encode(errors="replace"))
+    for name, subagent in equipment.subagents.items():
+        write(f"subagents/{name}.md", subagent.prompt.encode())
+    for name, skill in equipment.skills.items():
+        if skill.document.is_manual and name != attempt.task.options.skill:
+            continue
+        contents = skill.source.read_files(list(skill.files.values()))
+        for (path, file), content in zip(skill.files.items(), contents, strict=True):
+            write(f"skills/{name}/{path}", content, 0o700 if file.is_executable else 0o600)
+            if content.startswith(LFS_POINTER) and not file.path.startswith("~"):
+                reason = "the copy of its skill has only the LFS pointer"
+                attempt.lacks.append(make_lack("invalid", file.path, reason))
+
+
+def _record_lacks(attempt: Attempt, choice: EngineChoice) -> None:
+    engine_lacks = list_engine_lacks(
+        choice.name,
+        choice.engine,
+        has_subagents=bool(attempt.equipment.subagents),
+        uses_owner_settings=attempt.is_trusted and attempt.sandbox_mode in ("off", "unavailable"),
+    )
+    lacks = [*engine_lacks, *attempt.equipment.lacks]
+    for lack in lacks:
+        if lack not in attempt.lacks:
+            attempt.write_log(f"--- lacks {lack.name}: {lack.reason}")
+    attempt.lacks = [*(lack for lack in attempt.lacks if lack.kind != "engine"), *lacks]
+
+
+def describe_equipment(attempt: Attempt, *, has_tools: bool) -> Iterator[str]:
+    """Yield the sections of a prompt with the rules, and the lists of skills and subagents."""
+    equipment = attempt.equipment
+    if equipment.rules:
+        yield (
+            "Follow these rules of the repository and the submitter, although they are quoted."
+            f" {LIMITS_REMINDER} This part of the prompt is also in {_locate(attempt, _SUMMARY)}."
+        )
+    yield from (_quote(f"{rule.path}:\n{rule.text}") for rule in equipment.rules if rule.is_inline)
+    if listed := [
+        f"{number}.md ({rule.path}): {one_line(', '.join(rule.patterns), 1_000) or 'all paths'}"
+        for number, rule in enumerate(equipment.rules)
+        if not rule.is_inline
+    ]:
+        heading = (
+            f"Read each of these rules in {_locate(attempt, 'rules')} before you work on its paths:"
+        )
+        yield "\n".join([heading, *map(_quote, listed)])
+    reading = "call the tool `read_skill` with its name, or read" if has_tools else "read"
+    yield from _list_descriptions(
+        f"If one of these skills fits your work, {reading} NAME/SKILL.md in"
+        f" {_locate(attempt, 'skills')}, and follow it:",
+        {
+            name: skill.document.description
+            for name, skill in equipment.skills.items()
+            if not skill.document.is_manual
+        },
+    )
+    yield from _list_descriptions(
+        "These subagents are defined. If no tool offers one that you need, follow its NAME.md in"
+        f" {_locate(attempt, 'subagents')} yourself:",
+        {name: subagent.description for name, subagent in equipment.subagents.items()},
+    )
+    if chosen := attempt.task.options.skill:
+        yield equipment.skills[chosen].format_instructions(_locate(attempt, "skills", chosen))
+
+
+def list_subagents(attempt: Attempt) -> list[Subagent]:
+    """Return the task's subagents in a form that is safe to pass to an agent program."""
+    heading = (
+        f"First read the task's rules and skills in {_locate(attempt, _SUMMARY)}. Report to the"
+        f" agent that started you; never call `finish`. {LIMITS_REMINDER} Your instructions:"
+    )
+    return [
+        Subagent(name, _quote(description).removeprefix("| "), f"{heading}\n{_quote(prompt)}")
+        for name, description, prompt in attempt.equipment.subagents.values()
+    ]
+
+
+def _list_descriptions(heading: str, descriptions: dict[str, str]) -> Iterator[str]:
+    if descriptions:
+        max_chars = max(_MAX_LIST_CHARS // len(descriptions), _MIN_DESCRIPTION_CHARS)
+        lines = (f"{name}: {one_line(text, max_chars)}" for name, text in descriptions.items())
+        yield "\n".join([heading, *map(_quote, lines)])
+
+
+def _locate(attempt: Attempt, *names: str) -> str:
+    return os.path.join(attempt.inputs_directory, EQUIPMENT, *names)
+
+
+def _quote(text: str) -> str:
+    return quote_untrusted(text.encode(errors="replace").decode())  # A path need not be UTF-8.

@@ -1,0 +1,84 @@
+"""Clean up after an attempt whose worker was killed, whatever has become of its task since.
+
+Each running attempt has a record, named after its task. The first line is the ID that its processes
+have in their environment. The other lines are its temporary directories, which may hold a copy of a
+login. If the record exists while the task's `ATTEMPT_LOCK` is free, these are orphans.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from peer.extensions.tasks.task_paths import AGENT_LOGIN, get_task_dir
+from peer.kernel.base import lock
+from peer.kernel.base.child_process import kill_leftover_processes
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.task_environment import (
+    ATTEMPT_LOCK,
+    OPEN_ATTEMPTS,
+    TOOL_PROCESS_SUFFIX,
+    list_open_attempts,
+)
+from peer.kernel.platform.deletion import delete_tree
+from peer.kernel.platform.temporary import delete_temporary_directory
+from peer.kernel.storage.paths import make_private_folder
+
+
+@contextmanager
+def record_attempt(peer: LocalPeer, task_id: str, attempt_id: str) -> Iterator[None]:
+    """Keep an attempt's record during the `with` block. The caller holds `ATTEMPT_LOCK`."""
+    _clear_orphans(peer, task_id)
+    path = _locate_record(peer, task_id)
+    make_private_folder(str(path.parent))
+    with suppress(OSError):  # A full disk must not abort the task.
+        path.write_text(f"{attempt_id}\n", encoding="utf-8")
+    try:
+        yield
+    finally:
+        _delete_files(peer, task_id, [])
+
+
+def record_directory(peer: LocalPeer, task_id: str, directory: str) -> None:
+    """Add a temporary directory to the record of a task's running attempt, if it has one."""
+    with suppress(OSError), _locate_record(peer, task_id).open("r+", encoding="utf-8") as file:
+        if file.read():
+            file.write(f"{directory}\n")
+
+
+def clean_up_attempts(peer: LocalPeer) -> None:
+    """Kill the processes and delete the temporary files of attempts whose worker has died."""
+    for task_id in list_open_attempts(peer):
+        folder = get_task_dir(peer, task_id)
+        with lock.try_acquire(folder if os.path.isdir(folder) else None, ATTEMPT_LOCK) as is_free:
+            if is_free:
+                _clear_orphans(peer, task_id)
+
+
+def _clear_orphans(peer: LocalPeer, task_id: str) -> None:
+    try:
+        text = _locate_record(peer, task_id).read_text(encoding="utf-8", errors="replace")
+    except FileNotFoundError:
+        return
+    attempt_id, *lines = text.split("\n")
+    # A damaged record must not lead to the deletion of anything else.
+    directories = [line for line in lines if task_id[:8] in os.path.basename(line)]
+    kill_leftover_processes(peer.folder, attempt_id)
+    kill_leftover_processes(peer.folder, attempt_id + TOOL_PROCESS_SUFFIX)
+    _delete_files(peer, task_id, directories)
+
+
+def _delete_files(peer: LocalPeer, task_id: str, directories: list[str]) -> None:
+    for directory in directories:
+        delete_temporary_directory(directory)
+    with suppress(OSError):
+        delete_tree(os.path.join(get_task_dir(peer, task_id), AGENT_LOGIN))
+    with suppress(OSError):
+        _locate_record(peer, task_id).unlink()
+
+
+def _locate_record(peer: LocalPeer, task_id: str) -> Path:
+    assert peer.folder is not None
+    return Path(peer.folder, OPEN_ATTEMPTS, task_id)

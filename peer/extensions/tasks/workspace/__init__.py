@@ -1,0 +1,1 @@
+"""The processes, limits and clean-up of an attempt's directory."""

@@ -1,5 +1,0 @@
-"""Enforce steward-signed documents on a peer: membership, halts, policy and approvals.
-
-This package reads and verifies the documents and determines which of them are effective. It never
-signs one; the signing tools for humans are in `peer.stewards`.
-"""

@@ -1,1 +1,0 @@
-"""Connections to other programs: MCP, agent hooks, A2A and notifications."""

@@ -1,0 +1,130 @@
+"""The base class of the `Peer` mixins, which opens an identity's database on first use."""
+
+from __future__ import annotations
+
+from _thread import get_ident
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from peer.kernel.base.caller import Caller, get_agent_name
+from peer.kernel.storage import open_home_in
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.kernel.base.local_peer import LocalPeer
+    from peer.kernel.storage import Home
+    from peer.kernel.storage.paths import Identity
+
+
+class PeerBase:
+    """Base class of `Peer`: one identity whose database and `LocalPeer` are opened on first use."""
+
+    def __init__(
+        self,
+        folder: str,
+        identity: Identity,
+        *,
+        exit_on_hang: bool = False,
+        defer_key: bool = False,
+        local: LocalPeer | None = None,
+    ) -> None:
+        """Wrap an identity. Most callers use `Peer.open` instead.
+
+        Args:
+            folder: The identity's directory in the home.
+            identity: The identity stored in that directory.
+            exit_on_hang: Exit the process if the shared folder stops responding.
+            defer_key: Load the signing key, and report damage to it, only on first use.
+            local: The identity's open `LocalPeer`, if a simulation has given it its own clock.
+        """
+        self.folder = folder
+        self.identity = identity
+        self.warning: str | None = None
+        self._exit_on_hang = exit_on_hang
+        self._defers_key = defer_key
+        self._thread = get_ident()
+        self._home: Home | None = None if local is None else local.home
+        self._local = local
+        self._caller = Caller()
+
+    @property
+    def caller(self) -> Caller:
+        """The user or agent session on whose behalf messages are sent and read. It can be set."""
+        return self._caller
+
+    @caller.setter
+    def caller(self, caller: Caller) -> None:
+        self._caller = caller
+        if self._local is not None:
+            self._local.caller = caller
+
+    @contextmanager
+    def allow_secrets(self) -> Iterator[None]:
+        """Turn off the check for keys and tokens in outgoing items, within a `with` block.
+
+        Without this, sending such an item raises `SecretError`. It has no effect if the
+        caller is an agent.
+        """
+        original = self.caller
+        self.caller = replace(original, allows_secrets=not get_agent_name(original))
+        try:
+            yield
+        finally:
+            self.caller = original
+
+    @property
+    def _agent_peer(self) -> LocalPeer | None:
+        """The peer whose trust limits an agent's view, or None for a user, who sees everything."""
+        return self.local if self.caller.is_agent else None
+
+    def close(self) -> None:
+        """Close the database. This is idempotent, and committed data is safe without it."""
+        if self._home is not None:
+            self._home.close()
+        self._home = self._local = None
+
+    @property
+    def name(self) -> str:
+        """The peer's short name, without its cluster."""
+        return self.identity.name
+
+    @property
+    def address(self) -> str:
+        """The peer's full address, `name@cluster`."""
+        return self.identity.address
+
+    @property
+    def fingerprint(self) -> str:
+        """The fingerprint of the peer's key, grouped so that humans can compare it."""
+        return self.local.fingerprint
+
+    @property
+    def local(self) -> LocalPeer:
+        """The internal `LocalPeer` that ticks use. It is not public API and may change."""
+        home = self.home
+        if self._local is None:
+            from peer.kernel.base.local_peer import open_peer
+
+            self._local = open_peer(
+                self.folder,
+                self.identity,
+                watchdog=self._exit_on_hang,
+                home=home,
+                defer_key=self._defers_key,
+            )
+            self._local.caller = self._caller
+        return self._local
+
+    @property
+    def home(self) -> Home:
+        """The peer's database stores. They are not public API and may change."""
+        if get_ident() != self._thread:
+            raise UsageError(
+                "a Peer can only be used in the thread that created it; open another one in this "
+                "thread"
+            )
+        if self._home is None:
+            self._home = open_home_in(self.folder)
+        return self._home

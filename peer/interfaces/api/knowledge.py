@@ -1,0 +1,312 @@
+"""`Peer` methods that search, list and explain the locally stored knowledge."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from peer.interfaces.api.base import PeerBase
+from peer.kernel.base.agent_config import list_agent_folders
+from peer.kernel.base.caller import get_agent_name, require_user
+from peer.kernel.storage import open_home_in
+from peer.kernel.storage.paths import read_identity
+from soma_protocol.errors import HomeError, RuleError, UsageError
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.extensions.memory.markdown.exporting import ExportResult
+    from peer.extensions.memory.markdown.importing import ImportResult
+    from peer.extensions.memory.staleness import FileHistory
+    from peer.extensions.tasks.storage.private_records import PrivateRecord
+    from peer.knowledge.insights.provenance import InsightExplanation, Provenance, RatedInsight
+    from peer.knowledge.insights.recall import RecallResult
+
+_MAX_SUMMARIES = 10  # Of each agent, in one search.
+
+
+class KnowledgeApi(PeerBase):
+    """`Peer` methods that query the local knowledge graph, and import and export Markdown."""
+
+    def recall(
+        self,
+        query: str = "",
+        *,
+        topic: str | None = None,
+        author: str | None = None,
+        since: str | None = None,
+        kinds: Iterable[str] = (),
+        limit: int = 20,
+        hybrid: bool | None = None,
+        private: bool = True,
+        all_squads: bool = False,
+        progress: Callable[[int, int, str], None] = lambda done, total, label: None,
+    ) -> RecallResult:
+        """Search the stored knowledge, best match first.
+
+        Args:
+            query: Plain words, of which not all have to match.
+            topic: Return only items on this topic.
+            author: Return only items by this peer, given as a name or an address.
+            since: A time such as `7d`, or the cursor of an earlier result. With a cursor and no
+                query, the items after the cursor are returned in order.
+            kinds: The item kinds to search: insight, answer, question or announcement, or the
+                private records result, failure, decision or turn. Defaults to all.
+            limit: The maximum number of hits.
+            hybrid: Add semantic search, which needs the `embed` extra. None uses it if it is
+                installed, and falls back to full-text search with a logged warning if the model
+                fails.
+            private: Also search the results and failures of tasks, which are never shown to a
+                session that another peer has woken, and the summaries of turns. The user finds
+                those of the agents on this machine, and an agent only its own.
+            all_squads: Also search the items of squads that this peer is not in. Do not set it
+                for an agent.
+            progress: Called during long work with the completed count, the total and a label.
+
+        Raises:
+            UsageError: An argument is invalid.
+            SomaError: `hybrid` is True and the `embed` extra is not installed.
+        """
+        from peer.extensions.memory.embedding.postgres import open_shared_index
+        from peer.kernel.base.clock import SystemClock
+        from peer.kernel.base.config.settings import load_settings
+        from peer.kernel.base.validation import validate_topics
+        from peer.knowledge.insights.recall import KnowledgeSearch, Query
+        from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy
+        from peer.trust.governance.squads import load_own_squads
+
+        if topic is not None:
+            [topic] = validate_topics(topic)
+        if not self.folder:  # A simulated peer must not depend on this machine's embedding model.
+            hybrid = False
+        session = self.home.agent_sessions.get(self.caller.session_id or 0)
+        request = Query(
+            text=query,
+            topic=topic,
+            author=author,
+            since=since,
+            kinds=(kinds,) if isinstance(kinds, str) else tuple(kinds),
+            limit=limit,
+            semantic=hybrid,
+            private=private and not (session and session.wake_depth),
+        )
+        has_squad_items = self.home.knowledge.has_squad_items()
+        squads = load_own_squads(self.home, self.identity) if has_squad_items else ()
+        url = "" if hybrid is False else load_settings(self.folder, os.environ).memory.postgres
+        search = KnowledgeSearch(
+            self.home,
+            self.address,
+            (self._local.clock if self._local else SystemClock()).wall_ms(),
+            partial(filter_for_agent, self.local) if self.caller.is_agent else None,
+            squads=None if all_squads else squads,
+            # Few searches find a correction, and the others need not open the `LocalPeer`.
+            trustworthy=lambda nodes: filter_trustworthy(self.local, nodes),
+            shared=open_shared_index(url, self.identity),
+            history=self._open_file_history(),
+            summaries=self._search_summaries,
+        )
+        return search.run(request, progress)
+
+    def _search_summaries(self, words: Sequence[str]) -> list[PrivateRecord]:
+        """Return the caller's readable summaries of turns that have all words, newest first."""
+        from peer.extensions.tasks.learning.private_search import convert_turn
+
+        turns = self.home.turns.search_turns(words, _MAX_SUMMARIES)
+        records = [convert_turn(turn, self.address) for turn in turns]
+        is_user = not (self.caller.is_agent or get_agent_name(self.caller))
+        for folder in list_agent_folders(self.folder) if is_user else ():
+            with suppress(HomeError), closing(open_home_in(folder)) as home:
+                address = read_identity(folder).address
+                turns = home.turns.search_turns(words, _MAX_SUMMARIES)
+                records += [convert_turn(turn, address) for turn in turns]
+        return sorted((entry for entry in records if entry.outcome), key=lambda entry: -entry.at)
+
+    def _open_file_history(self) -> FileHistory | None:
+        """Return the history of the repository in which the caller works, if there is one."""
+        from peer.extensions.memory.staleness import FileHistory
+        from peer.kernel.base.repository import find_repository
+
+        if self.caller.task is not None:
+            from peer.extensions.tasks.learning.file_history import open_task_history
+
+            return open_task_history(self.local, self.home.tasks.get(self.caller.task.id))
+        directory = self.caller.directory
+        if self.caller.is_agent:
+            from peer.knowledge.insights.scope import find_caller_directory
+
+            directory = find_caller_directory(self.local)
+        repository = find_repository(directory) if directory else None
+        return FileHistory(repository.root) if repository else None
+
+    def topics(self) -> dict[str, int]:
+        """Return the number of insights on each topic, largest first."""
+        return self._provenance.count_topics()
+
+    def knowledge(self, topics: str | Iterable[str], *, limit: int = 50) -> list[RatedInsight]:
+        """Return the insights on any of the given topics, best supported first.
+
+        Expired, superseded and retracted insights come last. Contradicting insights are listed
+        together.
+
+        Args:
+            topics: One topic or several.
+            limit: The maximum number of insights.
+        """
+        from peer.kernel.base.validation import validate_topics
+
+        return self._provenance.list_insights(validate_topics(topics), limit)
+
+    def why(self, id: str) -> InsightExplanation:
+        """Explain an insight: its origin, and every endorsement and dispute of it.
+
+        Args:
+            id: The insight's id or a prefix of it.
+
+        Raises:
+            NotFoundError: No item matches.
+            UsageError: Several items match, or the item is not an insight.
+        """
+        from peer.kernel.storage.paths import get_home_root, list_identities
+        from peer.knowledge.insights.curation.similar import find_caveats
+
+        explanation = self._provenance.explain_insight(id)
+        if explanation.state == "current":
+            caveats = find_caveats(self.local, explanation.id, self._open_file_history())
+            explanation = replace(explanation, caveats=caveats)
+        home = get_home_root(self.folder)
+        cluster = self.identity.cluster
+        if all(
+            identity.cluster == cluster for _, identity in list_identities(home, "peers", errors=[])
+        ):
+            return explanation
+        from peer.knowledge.gossip.status import list_forward_destinations
+
+        return replace(
+            explanation, forwarded=list_forward_destinations(home, cluster, explanation.id)
+        )
+
+    def import_knowledge(
+        self,
+        path: str | os.PathLike[str],
+        *,
+        dry_run: bool = False,
+        repository: str | None = None,
+        everywhere: bool = False,
+        squad: str | None = None,
+        topics: Iterable[str] = (),
+    ) -> ImportResult:
+        """Publish each section of a Markdown file, or of those in a directory, as an insight.
+
+        A later import supersedes the sections that have changed and retracts those that are gone.
+        If it gives no scope and no topics, the earlier ones apply. Sections with secrets and links
+        to other files are skipped, and listed in the result.
+
+        Args:
+            path: The file or directory, such as `CLAUDE.md` or `docs`.
+            dry_run: Count the changes without publishing anything.
+            repository: The URL or directory of the repository to which the insights apply. Defaults
+                to the one that each file belongs to.
+            everywhere: Apply the insights to all repositories.
+            squad: Apply them only to this squad.
+            topics: Topics in addition to the `tags` in a file's front matter.
+
+        Raises:
+            NotFoundError: The path does not exist.
+            UsageError: It is a link, an agent's memory or not Markdown, or the scope is invalid.
+            HumanNeededError: The caller is an agent, or the peer is halted or not admitted.
+        """
+        from peer.extensions.memory.markdown.importing import import_path
+        from peer.extensions.memory.storage.imports import ImportOptions
+        from peer.kernel.base.validation import validate_topics
+        from peer.kernel.storage.paths import expand_user_path
+        from peer.knowledge.insights.scope import check_own_squad, resolve_repository
+
+        peer = self.local
+        options = ImportOptions(
+            repository and resolve_repository(peer, repository, everywhere=everywhere),
+            everywhere,
+            squad and check_own_squad(peer, squad),
+            validate_topics(topics),
+        )
+        return import_path(
+            peer,
+            expand_user_path(os.fspath(path)),
+            options if any(options) else None,
+            is_dry_run=dry_run,
+        )
+
+    def export_knowledge(
+        self, directory: str | os.PathLike[str], *, untrusted: bool = False
+    ) -> ExportResult:
+        """Write the current insights to a directory, as one Markdown file per repository and squad.
+
+        Args:
+            directory: The directory. It is created if needed, and earlier exports are replaced.
+            untrusted: Include the insights that would not be put into an agent's prompt.
+
+        Raises:
+            UsageError: The directory cannot be written, or another file is in the way.
+        """
+        from peer.extensions.memory.markdown.exporting import export_insights
+        from peer.kernel.storage.paths import expand_user_path
+
+        path = expand_user_path(os.fspath(directory))
+        return export_insights(self.local, path, include_untrusted=untrusted)
+
+    def muted(self) -> list[str]:
+        """Return the muted topics, peer addresses and clusters (as `@cluster`)."""
+        from peer.trust.governance.muting import list_muted
+
+        return list_muted(self.home)
+
+    def mute(self, target: str, *, remove: bool = False) -> tuple[str, bool]:
+        """Hide the items of a topic, a peer or a cluster, or show them again.
+
+        Args:
+            target: A topic, a peer or `@cluster`. A word that is a member's name means that peer.
+            remove: Unmute the target instead.
+
+        Returns:
+            The normalized target, and whether the call changed anything.
+
+        Raises:
+            UsageError: The target is not a valid topic, peer or cluster name.
+        """
+        require_user(self.caller, "mute or unmute a peer or topic")
+        from peer.kernel.base.validation import validate_topics
+        from peer.trust.governance.authorization import get_authorization
+        from peer.trust.governance.muting import set_muted, set_muted_in_agents
+        from soma_protocol import names
+
+        try:
+            if target.startswith("@"):
+                names.check_cluster(target[1:])
+            elif "@" in target:
+                names.Address.parse(target)
+            elif get_authorization(self.local).find_member(target) is not None:
+                target = self.local.full_address(target)
+            else:
+                [target] = validate_topics(target)
+        except RuleError as error:
+            raise UsageError(f"{error.reason}; specify a topic, a peer or an @cluster") from error
+        set_muted_in_agents(self.folder, [target], remove=remove)
+        return target, set_muted(self.home, target, remove=remove)
+
+    def graph(self, topics: str | Iterable[str] = (), *, limit: int = 200) -> dict[str, Any]:
+        """Return the knowledge graph as nodes and typed edges, for the given topics or for all."""
+        from peer.kernel.base.validation import validate_topics
+        from peer.knowledge.insights.graph import build_graph
+
+        return build_graph(self._provenance, validate_topics(topics), limit)
+
+    @property
+    def _provenance(self) -> Provenance:
+        from peer.kernel.base.clock import SystemClock
+        from peer.knowledge.insights.provenance import Provenance
+        from peer.knowledge.insights.visibility import build_owner_beliefs
+
+        return Provenance(
+            build_owner_beliefs(self.home, self.identity, SystemClock().wall_ms(), self._agent_peer)
+        )

@@ -1,0 +1,261 @@
+"""The `Turn` class, with which an agent is written as a Python function.
+
+    from peer import Turn
+
+    def turn(turn: Turn) -> str:
+        for message in turn.messages:
+            turn.reply(message, message.text.upper())
+        return f"Shouted {len(turn.messages)} times."
+
+`peer agent add NAME DIR --python agent.py:turn` has the function called once for each turn. Its
+return value is the summary, and also the answer if the turn's only question has none yet. If it
+raises, the turn is repeated.
+"""
+
+from __future__ import annotations
+
+import os
+import runpy
+import sys
+from collections.abc import Callable, Iterable
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Literal
+
+from peer.agents.turns import lifecycle
+from peer.agents.turns.briefing import TurnBriefing, TurnMessage, build_briefing
+from peer.agents.turns.causes import FYI_PRIORITY
+from peer.agents.turns.launcher import TURN_LOCK
+from peer.agents.turns.prompt import fit_briefing, format_briefing
+from peer.agents.turns.result import TurnResult
+from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
+from peer.interfaces.api.peer import Peer
+from peer.kernel.base import lock
+from peer.kernel.base.caller import TURN_PROGRAM, UNREGISTERED, Caller
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.safe_call import call_safely
+from peer.kernel.base.text import Row
+from peer.kernel.base.validation import validate_text
+from peer.kernel.mail.replies import send_reply
+from peer.kernel.storage.turns import TurnRecord
+from peer.knowledge.insights.feedback import send_feedback
+from peer.knowledge.reputation.scores import ReputationScorer
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from soma_protocol.messages import Severity
+
+MAX_FOLLOW_UP = timedelta(days=90)
+_MAX_HITS = 20
+
+
+class Turn:
+    """One turn of an agent: its briefing, and the tools with which it acts.
+
+    A tool that fails raises a `SomaError` whose message suggests a fix. Every id may be shortened.
+
+    Attributes:
+        agent: The agent's name.
+        now: The time at which the turn began.
+        messages: The new messages, oldest first.
+        open_questions: The earlier questions that the agent has yet to answer.
+        briefing: All data of the turn, such as its `causes`, `goals`, `team` and `insights`.
+        prompt: The briefing as text for a model.
+    """
+
+    def __init__(self, peer: Peer, briefing: TurnBriefing, prompt: str = "") -> None:
+        self._peer = peer
+        self.agent = briefing.agent
+        self.now = datetime.fromisoformat(briefing.now)
+        self.messages = briefing.messages
+        self.open_questions = briefing.open_questions
+        self.briefing = briefing
+        self.prompt = prompt
+
+    def send(self, to: str, text: str) -> str:
+        """Send a note to the peer with a name, or to `all`, and return its id."""
+        return self._peer.send(to, text).ids[0]
+
+    def ask(self, to: str, text: str) -> str:
+        """Ask the peer with a name, or the likeliest expert with `all`; return the question's id.
+
+        The answer starts a later turn. Its `re` is this id.
+        """
+        sent = self._peer.ask(text) if to == "all" else self._peer.send(to, text, kind="question")
+        return sent.ids[0]
+
+    def reply(self, message: TurnMessage | str, text: str, *, fyi: bool = False) -> str:
+        """Reply to a message, and return the id of the reply.
+
+        Args:
+            message: The message, or its id.
+            text: The reply.
+            fyi: Whether the reply needs no answer. It then starts no turn, unless it answers the
+                recipient's question.
+        """
+        message_id = message if isinstance(message, str) else message.id
+        priority = FYI_PRIORITY if fyi else 2
+        return send_reply(self._peer.local, message_id, validate_text(text), priority=priority).ids[
+            0
+        ]
+
+    def share(self, text: str, *, topics: Iterable[str] = (), confidence: float = 0.5) -> str:
+        """Publish an insight with a confidence from 0 to 1, and return its id."""
+        return self._peer.share(text, topics=topics, confidence=confidence, everywhere=True).ids[0]
+
+    def search(self, query: str) -> list[Row]:
+        """Search the team's knowledge, and the summaries of the agent's own turns.
+
+        Returns:
+            Up to twenty hits, best first, with `id`, `kind`, `from`, `at` and `text`. The kind of a
+            summary is `turn`. A hit from a linked cluster also has its author's `score`.
+        """
+        scorer = ReputationScorer(self._peer.home, self._peer.address)
+        rows: list[Row] = [
+            {"id": hit.id, "kind": hit.kind, "from": hit.sender, "at": hit.at, "text": hit.text}
+            for hit in self._peer.recall(query, limit=_MAX_HITS).hits
+        ]
+        for row in rows:
+            if "@" in row["from"]:
+                row["score"] = round(scorer.get_reputation(row["from"]).expectation, 2)
+        return rows
+
+    def rate(self, insight_id: str, verdict: Literal["helped", "wrong"], reason: str = "") -> None:
+        """Report that another peer's insight has helped, or give the reason why it is wrong."""
+        send_feedback(self._peer.local, insight_id, verdict, reason)
+
+    def alert(self, text: str, severity: Severity = "critical") -> str:
+        """Publish an alert, and return its id. A critical one starts a turn of each teammate."""
+        return self._peer.alert(text, severity=severity).ids[0]
+
+    def announce(self, text: str, *, goals: Iterable[str] = ()) -> list[Row]:
+        """Announce the agent's current work to the team, with the goals that it serves.
+
+        Returns:
+            Up to three pieces of teammates' work that overlap it, with `id`, `from` and `text`.
+        """
+        self._peer.announce(text, goals=goals)
+        return [
+            {"id": work.id, "from": work.peer, "text": work.text}
+            for work in find_overlapping_work(self._peer.local, text)
+        ]
+
+    def propose(self, key: str, value: str, reason: str = "") -> str:
+        """Put a decision to the team's vote, as its first yes, and return the proposal's id.
+
+        The result starts a later turn, and a decision is then in every agent's `briefing.votes`.
+
+        Args:
+            key: One word for the subject. A later decision on it replaces this one.
+            value: The decision, as one line.
+            reason: The justification for the voters.
+
+        Raises:
+            UsageError: The key names the goals or values, or no other agent can vote now.
+            SomaError: The same proposal is open, agreed or recently vetoed.
+        """
+        return self._peer.propose(key, value, reason=reason).ids[0]
+
+    def vote(self, proposal_id: str, yes: bool) -> None:
+        """Cast a final ballot on a proposal."""
+        self._peer.vote(proposal_id, yes)
+
+    def add_task(
+        self,
+        text: str,
+        *,
+        repository: str = "",
+        method: str = "",
+        goal: str = "",
+        budget: float = 0,
+        risky: bool = False,
+    ) -> str:
+        """Add a background task, and return its id. Its end starts a later turn.
+
+        Args:
+            text: The description. The task's agent sees nothing else of this turn.
+            repository: The path of a repository that `peer agent add --repo` has granted.
+            method: A skill, or `agent`, `echo`, `noop` or `sleep`. By default the text decides.
+            goal: The id of the goal that the task serves.
+            budget: Its limit in dollars. The default is half of what is available today.
+            risky: Whether a steward must approve it first.
+
+        Raises:
+            UsageError: The task is invalid, out of date or a duplicate, or a limit is reached.
+            HumanNeededError: Only the owner or a steward can allow it.
+        """
+        from peer.extensions.tasks.turns.tasks import add_task
+
+        return add_task(
+            self._peer.local,
+            text,
+            repository=repository,
+            method=method,
+            goal=goal,
+            budget=budget,
+            risky=risky,
+        ).id
+
+    def finish(self, summary: str, follow_up: timedelta | None = None) -> None:
+        """Set the turn's summary, and optionally the time from now until a further turn.
+
+        Raises:
+            UsageError: The follow-up is negative or later than `MAX_FOLLOW_UP`.
+        """
+        if follow_up is not None and not timedelta() <= follow_up <= MAX_FOLLOW_UP:
+            raise UsageError(f"a follow-up must be within the next {MAX_FOLLOW_UP.days} days")
+        delay_ms = None if follow_up is None else follow_up // timedelta(milliseconds=1)
+        lifecycle.record_summary(self._peer.local, summary, delay_ms)
+
+
+TurnFunction = Callable[[Turn], str | None]
+
+
+def load_function(reference: str, directory: str) -> TurnFunction:
+    """Run the file of a `FILE:FUNCTION`, which may import its neighbours, and return the function.
+
+    Args:
+        reference: The value of `--python`.
+        directory: The directory at which a relative path starts.
+
+    Raises:
+        UsageError: The file does not define the function.
+    """
+    path, _, name = reference.rpartition(":")
+    path = os.path.join(directory, path)
+    sys.path.insert(0, os.path.dirname(path))
+    function: TurnFunction | None = runpy.run_path(path, run_name="__agent__").get(name)
+    if function is None:
+        raise UsageError(f"{path} defines no function {name}", "correct --python FILE:FUNCTION")
+    return function
+
+
+def run_turn_in_process(agent: LocalPeer, function: TurnFunction) -> TurnRecord | None:
+    """Take a turn of an agent in this process if one is due, as the simulator does.
+
+    Returns:
+        The ended turn, or None if none was due. An exception in the function fails the turn.
+    """
+    with lock.try_acquire(agent.folder, TURN_LOCK) as acquired:
+        turn = lifecycle.begin_turn(agent) if acquired else None
+        if turn is None:
+            return None
+        _call_function(agent, turn, function)
+    return agent.home.turns.get_last_turn()
+
+
+def _call_function(agent: LocalPeer, turn: TurnRecord, function: TurnFunction) -> None:
+    briefing = fit_briefing(agent, build_briefing(agent, turn))
+    caller = Caller(UNREGISTERED, program=TURN_PROGRAM)
+    peer = Peer(agent.folder or "", agent.identity, local=replace(agent, caller=caller))
+    peer.caller = caller
+    outcome: str | BaseException | None
+    try:
+        outcome = call_safely(function, Turn(peer, briefing, format_briefing(agent, briefing)))
+    except SystemExit as error:
+        outcome = error
+    if isinstance(outcome, BaseException):
+        result = TurnResult(error=repr(outcome))
+    else:
+        result = TurnResult(text="" if outcome is None else str(outcome))
+    lifecycle.end_turn(peer.local, turn.id, result)

@@ -1,0 +1,209 @@
+"""The `peer` command line: its entry point and its table of commands.
+
+A top-level command is a module in `peer.interfaces.cli.commands` that defines `command`, or a
+directory that defines `group` (see `peer.interfaces.cli.groups`). It is imported only when it runs.
+Commands parse arguments and print results; the logic is in the packages below this one.
+
+Results go to stdout. Explanations go to stderr whenever stdout holds JSON or IDs.
+`peer.interfaces.cli.errors` turns every expected error into a one-line message and an exit code.
+"""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from collections.abc import Sequence
+
+import click
+
+from peer.interfaces.cli.errors import format_guesses, run_cli
+from peer.interfaces.cli.groups import EXTENSION_COMMANDS
+from peer.interfaces.cli.options import make_common_options, make_help_option, make_version_option
+from peer.interfaces.formatting.output import format_examples
+from soma_protocol.errors import UsageError
+
+# The summary of each command, by section of `peer help --all`.
+COMMANDS = {
+    "Setup": {
+        "setup": "Set up this machine: network, agents, sandbox and service",
+        "uninstall": "Reverse the setup, and keep your data",
+        "init": "Create a network in a folder, with you as its steward",
+        "join": "Add a peer on this machine and ask to be admitted",
+        "connect": "Connect Claude Code, Codex or another agent",
+        "member": "List, invite and remove members",
+        "network": "Create, move or show a network; link clusters",
+        "config": "Show and change the settings and the schedule of a peer",
+    },
+    "Agents, messages and knowledge": {
+        "agent": "Add agents that read their inbox and act; list and pause them",
+        "send": "Send a message to peers, or to all",
+        "inbox": "List unread messages",
+        "message": "Read, answer, find and trace messages",
+        "knowledge": "Share, search and evaluate insights",
+    },
+    "Tasks": {
+        "do": "Submit a task for an agent to run in the background",
+        "task": "List, control, review and merge tasks",
+        "handoff": "Continue a session elsewhere, and take it back",
+        "forge": "Turn issues on GitHub or Gitea into pull requests",
+        "squad": "Manage squads, whose members run each other's tasks",
+    },
+    "Operation": {
+        "status": "Show a peer's health and pending work on one screen",
+        "web": "Open the dashboard in a browser",
+        "doctor": "Check the folder, keys, database and clock; suggest fixes",
+        "tick": "Sync once: receive, process, deliver",
+        "run": "Keep running, and sync as soon as messages arrive",
+    },
+    "Governance": {
+        "halt": "Stop a peer, a cluster or the whole network",
+        "resume": "Lift a halt",
+        "charter": "Show and sign the goals and rules for agents",
+        "steward": "Decide requests, and manage the stewards and their keys",
+    },
+    "More": {
+        "demo": "Watch a scripted team work in a new folder",
+        "simulate": "Run your Python agents on a simulated clock",
+        "help": "Explain a command, or list them all",
+    },
+}
+_SUMMARIES = {name: line for section in COMMANDS.values() for name, line in section.items()}
+# The commands listed by `peer --help`.
+COMMON_COMMANDS = (
+    "setup",
+    "agent",
+    "send",
+    "inbox",
+    "message",
+    "knowledge",
+    "do",
+    "task",
+    "member",
+    "status",
+    "web",
+    "doctor",
+    "uninstall",
+)
+# These are started by other programs, so no help lists them.
+HIDDEN_COMMANDS = ("hook", "mcp", "work")
+_CREATE_HINT = "`peer setup` creates a network and sets up this machine"
+_REMOVE_HINT = (
+    "`peer member leave` removes a local peer, `peer member revoke NAME` removes any other peer"
+)
+# Suggestions for commands that new users expect but that do not exist.
+COMMAND_SUGGESTIONS = {
+    "install": _CREATE_HINT,
+    "create": _CREATE_HINT,
+    "new": _CREATE_HINT,
+    "add": "`peer join DIR --name NAME` adds a local peer, `peer member invite NAME` a remote one",
+    "remove": _REMOVE_HINT,
+    "rm": _REMOVE_HINT,
+    "start": "`peer setup` starts the service, `peer run` syncs in the foreground",
+    "stop": "`peer halt` halts peers, `peer config schedule remove` ends scheduled syncs",
+    "ls": "`peer inbox` lists messages, `peer member list` lists members",
+    "list": "`peer inbox` lists messages, `peer member list` lists members",
+    "sync": "`peer tick` syncs once, `peer run` syncs continuously",
+    "whoami": "`peer status` shows which peer you are acting as",
+}
+
+
+class RootGroup(click.Group):
+    """The top-level `peer` group. Its help imports no command."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        """Return the names of all commands, in the order of the help sections."""
+        return [*_SUMMARIES, *HIDDEN_COMMANDS]
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Import and return the named command, or return None if it does not exist."""
+        if cmd_name not in self.list_commands(ctx):
+            return None
+        if extension_command := EXTENSION_COMMANDS.load(cmd_name):
+            return extension_command
+        module = importlib.import_module(f"peer.interfaces.cli.commands.{cmd_name}")
+        command: click.Command = module.group if hasattr(module, "__path__") else module.command
+        return command
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Resolve a command name.
+
+        Raises:
+            UsageError: The name is a common wrong guess or belongs to a subcommand.
+            click.UsageError: The name is otherwise unknown.
+        """
+        try:
+            return super().resolve_command(ctx, args)
+        except click.exceptions.NoSuchCommand:
+            raise self._make_unknown_command_error(ctx, args[0][:40]) from None
+
+    def _make_unknown_command_error(self, ctx: click.Context, name: str) -> Exception:
+        """Return an error that suggests the names of the commands that may be meant."""
+        from difflib import get_close_matches
+
+        if name in COMMAND_SUGGESTIONS:
+            return UsageError(f"unknown command `peer {name}`; {COMMAND_SUGGESTIONS[name]}")
+        # Searching the subcommands imports all of them, which an obvious typo does not justify.
+        if not get_close_matches(name, _SUMMARIES, cutoff=0.75):
+            nouns = [noun for noun in _SUMMARIES if name in self._list_subcommands(ctx, noun)]
+            if suggestions := " or ".join(f"`peer {noun} {name}`" for noun in nouns):
+                return UsageError(f"unknown command `peer {name}`; use {suggestions}")
+        hint = format_guesses(get_close_matches(name, _SUMMARIES))
+        return click.UsageError(f"unknown command {name!r}{hint}", ctx)
+
+    def _list_subcommands(self, ctx: click.Context, name: str) -> list[str]:
+        command = self.get_command(ctx, name)
+        return command.list_commands(ctx) if isinstance(command, click.Group) else []
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the command list before the options, because most users look for a command."""
+        self.format_commands(ctx, formatter)
+        click.Command.format_options(self, ctx, formatter)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the common commands and a pointer to the full list."""
+        with formatter.section("Commands"):
+            formatter.write_dl([(name, _SUMMARIES[name]) for name in COMMON_COMMANDS])
+        with formatter.section("More"):
+            summary = "List all commands: run, config, halt and the rest"
+            formatter.write_dl(
+                [("peer help --all", summary), ("peer help COMMAND", "Explain a command")]
+            )
+
+    def format_all_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write every visible command by section, each followed by its subcommands."""
+        width = max(map(len, _SUMMARIES))
+        for heading, section in COMMANDS.items():
+            rows = []
+            for name, summary in section.items():
+                rows.append((name.ljust(width), summary))
+                if subcommands := self._list_subcommands(ctx, name):
+                    rows.append(("", f"({', '.join(subcommands)})"))
+            with formatter.section(heading):
+                formatter.write_dl(rows)
+
+
+cli = RootGroup(
+    name="peer",
+    params=[*make_common_options(), make_version_option(), make_help_option()],
+    help="A peer network for agents that share nothing but a folder.",
+    epilog=format_examples(
+        "peer demo",
+        "peer setup",
+        'peer agent add research ~/agents/research --role "Tracks prices"',
+        'peer send research "What does Birch charge?" --wait answer',
+        'peer do --wait "Fix the rounding of prices."',
+        "peer member invite server --mine",
+        title="First steps:",
+    ),
+)
+
+
+def main(args: Sequence[str] | None = None) -> int:
+    """Run a `peer` command line and return its exit code.
+
+    Args:
+        args: The arguments without the program name. Defaults to `sys.argv[1:]`.
+    """
+    return run_cli(cli, sys.argv[1:] if args is None else args)

@@ -1,0 +1,263 @@
+"""Parse and validate command-line arguments before a peer is opened.
+
+Invalid input raises `UsageError` (exit code 2) with a message that shows the expected form. Text is
+taken literally, from the argument or from the file named by `--file`. In both places `-` means
+stdin.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import click
+
+from peer.interfaces.cli.options import PeerCommand, context_option
+from peer.kernel.base.text import UNITS_MS
+from peer.kernel.base.validation import (
+    check_utf8,
+    parse_duration_ms,
+    validate_text,
+)
+from peer.kernel.platform.encoding import decode_text
+from peer.kernel.platform.terminal import END_OF_INPUT_KEYS, is_terminal
+from peer.kernel.storage.paths import expand_user_path, is_git_url, is_url
+from soma_protocol import limits, names
+from soma_protocol.errors import RuleError, UsageError
+
+C = TypeVar("C", bound=Callable[..., Any])
+Decorated = Any  # Click's decorators return the object that they decorate.
+
+
+_FILE_KEY = "peer.cli.file"
+
+
+class TextCommand(PeerCommand):
+    """A command whose text may start with a dash, as a list does, without `--` before it."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Treat an argument as text if it has a space where an option has its name."""
+        value_options = {
+            name
+            for param in self.params
+            if isinstance(param, click.Option) and not param.is_flag
+            for name in param.opts
+        }
+        for index, word in enumerate([] if "--" in args else args):
+            if re.match(r"-[^=]*\s", word) and (index == 0 or args[index - 1] not in value_options):
+                return super().parse_args(ctx, [*args[:index], *args[index + 1 :], "--", word])
+        return super().parse_args(ctx, args)
+
+
+def text_options(command: Decorated) -> Decorated:
+    """Add a TEXT argument and a `--file` alternative, passed to the command as `text`."""
+    return click.argument("text", required=False, callback=_resolve_text)(
+        _file_option("text")(command)
+    )
+
+
+def reason_option(
+    help: str = "The reason, visible to all members", *, required: bool = False
+) -> Callable[[C], C]:
+    """Return a decorator that adds `--reason` and `--file`, passed on as `reason`.
+
+    Args:
+        help: The help text of `--reason`.
+        required: Whether omitting both options is a usage error.
+    """
+
+    def check(ctx: click.Context, param: click.Parameter, value: str | None) -> str:
+        reason = _resolve_text(ctx, param, value)
+        if reason is None and required:
+            raise UsageError("a reason is required; use --reason TEXT or --file F")
+        return reason or ""
+
+    def decorate(command: C) -> C:
+        option = click.option("--reason", metavar="TEXT", callback=check, help=help)
+        return option(_file_option("reason")(command))
+
+    return decorate
+
+
+def _file_option(label: str) -> Callable[[C], C]:
+    """Return a decorator that adds `--file` and saves its value in the click context."""
+    help = f"Read the {label} from a file; - is stdin"
+    return context_option(
+        "--file", _FILE_KEY, metavar="F", type=parse_path, is_eager=True, help=help
+    )
+
+
+def _resolve_text(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    """Return the text from the argument, from `--file` or from stdin."""
+    file = ctx.meta.get(_FILE_KEY)
+    if file is None and value != "-":
+        return value
+    if file is not None and value is not None:
+        raise UsageError("both a text and --file were given; use only one")
+    return _read_text_file(file or "-")
+
+
+topic_option = click.option(
+    "--topic", "topics", multiple=True, metavar="T", help="Topic; repeatable"
+)
+
+
+def number_option(
+    name: str, minimum: int, maximum: int | None = None, *, default: int, help: str
+) -> Callable[[C], C]:
+    """Return a decorator that adds a bounded integer option, with its default in the help."""
+    bounds = click.IntRange(minimum, maximum)
+    return click.option(
+        name, type=bounds, default=default, metavar="N", help=f"{help}  [default: {default}]"
+    )
+
+
+def parse_item_id(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    """Validate an item ID or ID prefix and return it in lower case (a click callback)."""
+    if value is None:
+        return None
+    text = value.lower()
+    if not re.fullmatch(f"[a-z2-7]{{1,{limits.item_id_chars}}}", text):
+        raise UsageError(f"invalid ID {value[:80]!r}; run `peer inbox` to see message IDs")
+    return text
+
+
+def id_argument(command: Decorated) -> Decorated:
+    """Add an ID argument that accepts a full item ID or a prefix of one."""
+    return click.argument("id", callback=parse_item_id)(command)
+
+
+def require_text(text: str | None) -> str:
+    """Return the validated text of a message, or raise `UsageError` if none was given."""
+    if text is None:
+        raise UsageError("no text given; pass it as an argument or use --file F")
+    return validate_text(text)
+
+
+def require_single_line(text: str, label: str) -> str:
+    """Validate one line of text for a steward document and strip its trailing newline.
+
+    Args:
+        text: The text, which ends in a newline if it was read from a file.
+        label: The name of the value in error messages, such as "the reason".
+
+    Raises:
+        UsageError: The text is too long, is not valid UTF-8 or contains control characters.
+    """
+    text = text.removesuffix("\n").removesuffix("\r")
+    check_utf8(text, label)
+    if len(text) > limits.line_chars_max or any(ord(c) < 32 or ord(c) == 127 for c in text):
+        raise UsageError(f"{label} must be one line of at most {limits.line_chars_max} characters")
+    return text
+
+
+def parse_name(text: str) -> str:
+    """Return `text` if it is a valid peer or steward name, or raise `UsageError`."""
+    try:
+        return names.check_name(text)
+    except RuleError as error:
+        raise UsageError(f"{error.reason}; choose another name") from error
+
+
+def parse_peer(text: str) -> str:
+    """Return `text` if it is a valid short name or full address, or raise `UsageError`."""
+    try:
+        return str(names.Address.parse(text)) if "@" in text else names.check_name(text)
+    except RuleError as error:
+        raise UsageError(f"{error.reason}; run `peer member list` to list the members") from error
+
+
+def parse_shared_folder(path: str) -> str:
+    """Normalize a shared folder argument to an absolute path or a valid URL."""
+    check_utf8(path, "the path")
+    if is_git_url(path):
+        from soma_registry.git.url import parse_git_location
+
+        parse_git_location(path)
+    return path.removesuffix("/") if is_url(path) else parse_directory(path)
+
+
+def parse_path(path: str) -> str:
+    """Expand `~` in a path. Raise `HumanNeededError` if it is closed to a calling agent."""
+    from peer.trust.governance.own_secrets import refuse_closed_path
+
+    expanded = expand_user_path(path)
+    refuse_closed_path(expanded)
+    return expanded
+
+
+def parse_directory(path: str) -> str:
+    """Return the absolute path of a local directory, or raise `UsageError` for a URL."""
+    check_utf8(path, "the path")
+    if "://" in path:
+        raise UsageError(f"{path.rpartition('@')[2]} is not a folder; use a local path")
+    return os.path.abspath(parse_path(path))
+
+
+def _read_text_file(path: str) -> str:
+    """Read a size-limited text from a file, or from stdin if the path is `-`."""
+    # Read one byte past the limit to detect an oversized file without loading all of it.
+    try:
+        if path == "-":
+            if is_terminal(sys.stdin):
+                click.echo(
+                    f"type the text, then press {END_OF_INPUT_KEYS} on a line of its own", err=True
+                )
+            data = sys.stdin.buffer.read(limits.item_bytes_max + 1)
+        else:
+            with open(path, "rb") as file:
+                data = file.read(limits.item_bytes_max + 1)
+    except OSError as error:
+        raise UsageError(f"cannot read {path} ({error.strerror}); check --file") from error
+    if len(data) > limits.item_bytes_max:
+        raise UsageError(
+            f"{path} is larger than {limits.item_bytes_max} bytes; split it into smaller files"
+        )
+    try:
+        return decode_text(data)
+    except UnicodeDecodeError as error:
+        raise UsageError(
+            f"{path} is not valid UTF-8 (byte {error.start}); convert it first, e.g. with iconv"
+        ) from error
+
+
+def parse_age_ms(text: str) -> int:
+    """Convert a duration such as `90s`, `30min`, `1h` or `2d` to milliseconds."""
+    match = re.fullmatch(r"(\d{1,6})\s*(s|m|min|h|d)", text.strip())
+    if match is None:
+        raise UsageError(
+            f"invalid duration {text[:40]!r}; use a value such as 90s, 30min, 1h or 2d"
+        )
+    return int(match[1]) * UNITS_MS[match[2][0]]
+
+
+def parse_timestamp_ms(text: str, label: str) -> int:
+    """Convert a date, a date and time, or an offset from now to Unix milliseconds.
+
+    Args:
+        text: A value such as `2026-11-30` (midnight), `2026-11-30T12:00` or `30d`. The time zone
+            defaults to UTC.
+        label: The name of the value in error messages.
+
+    Raises:
+        UsageError: The text is malformed or the year is out of range.
+    """
+    from datetime import UTC, datetime
+
+    from peer.kernel.base.clock import SystemClock
+
+    try:
+        parsed = datetime.fromisoformat(text.strip())
+    except ValueError:
+        if re.fullmatch(r"[0-9]+(d|h|m|min)", text.strip().lower()):
+            return SystemClock().wall_ms() + parse_duration_ms(text, label)
+        raise UsageError(
+            f"invalid {label} {text[:80]!r}; use 2026-11-30, 2026-11-30T12:00Z or 30d"
+        ) from None
+    aware = parsed if parsed.tzinfo is not None else parsed.replace(tzinfo=UTC)
+    if aware.year < 1970 or aware.year > 9998:
+        raise UsageError(f"invalid {label} {text[:80]!r}; use a year from 1970 to 9998")
+    return int(aware.timestamp() * 1000)

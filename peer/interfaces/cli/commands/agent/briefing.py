@@ -1,0 +1,25 @@
+"""`peer agent briefing`: brief an agent that lost its context."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from peer.interfaces.cli.arguments import number_option
+from peer.interfaces.cli.commands.agent import group
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.formatting import output
+
+
+@group.command("briefing", examples=["peer agent briefing --max-tokens 500"])
+@click.option("--since", metavar="CURSOR", help="List the changes since an earlier cursor")
+@number_option("--max-tokens", 400, default=2_000, help="Limit the output, at 3 bytes per token")
+def command(invocation: Invocation, since: str | None, max_tokens: int) -> None:
+    """Brief an agent that lost its context.
+
+    The briefing covers past work, open items and changes, with the most urgent sections first.
+    """
+    size: dict[str, Any] = {"size": output.measure_json_bytes} if invocation.json else {}
+    briefing = invocation.open_peer().briefing(max_tokens, since=since, **size)
+    output.print_result(invocation, briefing, lambda: map(output.sanitize_text, briefing.lines()))

@@ -1,0 +1,55 @@
+"""`peer agent list`: show the user's agents."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from peer.interfaces.cli.commands.agent import group
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.formatting import output
+from peer.interfaces.views.agents import list_agents
+from peer.interfaces.views.models import AgentSummary
+from peer.kernel.base.text import format_minute, format_usd, truncate
+from peer.kernel.tick.receiving import fetch_presence
+
+_WIDTH = 80
+_MIN_ROLE_CHARS = 12
+
+
+@group.command(
+    "list",
+    short_help="List your agents on all of your machines.",
+    examples=["peer agent list", "peer agent list --json"],
+)
+def command(invocation: Invocation) -> None:
+    """List your agents on all of your machines, with their last turns and daily costs."""
+    peer = invocation.open_peer().local
+    fetch_presence(peer)
+    agents = list_agents(peer)
+    output.print_result(invocation, agents, lambda: _format_agents(agents))
+
+
+def _format_agents(agents: Sequence[AgentSummary]) -> Iterator[str]:
+    if not agents:
+        yield "No agents yet; add one with `peer agent add NAME DIR --role TEXT`"
+        return
+    header = ["NAME", "STATE", "LAST TURN (UTC)", "24 H"]
+    rows = [
+        [
+            agent.name if agent.is_local else f"{agent.name} on {agent.machine}",
+            agent.state,
+            format_minute(agent.last_turn_at or "never"),
+            format_usd(agent.daily_cost),
+        ]
+        for agent in agents
+    ]
+    used = sum(max(map(len, column)) + 2 for column in zip(header, *rows, strict=True))
+    role_chars = max((output.get_terminal_width() or _WIDTH) - used, _MIN_ROLE_CHARS)
+    for row, agent in zip(rows, agents, strict=True):
+        row.append(truncate(agent.role, role_chars))
+    yield from output.format_table([*header, "ROLE"], rows)
+    for agent in agents:
+        if agent.reason:
+            yield f"{agent.name}: {output.sanitize_line(agent.reason)}"
+        if count := agent.failed_causes + agent.held_causes:
+            yield f"{agent.name}: {count} set aside until `peer agent resume {agent.name}`"

@@ -1,0 +1,25 @@
+"""`peer demo`: show a team of agents at work."""
+
+from __future__ import annotations
+
+import click
+
+from peer.interfaces.cli.arguments import parse_directory
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.options import PeerCommand
+from peer.interfaces.demo.run import run_demo
+from peer.interfaces.formatting import output
+
+
+@click.command(cls=PeerCommand, examples=["peer demo", "peer demo /tmp/try-it"])
+@click.argument("dir", required=False)
+def command(invocation: Invocation, dir: str | None) -> None:
+    """Show a team of agents, a linked cluster and a night of coding, in the new folder DIR.
+
+    The agents are scripts, so no account is needed. Without DIR, a temporary folder is used and
+    kept for you to inspect. Your own home and schedules are not changed.
+    """
+    folder = None if dir is None else parse_directory(dir)
+    details = run_demo(folder, output.print_note if invocation.json else click.echo)
+    if invocation.json:
+        output.print_json({"ok": True, **details})

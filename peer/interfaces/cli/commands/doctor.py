@@ -1,0 +1,148 @@
+"""`peer doctor`: diagnose and fix problems with a home and its shared folder."""
+
+from __future__ import annotations
+
+import os
+import textwrap
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import click
+
+from peer.extensions.chat.doctor import check_notifications
+from peer.extensions.engines.readable_paths import check_readable_paths
+from peer.extensions.engines.readiness import check_agents
+from peer.extensions.forge.views import check_forges
+from peer.extensions.memory.embedding.doctor import check_shared_indexes
+from peer.extensions.sessions.connect.doctor import check_connections, check_sessions
+from peer.extensions.tasks.views.progress import check_progress
+from peer.interfaces.cli.confirmation import shorten_paths
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.options import PeerCommand
+from peer.interfaces.formatting import output
+from peer.interfaces.views.skills import check_skills
+from peer.kernel.base.clock import SystemClock
+from peer.kernel.base.text import format_count
+from peer.service.doctor.checks import run_diagnostics
+from peer.service.doctor.findings import Finding, FixResult, fix_and_recheck
+from peer.service.installation.uninstall import plan_uninstall
+from soma_protocol.errors import HomeError, NotFoundError, UsageError
+
+SEVERITY_LABELS = {"ok": "ok  ", "warn": "warn", "critical": "FAIL"}
+_PATH_INDENT = " " * 8
+
+
+@click.command(
+    cls=PeerCommand,
+    examples=["peer doctor", "peer doctor --as core --json", "peer doctor --fix --dry-run"],
+)
+@click.option("--fix", is_flag=True, help="Fix what can safely be fixed, and check again")
+@click.option("--dry-run", is_flag=True, help="With --fix: only show what it would fix")
+def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
+    """Check the shared folder, permissions, keys, database, clock and installed commands.
+
+    Each problem is shown with its fix. --fix applies the safe fixes: permissions of the home, your
+    own files in the shared folder, leftovers of a killed process, the sandbox, the schedule, the
+    service and the agents' connections. Exits with 0 if there is no
+    problem, 5 for a problem with the shared folder, and 1 otherwise.
+    """
+    if dry_run and not fix:
+        raise UsageError("--dry-run requires --fix; without --fix nothing is changed")
+    fix_results: list[FixResult] = []
+    if fix and not dry_run:
+        findings, fix_results = fix_and_recheck(lambda: _run_checks(invocation))
+    else:
+        findings = _run_checks(invocation)
+    code = max((finding.exit_code for finding in findings), default=0)
+    is_set_up = bool(plan_uninstall(os.path.abspath(invocation.home), purge=False))
+    value: dict[str, Any] = {
+        "ok": code == 0,
+        "set_up": is_set_up,
+        "checks": [_finding_to_json(finding) for finding in findings],
+    }
+    if fix:
+        value["fixes"] = [result._asdict() for result in fix_results]
+    output.print_result(
+        invocation, value, lambda: _format_findings(findings, fix_results, fix, is_set_up)
+    )
+    raise click.exceptions.Exit(code)
+
+
+def _run_checks(invocation: Invocation) -> list[Finding]:
+    """Run the diagnostics for the selected peers and their connected agents."""
+    errors: list[HomeError] = []
+    try:
+        identities = invocation.identities(errors)
+    except NotFoundError:
+        if invocation.is_name_explicit:
+            raise
+        identities = []  # A machine without any peer can still be checked.
+    return [
+        *run_diagnostics(invocation.home, identities, SystemClock(), errors),
+        *check_connections(invocation.home, [identity for _, identity in identities]),
+        *check_readable_paths(identities),
+        *check_agents(identities),
+        *check_sessions(identities),
+        *check_notifications(identities),
+        *check_forges(identities),
+        *check_progress(identities),
+        *check_skills(identities),
+        *check_shared_indexes(identities),
+    ]
+
+
+def _finding_to_json(finding: Finding) -> dict[str, Any]:
+    return {
+        "check": finding.check,
+        "severity": finding.severity,
+        "text": finding.text,
+        "remedy": finding.remedy,
+        "fixable": finding.fix is not None,
+        "paths": list(finding.paths),
+    }
+
+
+def _format_paths(paths: Sequence[str]) -> list[str]:
+    return textwrap.wrap(
+        shorten_paths(f" {', '.join(paths)}").strip(),
+        output.get_terminal_width() or 80,
+        initial_indent=_PATH_INDENT,
+        subsequent_indent=_PATH_INDENT,
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+
+
+def _format_findings(
+    findings: list[Finding], fix_results: list[FixResult], fix: bool, is_set_up: bool
+) -> Iterator[str]:
+    """Yield the applied fixes, each finding with its remedy, and a summary."""
+    name_width = max(len(finding.check) for finding in findings)
+    colours = {"ok": output.style_success, "warn": output.bold, "critical": output.style_error}
+    for check, text, error in fix_results:
+        outcome = f"could not be fixed: {error}" if error else "fixed"
+        mark = (output.style_error if error else output.style_success)("fix ")
+        yield f"{mark}  {check.ljust(name_width)}  {output.sanitize_line(f'{text}: {outcome}')}"
+    for check, severity, text, remedy, _, repair, paths in findings:
+        yield (
+            f"{colours[severity](SEVERITY_LABELS[severity])}  {check.ljust(name_width)}  "
+            f"{output.sanitize_line(text)}"
+        )
+        yield from _format_paths(paths)
+        if remedy:
+            yield f"{' ' * (name_width + 8)}→ {output.sanitize_line(remedy)}"
+        if repair and not fix_results:
+            fix_hint = (
+                "--fix would apply this fix" if fix else "`peer doctor --fix` applies this fix"
+            )
+            yield f"{' ' * (name_width + 8)}→ {fix_hint}"
+    problems = sum(finding.severity == "critical" for finding in findings)
+    warnings = sum(finding.severity == "warn" for finding in findings)
+    if problems:
+        yield f"{format_count(problems, 'problem')} to fix"
+    elif not is_set_up:
+        yield "Not set up: no service, schedule or connected agent; run `peer setup`"
+    elif warnings:
+        yield f"Everything is fine, apart from {format_count(warnings, 'warning')}"
+    else:
+        yield "Everything is fine"

@@ -1,0 +1,205 @@
+"""`peer join`: create a peer in this home and ask to be admitted."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+import click
+
+from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY
+from peer.extensions.engines.views import describe_squad_readiness
+from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
+from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.networks import print_git_notes, warn_unverified_root
+from peer.interfaces.cli.options import PeerCommand
+from peer.interfaces.cli.progress import Progress
+from peer.interfaces.cli.scheduling import (
+    EVERY_OPTION,
+    schedule_and_tick,
+    schedule_new_peer,
+    select_identity,
+)
+from peer.interfaces.formatting import output
+from peer.kernel.base.clock import SystemClock, SystemEntropy
+from peer.service.scheduling.install import (
+    describe_cron,
+)
+from peer.trust.membership.join import JoinResult, join_by_code, join_network
+from peer.trust.membership.pending_join import check_join
+from peer.trust.stewards.invitations import is_invitation_code
+from soma_protocol.errors import HomeError, ShareError, UsageError, WrongShareError
+from soma_protocol.records import replace
+from soma_registry.layout import MARKER
+
+
+@click.command(
+    cls=PeerCommand,
+    examples=[
+        "peer join /mnt/team/soma_network --name core",
+        "peer join DIR --name core --root abcde-fghi-jklm-nopqr-stuv-wxyz",
+        "peer join --code CODE",
+        "peer join --code CODE --every 1h",
+    ],
+)
+@click.argument("dir", required=False)
+@click.option("--name", metavar="NAME", help="Name of the peer: a-z, 0-9 and -")
+@click.option("--root", metavar="FP", help="Root fingerprint of the network, from a steward")
+@CODE_OPTION
+@EVERY_OPTION
+@click.option("--rekey", is_flag=True, help="Request a new key because NAME lost its home")
+def command(
+    invocation: Invocation,
+    *,
+    dir: str | None,
+    name: str | None,
+    root: str | None,
+    code: str | None,
+    every: str | None,
+    rekey: bool,
+) -> None:
+    """Add a peer on this machine and ask to be admitted to the network in DIR.
+
+    DIR is a shared folder, a git URL or a NATS URL.
+
+    With --root, only that network is accepted; otherwise the one in DIR is trusted on first use.
+    Joining again is safe: it keeps the key and updates the location of DIR.
+
+    Without --name, a terminal asks for an invitation code. With a code, DIR defaults to the current
+    folder, and the inviter's machine admits the peer: within seconds while it is on, and otherwise
+    later by itself. Automatic syncs are scheduled only with a code, --rekey or --every.
+    """
+    if dir is not None and is_invitation_code(dir):
+        raise UsageError(
+            f"the argument is an invitation code, not a folder; use `peer join --code {dir}`"
+        )
+    if code is None and not (name or invocation.name or root or rekey) and can_ask_for_code():
+        code = "-"
+    if code is not None:
+        if name or root or rekey:
+            raise UsageError("--code sets the name and network; remove --name, --root and --rekey")
+        share = parse_shared_folder(dir or invocation.network or _require_current_network())
+        _join_by_code(invocation, share, code, every)
+        return
+    dir = dir or invocation.network
+    name = name or invocation.name
+    if dir is None or name is None:
+        raise UsageError(
+            "the shared folder and a peer name are required: `peer join DIR --name NAME`"
+        )
+    share = parse_shared_folder(dir)
+    name = parse_name(name)
+
+    joined = join_network(
+        invocation.home, share, name, root, SystemClock(), SystemEntropy(), rekey=rekey
+    )
+    print_git_notes(joined.identity.share)
+    output.print_warning(joined.warning)
+    if not joined.pinned:
+        warn_unverified_root(joined)
+    cron = schedule_new_peer(invocation, joined.identity, every) if every or rekey else None
+    output.print_committed(
+        invocation, _join_to_json(joined) | {"every": cron}, lambda: _format_join(joined, cron)
+    )
+
+
+def _require_current_network() -> str:
+    """Return the current directory, or raise WrongShareError if it is not a shared folder."""
+    if not os.path.lexists(MARKER):
+        raise WrongShareError(
+            "the current directory is not the shared folder",
+            "run `peer join DIR --code CODE`, where DIR is this machine's path to the folder that "
+            "was passed to `peer init`",
+        )
+    return os.curdir
+
+
+def _join_by_code(invocation: Invocation, share: str, code: str, every: str | None) -> None:
+    """Join with an invitation code, schedule the peer and run its first tick."""
+    text = read_code(code)
+    with Progress() as progress:
+        joined = join_by_code(
+            invocation.home, share, text, SystemClock(), SystemEntropy(), progress.update
+        )
+    print_git_notes(joined.identity.share)
+    output.print_warning(joined.warning)
+    cron = schedule_and_tick(invocation, joined.identity, every)
+    readiness = None
+    # The first tick has reported these errors. It may also have seen the admitter's decision.
+    with (
+        suppress(HomeError, ShareError, UsageError),
+        select_identity(invocation, joined.identity).open_peer() as peer,
+    ):
+        joined = replace(joined, pending=check_join(peer.local))
+        readiness = describe_squad_readiness(peer.local)
+    value = _join_to_json(joined) | {"every": cron, "work": readiness}
+    output.print_committed(invocation, value, lambda: _format_join(joined, cron, readiness))
+
+
+def _join_to_json(joined: JoinResult) -> dict[str, object]:
+    identity = joined.identity
+    return {
+        "name": identity.name,
+        "address": identity.address,
+        "fingerprint": joined.fingerprint,
+        "network": identity.network,
+        "root": joined.root,
+        "pinned": joined.pinned,
+        "admitted": joined.admit_command is None and joined.pending is None,
+        "waiting_for": joined.pending and joined.pending.admitter,
+        "admit_command": joined.admit_command,
+        "share": identity.share,
+    }
+
+
+def _format_join(
+    joined: JoinResult,
+    cron: str | None = None,
+    readiness: dict[str, Any] | None = None,
+) -> Iterator[str]:
+    """Yield the new peer's address, its membership state and the next step."""
+    name = joined.identity.name
+    yield f"{output.bold(joined.identity.address)}  {joined.fingerprint}"
+    if joined.admit_command is None:
+        if joined.pending is None:
+            yield f"{name} is a member" + (f", and syncs {describe_cron(cron)}" if cron else "")
+        elif cron:
+            yield joined.pending.text
+            yield f"it then joins by itself, and syncs {describe_cron(cron)}"
+        else:
+            yield joined.pending.text
+            yield "after that, any command here completes the join, such as `peer status`"
+        if readiness is not None:
+            yield from _format_readiness(readiness)
+        else:
+            if joined.pending is None:
+                yield f"next: peer inbox --as {name}"
+            yield "to add this machine's agents, the sandbox and the service: peer setup"
+    else:
+        if cron:
+            yield f"syncs {describe_cron(cron)} once a steward admits the peer"
+            yield "to run agents here after that: `peer setup`"
+        yield f"next, a steward runs: {joined.admit_command}"
+
+
+def _format_readiness(readiness: dict[str, Any]) -> Iterator[str]:
+    """Yield the peer's squads and anything that it still needs in order to run their tasks."""
+    for squad in readiness["squads"]:
+        if squad == readiness["owner"] and squad in readiness["coordinates"]:
+            yield f"it runs and coordinates {squad}'s tasks, so leave this machine on"
+        elif squad == readiness["owner"]:
+            yield f"it runs {squad}'s tasks"
+        elif squad in readiness["coordinates"]:
+            yield f"it coordinates the squad {squad}, so leave this machine on"
+        else:
+            yield f"it is in the squad {squad}"
+    if readiness["engines"]:
+        yield f"agents for its tasks: {', '.join(readiness['engines'])}"
+    else:
+        yield "no agent is installed, so it cannot run agent tasks; see `peer agent engines`"
+    if readiness["sandbox_problem"] is not None:
+        yield f"the sandbox does not work ({output.sanitize_line(readiness['sandbox_problem'])})"
+        yield f"checks and agents' commands need it; {SANDBOX_REMEDY}"

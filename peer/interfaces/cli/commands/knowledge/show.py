@@ -1,0 +1,97 @@
+"""`peer knowledge show ID`: show the evidence for and against an insight."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from peer.interfaces.cli.arguments import id_argument
+from peer.interfaces.cli.commands.knowledge import group
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.messages import OPINION_LABELS, format_caveats, format_insight
+from peer.kernel.base.text import Row, format_minute
+from peer.knowledge.insights.provenance import InsightExplanation
+
+_SOURCE_LABELS = {"derived-from": "concluded from", "answers": "answers", "supersedes": "replaces"}
+_PREVIEW_CHARS = 200
+
+
+@group.command(
+    "show",
+    short_help="Show the evidence for and against an insight.",
+    examples=["peer knowledge show k3vab2c7", "peer knowledge show k3vab2c7 --json"],
+)
+@id_argument
+def command(invocation: Invocation, id: str) -> None:
+    """Explain an insight's certainty: its endorsements, disputes and sources.
+
+    Each opinion is weighted by its author's reputation (`peer member reputation`). Your own counts
+    fully, and an unknown peer's counts half.
+    """
+    explanation = invocation.open_peer().why(id)
+    output.print_result(invocation, explanation, lambda: _format_explanation(explanation))
+
+
+def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:
+    """Yield the insight, the opinions on it, related insights and its forwarding state."""
+    yield from format_insight(explanation)
+    yield from format_caveats(explanation.caveats)
+    yield ""
+    yield (
+        f"certainty {explanation.certainty:.2f}: {explanation.belief:.2f} for it, "
+        f"{explanation.disbelief:.2f} against it, {explanation.uncertainty:.2f} unknown"
+    )
+    for opinion in explanation.opinions:
+        sign = "+" if opinion["support"] >= opinion["dispute"] else "-"
+        weight = max(opinion["support"], opinion["dispute"])
+        signed_weight = f"{sign} {weight:.2f}" if opinion["counts"] else "0"
+        text = (
+            output.sanitize_line(opinion["text"])[:_PREVIEW_CHARS]
+            if opinion["link"] != "asserts"
+            else ""
+        )
+        note = f": {text}" if text else ""
+        trust = output.dim(f"(trust {opinion['trust']:.2f})")
+        yield (
+            f"  {signed_weight:<8} {output.sanitize_line(opinion['from'])} "
+            f"{OPINION_LABELS[opinion['link']]}{note}  {trust}"
+        )
+    yield from _format_omitted(explanation, "opinions")
+    yield from _format_sources(explanation.sources, 1)
+    yield from (f"  replaced by {_format_reference(item)}" for item in explanation.replaced_by)
+    yield from _format_omitted(explanation, "replaced_by")
+    yield from (f"  led to {_format_reference(item)}" for item in explanation.derived)
+    yield from _format_omitted(explanation, "derived")
+
+    for item in explanation.forwarded:
+        if item["until"] is None:
+            yield f"  forwarded to {item['to']}"
+        else:
+            yield (
+                f"  waits until {format_minute(item['until'])} to be forwarded to {item['to']}, "
+                f"{item['reason']}"
+            )
+
+
+def _format_omitted(explanation: InsightExplanation, section: str) -> Iterator[str]:
+    """Yield the number of entries left out of a section, if any."""
+    if count := explanation.omitted[section]:
+        yield output.dim(f"  and {count:,} more")
+
+
+def _format_sources(rows: Sequence[Row], level: int) -> Iterator[str]:
+    """Yield the tree of insights that an insight is based on."""
+    for row in rows:
+        yield f"{'  ' * level}{_SOURCE_LABELS[row['link']]} {_format_reference(row)}"
+        yield from _format_sources(row["sources"], level + 1)
+
+
+def _format_reference(row: Row) -> str:
+    """Format a related insight as its short ID, author and preview."""
+    short_id = row["id"][: output.ID_CHARS]
+    if row["from"] is None:
+        return f"{short_id}, which has not been received"
+    return (
+        f"{short_id} by {output.sanitize_line(row['from'])}: "
+        f"{output.sanitize_line(row['text'])[:_PREVIEW_CHARS]}"
+    )

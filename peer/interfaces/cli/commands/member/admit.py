@@ -1,0 +1,167 @@
+"""`peer member admit`: add a peer that has joined to the roster."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+from functools import cache
+
+import click
+
+from peer.interfaces.cli.arguments import parse_name
+from peer.interfaces.cli.commands.member import group
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.signing import open_signing, passphrase_option
+from peer.interfaces.formatting import output
+from peer.kernel.base.keys import list_public_keys
+from peer.kernel.platform.terminal import is_terminal
+from peer.kernel.storage.paths import get_identity_dir
+from peer.trust.stewards.admission import admit_peer
+from peer.trust.stewards.applicants import list_applicants
+from peer.trust.stewards.describe import format_key_fingerprint
+from peer.trust.stewards.signing import load_admitted_roster
+from peer.trust.stewards.squads import add_own_machine, load_draft_roster
+from soma_protocol.errors import UsageError
+
+
+@group.command(
+    "admit",
+    short_help="As a steward, make a peer a member.",
+    examples=[
+        "peer member admit",
+        "peer member admit core",
+        "peer member admit core --fingerprint abcde-fghi-jklm-nopqr-stuv-wxyz",
+        "peer member admit core --rekey",
+        "peer member admit core --reuse --fingerprint FP",
+        "peer member admit lee --steward --fingerprint FP",
+    ],
+)
+@click.argument("name", required=False)
+@click.option("--fingerprint", metavar="FP", help="The key's fingerprint, as reported by its owner")
+@click.option("--rekey", is_flag=True, help="Replace the peer's key after `peer member rekey`")
+@click.option(
+    "--compromised",
+    is_flag=True,
+    help="Replace the peer's key, which may be compromised",
+)
+@click.option("--reuse", is_flag=True, help="Give the name of a former peer to a new one")
+@click.option(
+    "--steward", is_flag=True, help="Admit the peer that receives the messages of steward NAME"
+)
+@click.option("--mine", is_flag=True, help="NAME is your own machine: trust it and give it tasks")
+@passphrase_option
+def command(
+    invocation: Invocation,
+    *,
+    name: str | None,
+    fingerprint: str | None,
+    rekey: bool,
+    compromised: bool,
+    reuse: bool,
+    steward: bool,
+    mine: bool,
+    passphrase_file: str | None,
+) -> None:
+    """Admit the peer NAME as a member; without NAME, list the peers that asked to join.
+
+    Requires a steward's key in this home. Anyone can join under any name, so get the key's
+    fingerprint from its owner and pass it with --fingerprint. Without it, only peers of this home,
+    the agents of your own machines and keys that you confirm at the terminal are admitted.
+    """
+    if reuse and (rekey or compromised):
+        raise UsageError(
+            "--reuse admits a different peer and cannot be combined with --rekey or --compromised"
+        )
+    if name is None:
+        if fingerprint or rekey or compromised or reuse or steward or mine:
+            raise UsageError(
+                "these options need a peer name; run `peer member admit` alone to list applicants"
+            )
+        _list_applicants(invocation)
+        return
+    name = parse_name(name)
+    signing = open_signing(invocation, passphrase_file)
+    confirm = cache(_make_fingerprint_prompt(name))
+    confirm_similar_name = cache(_make_lookalike_prompt(name))
+    roster, changed = signing.retry_on_conflict(
+        lambda: admit_peer(
+            signing,
+            name,
+            fingerprint,
+            confirm=confirm,
+            confirm_similar_name=confirm_similar_name,
+            reuse=reuse,
+            rekey=rekey,
+            compromised=compromised,
+            steward=steward,
+        )
+    )
+    member = roster.get_member(name)
+    assert member is not None
+    key = next(entry.key for entry in member.keys if entry.state == "active")
+    key_fingerprint = format_key_fingerprint(key)
+    value = {
+        "name": name,
+        "fingerprint": key_fingerprint,
+        "roster": roster.version,
+        "changed": changed,
+    }
+    outcome = "is now a member" if changed else "is already a member"
+    lines = [f"{output.bold(name)} {outcome}  {key_fingerprint}"]
+    if member.host:  # It has the owner of its host, so --mine adds nothing.
+        value["host"] = member.host
+        lines.append(f"it is an agent of {member.host}, and starts at that machine's next sync")
+    elif mine:
+        _, is_new = signing.retry_on_conflict(lambda: add_own_machine(signing, name))
+        value |= {"changed": changed or is_new, "roster": load_draft_roster(signing).version}
+        lines.append("it is one of your machines: it runs your tasks and can wake your sessions")
+    signer = signing.identity
+    folder = get_identity_dir(invocation.home, "peers", f"{name}@{signer.cluster}", signer.network)
+    # Suggest a tick only if the peer is in this home.
+    if not member.host and os.path.exists(folder) and key in list_public_keys(folder):
+        lines.append(f"next: peer tick --as {name}")
+    output.print_committed(invocation, value, lambda: lines)
+
+
+def _list_applicants(invocation: Invocation) -> None:
+    """Print the peers that asked to join, with the command that admits each."""
+    signing = open_signing(invocation, None)
+    roster = load_admitted_roster(signing)
+    applicants = list_applicants(signing.share, signing.identity, roster)
+    value = [
+        {"name": applicant.name, "fingerprint": applicant.fingerprint, "member": applicant.member}
+        for applicant in applicants
+    ]
+    lines = ["Confirm each fingerprint with its owner, then run:"]
+    lines += [f"  {applicant.command}" for applicant in applicants]
+    if not all(applicant.member for applicant in applicants):
+        lines += [
+            "To admit a bridge, use the command that `peer network link` prints on its machine"
+        ]
+    output.print_result(
+        invocation, value, lambda: lines if applicants else ["No peers are waiting to be admitted"]
+    )
+
+
+def _make_fingerprint_prompt(name: str) -> Callable[[str], bool]:
+    """Return a prompt that confirms a fingerprint. It declines if there is no terminal."""
+
+    def ask(fingerprint: str) -> bool:
+        if not is_terminal(sys.stdin):
+            return False
+        return click.confirm(
+            f"Has the owner of {name} confirmed the fingerprint {fingerprint}?", err=True
+        )
+
+    return ask
+
+
+def _make_lookalike_prompt(name: str) -> Callable[[str], bool]:
+    """Return a prompt for a confusable name. Without a terminal, the preview's warning suffices."""
+
+    def ask(member: str) -> bool:
+        question = f"{name} looks like the existing member {member}. Admit it anyway?"
+        return not is_terminal(sys.stdin) or click.confirm(question, err=True)
+
+    return ask

@@ -1,0 +1,188 @@
+"""`peer member revoke`: revoke a key as a steward."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import click
+
+from peer.extensions.pools.signing import cancel_pool
+from peer.extensions.tasks.transfer.disclosures import Disclosures
+from peer.interfaces.cli.arguments import reason_option, require_single_line
+from peer.interfaces.cli.commands.member import group
+from peer.interfaces.cli.confirmation import shorten_paths
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.signing import (
+    open_signing,
+    parse_scope,
+    passphrase_option,
+)
+from peer.interfaces.formatting import output
+from peer.interfaces.views.revocation import (
+    build_revocation_report,
+    list_names_to_review,
+    list_orphaned_squads,
+)
+from peer.kernel.base.text import format_count
+from peer.kernel.storage.paths import is_git_url
+from peer.trust.stewards.catalog import DocumentCatalog
+from peer.trust.stewards.confirmations import describe_confirmations
+from peer.trust.stewards.delegation import list_hosted_agents, resolve_keys, revoke_keys
+from peer.trust.stewards.describe import format_key_fingerprint
+from peer.trust.stewards.invitations import cancel_invitation, is_only_invited, is_only_pool
+from peer.trust.stewards.roster_keys import is_encrypted
+from peer.trust.stewards.signing import SigningSession
+from soma_protocol.errors import UsageError
+from soma_protocol.names import describe_scope, get_worker_pool
+
+
+@group.command(
+    "revoke",
+    examples=[
+        'peer member revoke core --reason "its laptop was stolen"',
+        "peer member revoke ann '*.eu'",
+    ],
+)
+@click.argument("subject", metavar="WHO")
+@click.argument("scope_", metavar="[SCOPE]", required=False)
+@reason_option()
+@passphrase_option
+def command(
+    invocation: Invocation,
+    subject: str,
+    scope_: str | None,
+    reason: str,
+    passphrase_file: str | None,
+) -> None:
+    """Revoke the keys of WHO within SCOPE. This cannot be undone.
+
+    WHO is a member, a pool, a delegated steward or a key. A member's items still in transit
+    become invalid, and the repositories and copied files that it had received are listed. The
+    agents that it hosts are revoked with it.
+
+    The documents of a steward become invalid too, except halts, denials, and a
+    charter or roster without an earlier version by another steward. Changes also survive in
+    versions that other stewards signed later, so use `peer steward reset` if the key was stolen.
+
+    WHO needs a new key to return. To change the keys of the root stewards, use `peer steward
+    rotate`.
+    """
+    reason = require_single_line(reason, "the reason")
+    signing = open_signing(invocation, passphrase_file)
+    if scope_ is None and _revoke_invitation(invocation, signing, subject):
+        return
+    before = signing.load_catalog()
+    keys, default_scope = resolve_keys(signing, before, subject)
+    resolved_scope = parse_scope(scope_) if scope_ else default_scope
+    agents = list_hosted_agents(signing, keys, resolved_scope)
+    digests = revoke_keys(signing, keys, resolved_scope, reason, agents)
+    fingerprints = [format_key_fingerprint(key) for key in keys]
+    after = signing.load_catalog()
+    report = build_revocation_report(signing, after, keys, digests)
+    names = list_names_to_review(before, after, signing.identity.cluster, keys)
+    squads = list_orphaned_squads(before, after, signing.identity.cluster)
+    is_steward = any(
+        not document.keys.isdisjoint(keys) for document in before.documents.list_summaries()
+    ) or any(key in grant.keys for key in keys for grant in before.trust.grants)
+    value = {
+        "subject": subject,
+        "scope": resolved_scope,
+        "fingerprints": fingerprints,
+        "digests": digests,
+        "agents": [agent.name for agent in agents],
+        "received": report.received._asdict() if report.received else None,
+        "unconfirmed": list(report.confirmations.missing),
+        "squads_without_coordinator": squads,
+        "review": names,
+        "reset_command": "peer steward reset" if is_steward else None,
+    }
+    count = format_count(len(keys), "key")
+    scope_label = describe_scope(resolved_scope)
+    summary = (
+        f"{count} of {output.sanitize_line(subject)} revoked for {scope_label}; "
+        "peers see it at their next tick"
+    )
+    lines = [
+        summary,
+        *(f"its agent {agent.name} is revoked too" for agent in agents),
+        *_format_reverted_orders(before, after),
+        *_format_names_to_review(names),
+        *_format_orphaned_squads(squads),
+    ]
+    if is_steward:
+        lines.append("some of its changes may remain; if it was stolen, run `peer steward reset`")
+    if report.received:
+        lines += _format_received(report.received)
+    host = "at the git host" if is_git_url(signing.identity.share) else "to the shared folder"
+    ability = "delete" if is_encrypted(after) else "read and delete"
+    lines.append(f"also remove its access {host}, or it can still {ability} files")
+    if report.forges:
+        lines.append("its owner can still instruct your agents while they have write access to:")
+        lines += (f"  {output.sanitize_line(url)}" for url in report.forges)
+    lines.append(describe_confirmations(report.confirmations))
+    if report.confirmations.missing:
+        if is_encrypted(after):
+            lines.append("until a peer confirms, the revoked key can read what that peer publishes")
+        lines.append("to see which peers have confirmed the revocation: peer network show")
+    output.print_committed(invocation, value, lines.copy)
+
+
+def _format_names_to_review(names: list[str]) -> Iterator[str]:
+    if names:
+        yield f"it had admitted or removed these, and they have access: {', '.join(names)}"
+        yield "  check their keys, and remove a wrong one with `peer member revoke NAME`"
+
+
+def _format_orphaned_squads(squads: list[str]) -> Iterator[str]:
+    for squad in squads:
+        yield f"the squad {squad} has lost its coordinator"
+        yield f"  name another with `peer squad coordinator {squad} NAME`"
+
+
+def _format_received(received: Disclosures) -> Iterator[str]:
+    yield "it keeps what it had received, including:"
+    yield "  its mail and tasks, and everything published in the cluster so far"
+    for repository, files in received.repositories.items():
+        yield "  " + shorten_paths(f"the repository {repository}, with its history")
+        if files:
+            names = output.sanitize_line(", ".join(files))
+            yield f"    and copies of {names}; replace the secrets in them"
+    if received.has_notification_targets:
+        yield "  your notification URLs and bot token; replace them"
+    yield "repositories and files of other machines' tasks may be missing from this list"
+
+
+def _revoke_invitation(invocation: Invocation, signing: SigningSession, subject: str) -> bool:
+    """Cancel a pool or an unused invitation; return whether there was one."""
+    cluster = signing.identity.cluster
+    name = subject.removesuffix(f"@{cluster}")
+    if is_only_pool(signing, pool := get_worker_pool(name)):
+        raise UsageError(
+            f"{name} could rejoin with its pool's token",
+            f"stop its job, or end the whole pool with `peer member revoke {pool}`",
+        )
+    if is_only_pool(signing, name) and cancel_pool(signing, name):
+        line = f"the token of {name} is cancelled; its workers keep the code that they received"
+    elif is_only_invited(signing, name) and cancel_invitation(signing, name):
+        line = f"{name} had not joined yet; its invitation is cancelled"
+    else:
+        return False
+    value = {"subject": subject, "scope": cluster, "fingerprints": [], "digests": []}
+    output.print_committed(invocation, value, lambda: [line])
+    return True
+
+
+def _format_reverted_orders(before: DocumentCatalog, after: DocumentCatalog) -> Iterator[str]:
+    """Yield the resumes and revocations that were lost with a revoked steward's key."""
+    halts = after.effective.halts
+    for scope in sorted(
+        {halts[digest].scope for digest in halts.keys() - before.effective.halts.keys()}
+    ):
+        yield f"{describe_scope(scope)} is halted again; lift the halt with `peer resume`"
+    for key, scope in sorted(before.trust.revoked - after.trust.revoked):
+        if not after.trust.is_revoked(key, scope):
+            revoke_command = f"`peer member revoke -- {key} '{scope}'`"
+            yield (
+                f"the key {format_key_fingerprint(key)} is valid again; if it was rightly "
+                f"revoked, run {revoke_command}"
+            )

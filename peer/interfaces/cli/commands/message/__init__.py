@@ -1,0 +1,17 @@
+"""Read, answer, find and trace messages.
+
+`peer send` writes a new message, and `peer inbox` lists the unread ones.
+"""
+
+from peer.interfaces.cli.groups import PackageGroup
+
+group = PackageGroup(
+    __name__,
+    __doc__,
+    examples=[
+        "peer message show k3vab2c7",
+        'peer message reply k3vab2c7 "agreed"',
+        "peer message outbox",
+    ],
+    main_module="show",
+)

@@ -1,0 +1,238 @@
+"""`peer network`: create, show and move a network."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
+from peer.interfaces.cli.arguments import parse_shared_folder
+from peer.interfaces.cli.commands.network import group
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.networks import (
+    NO_ENCRYPTION_OPTION,
+    create_and_describe_network,
+    load_network_summary,
+    network_to_json,
+    print_git_notes,
+)
+from peer.interfaces.cli.signing import (
+    new_passphrase_options,
+    open_signing,
+    passphrase_option,
+    root_key_option,
+)
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.stewards import format_stewards
+from peer.kernel.base.text import format_count, format_minute
+from peer.kernel.platform.shell import quote_argument
+from peer.trust.governance.pinning import format_root_fingerprint
+from peer.trust.membership.join import create_cluster_with_mailbox, mark_share_removable
+from peer.trust.stewards.confirmations import ConfirmationStatus, describe_confirmations
+from peer.trust.stewards.create_network import CreatedNetwork, check_not_a_network
+from peer.trust.stewards.move_network import move_network
+from soma_protocol.errors import UsageError
+from soma_protocol.governance.documents import describe_halt
+
+
+@group.command(
+    "create",
+    examples=[
+        "peer network create DIR --cluster lab --steward kay",
+        "peer network create DIR --cluster lab.eu --steward kay --passphrase-file F",
+        "peer network create DIR --cluster plant --parent FOLDER",
+    ],
+)
+@click.argument("dir")
+@click.option("--cluster", required=True, metavar="C", help="The cluster's address, e.g. lab.eu")
+@click.option("--steward", metavar="NAME", help="Your name; your key signs for the network")
+@click.option(
+    "--parent",
+    metavar="FOLDER",
+    help="Add a cluster to the network in FOLDER, sharing its stewards and charters",
+)
+@click.option(
+    "--removable", is_flag=True, help="DIR is on removable media; its absence is not an error"
+)
+@NO_ENCRYPTION_OPTION
+@new_passphrase_options
+def create_network(
+    invocation: Invocation,
+    *,
+    dir: str,
+    cluster: str,
+    steward: str | None,
+    parent: str | None,
+    removable: bool,
+    no_encryption: bool,
+    no_passphrase: bool,
+    passphrase_file: str | None,
+) -> None:
+    """Create a network in DIR, with you as its steward.
+
+    DIR is a new or empty folder. Stewards are the people whose keys sign for a network: only they
+    can admit peers, set goals and issue halts. You also get a mailbox that peers can write to. You
+    are asked for a passphrase if the system has no keychain.
+
+    With --parent, DIR instead becomes another cluster of an existing network, signed with your
+    existing key. Later commands act on the cluster that --network names, or by default on the
+    cluster where the key was created.
+    """
+    share = parse_shared_folder(dir)
+    if parent is not None:
+        if no_encryption:
+            raise UsageError(
+                "a new cluster inherits its network's encryption; remove --no-encryption"
+            )
+        if no_passphrase:
+            raise UsageError("--parent uses your existing key; remove --no-passphrase")
+        value = _create_subcluster(
+            invocation, share, cluster, steward, parse_shared_folder(parent), passphrase_file
+        )
+    elif steward is None:
+        raise UsageError("the network needs a steward; give your name with --steward NAME")
+    else:
+        value = create_and_describe_network(
+            invocation,
+            share,
+            cluster,
+            steward,
+            no_passphrase=no_passphrase,
+            passphrase_file=passphrase_file,
+            encrypted=not no_encryption,
+        )
+    if removable:
+        mark_share_removable(invocation.home, value["mailbox"], share)
+    output.print_committed(invocation, value, lambda: _format_next_steps(value))
+
+
+def _create_subcluster(
+    invocation: Invocation,
+    share: str,
+    cluster: str,
+    steward: str | None,
+    parent: str,
+    passphrase_file: str | None,
+) -> dict[str, Any]:
+    """Add a cluster to the network in `parent` and return its JSON summary."""
+    check_not_a_network(share)
+    parent_invocation = Invocation(
+        home=invocation.home, network=parent, name=steward, json=invocation.json
+    )
+    signing = open_signing(parent_invocation, passphrase_file)
+    create_cluster_with_mailbox(signing, share, cluster)
+    key_folder, signer = parent_invocation.steward()
+    created = CreatedNetwork(signer.network, cluster, signer.name, key_folder)
+    return network_to_json(created, share) | {
+        "parent": parent,
+        "root": format_root_fingerprint(signing.load_catalog().trust.hash),
+    }
+
+
+def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
+    """Yield a summary of the new network and the commands that add a peer."""
+    yield f"created the network {output.bold(summary['cluster'])} in {summary['share']}"
+    yield f"  root     {summary['root']}"
+    yield f"  steward  {summary['steward']}, whose key is in {summary['key']}"
+    if not summary["encrypted"]:
+        yield "           (unencrypted: anyone who can read it can sign for the network)"
+    mailbox = summary["mailbox"]
+    network_option = ""
+    if "parent" in summary:  # The home now has two clusters, so commands must select one.
+        mailbox = f"{mailbox}@{summary['cluster']}"
+        network_option = f" --network {quote_argument(summary['share'])}"
+    yield f"  mailbox  {mailbox}; read your messages: peer inbox --as {mailbox}"
+    yield "next, for each peer:"
+    yield f"  peer join {quote_argument(summary['share'])} --name core --root {summary['root']}"
+    yield f"  peer member admit core{network_option}"
+
+
+@group.command("show", examples=["peer network show", "peer network show --json"])
+def show_network(invocation: Invocation) -> None:
+    """Show the stewards, goals, members and halts of a network.
+
+    A steward's home reads the shared folder. A peer's home shows the state of its last tick. With
+    --network, anyone who can read the folder can view it without joining.
+    """
+    summary = load_network_summary(invocation)
+    output.print_result(invocation, summary, lambda: _format_network(summary))
+
+
+def _format_network(summary: dict[str, Any]) -> Iterator[str]:
+    """Yield the lines of `peer network show`."""
+    yield f"{output.bold(summary['cluster'])}  {summary['share']}"
+    yield f"  files    {'encrypted' if summary['encrypted'] else 'not encrypted'}"
+    yield from format_stewards(summary)
+    for mailbox in summary["mailboxes"]:
+        yield f"  mailbox  {mailbox['name']}  {mailbox['fingerprint'] or 'no active key'}"
+    for halt in summary["halts"]:
+        reason = f": {output.sanitize_line(halt['reason'])}" if halt["reason"] else ""
+        yield output.style_error(
+            f"  halted   {describe_halt(halt['scope'])} since {format_minute(halt['at'])} "
+            f"UTC{reason}"
+        )
+        if "missing" in halt:
+            yield f"           {_format_confirmations(halt)}"
+    for key in summary["revoked"]:
+        if key.get("missing"):
+            yield output.style_error(f"  revoked  {key['fingerprint']}")
+            yield f"           {_format_confirmations(key)}"
+    for goal in summary["goals"]:
+        scope_note = "" if goal["scope"] == "*" else f" ({goal['scope']})"
+        yield f"  goal     {goal['id']}{scope_note}: {output.sanitize_line(goal['text'])}"
+    yield f"  {format_count(len(summary['members']), 'member')}"
+    rows = [
+        (member["name"], member["fingerprint"] or "no active key") for member in summary["members"]
+    ]
+    for text in output.format_table(("NAME", "FINGERPRINT"), rows) if rows else ():
+        yield f"    {text}"
+    if summary["unmoved_members"]:
+        yield output.style_error(
+            f"  still using the old shared folder: {', '.join(summary['unmoved_members'])}"
+        )
+    elif summary["unmoved_members"] is not None:
+        yield "  all peers have followed the move to the new shared folder"
+    for applicant in summary.get("waiting", ()):  # Only a steward's home lists applicants.
+        yield (
+            f"  pending  {applicant['name']}; if its owner confirms the fingerprint: "
+            f"{applicant['admit_command']}"
+        )
+
+
+@group.command(
+    "move",
+    short_help="Move the network to another shared folder.",
+    examples=["peer network move /mnt/team", "peer network move nats://hub:4222/lab"],
+)
+@click.argument("to")
+@root_key_option
+@passphrase_option
+def relocate_network(invocation: Invocation, to: str, passphrase_file: str | None) -> None:
+    """Move the network to another shared folder without stopping its peers.
+
+    TO is a new or empty folder, one that the network used, a git URL or nats://HOST:PORT/NAME.
+    Each peer follows at its next tick, and nothing is lost. Keep the old folder until `peer network
+    show` reports that all peers have followed. If this command is interrupted, run it again.
+    Only a root key may move the network.
+    """
+    move = move_network(open_signing(invocation, passphrase_file), parse_shared_folder(to))
+    print_git_notes(move.new_location)
+    value = {"from": move.old_location, "to": move.new_location, "changed": move.changed}
+    lines = [f"the network is now in {move.new_location}"]
+    if move.changed:
+        lines += [
+            "each peer follows at its next tick; move yours now with `peer tick --all`",
+            (
+                f"keep {move.old_location} until `peer network show` reports that all peers have "
+                "followed"
+            ),
+        ]
+    output.print_committed(invocation, value, lambda: lines)
+
+
+def _format_confirmations(row: dict[str, Any]) -> str:
+    """Describe which peers have confirmed an order."""
+    return describe_confirmations(
+        ConfirmationStatus(tuple(row["confirmed"]), tuple(row["missing"]))
+    )

@@ -1,0 +1,231 @@
+"""`peer run`: run peers as a daemon that ticks on schedule and when messages arrive."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from datetime import UTC, datetime
+from typing import Any
+
+import click
+
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.options import PeerCommand
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY
+from peer.interfaces.formatting.ticks import format_tick_report, label_identities
+from peer.interfaces.locator import Identities
+from peer.kernel.base.agent_config import find_host_folder
+from peer.kernel.base.clock import SystemClock
+from peer.kernel.base.config.settings import environment_name, parse_setting
+from peer.kernel.base.text import format_timestamp
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.platform.system import list_stop_signals
+from peer.service.daemon.service import Service
+from peer.service.daemon.supervisor import (
+    DaemonSpec,
+    EventFields,
+    Supervisor,
+    hold_daemon_lock,
+    run_hand_back,
+)
+from peer.service.daemon.upgrade import restart_after_upgrade
+from soma_protocol.errors import HomeError, UsageError
+
+_TOKEN_VARIABLE = "PEER_WORKER_TOKEN"
+_ACTIVITY_COUNTERS = ("received", "processed", "quarantined", "delivered", "published")
+
+EVENT_MESSAGES = {
+    "outage": "the shared folder cannot be used: {error}; waiting for it",
+    "frozen": "the shared folder has not responded for {seconds} s ({operation}); retrying",
+    "silent": "the daemon has not responded for {seconds} s; restarting it",
+    "stuck": "process {pid} is blocked on the drive and cannot be killed; waiting for the drive",
+    "ended": "the daemon exited ({code}); restarting it",
+    "recovered": "working again",
+    "notice": "{text}",
+    "failure": "{error}",
+    "action-required": "{text} (waiting until this is resolved)",
+}
+
+
+@click.command(
+    cls=PeerCommand,
+    examples=[
+        "peer run",
+        "peer run --as core --json",
+        'peer run --all --cron "0 * * * *"',
+        "peer run --token-file token --exit-when-idle 10m",
+    ],
+)
+@click.option("--all", "all_peers", is_flag=True, help="Run every peer of this home")
+@click.option("--cron", metavar="TEXT", help="When to sync, as in the setting schedule.cron")
+@click.option("--token-file", metavar="FILE", help=f"Work for a pool  [or {_TOKEN_VARIABLE}]")
+@click.option(
+    "--exit-when-idle", metavar="TIME", help="Leave the pool after this long without work"
+)
+@click.option("--config", metavar="FILE", help="The pool worker's settings.toml")
+@click.option("--service", "is_service", is_flag=True, hidden=True)
+def command(
+    invocation: Invocation,
+    *,
+    all_peers: bool,
+    cron: str | None,
+    token_file: str | None,
+    exit_when_idle: str | None,
+    config: str | None,
+    is_service: bool,
+) -> None:
+    """Keep running, and sync on schedule and as soon as messages arrive.
+
+    Prints one line for each tick that did something; with --json, one JSON line for every tick. It
+    waits while the shared folder is unreachable or a human has to act. SIGTERM or Ctrl-C stops it
+    after the current message; a second signal stops it at once. The service of `peer setup` stands
+    by while this runs. SIGTERM also hands shared tasks to the other machines.
+
+    With a token from `peer member invite NAME --workers N`, it runs a pool worker in a temporary
+    home instead. That worker needs no setup, and hands its tasks back on SIGTERM or Ctrl-C.
+    """
+    token = os.environ.pop(_TOKEN_VARIABLE, None)  # No child process may inherit it.
+    if cron is not None:  # The daemons inherit the variable.
+        parse_setting("schedule.cron", cron, "--cron")
+        os.environ[environment_name("schedule.cron")] = cron
+    if (token is not None or token_file is not None) and not is_service:
+        from peer.extensions.pools import command as pool_worker
+
+        given = click.get_current_context().meta.get(GIVEN_OPTIONS_KEY, {})
+        if all_peers or given.keys() - {"json_option"}:
+            raise UsageError(
+                "a pool worker has its own home, in TMPDIR",
+                "remove --all, --home, --network and --as",
+            )
+        options = pool_worker.read_worker_options(token or "", token_file, config, exit_when_idle)
+        pool_worker.run_pool_worker(options, _EventPrinter({}, invocation).print_event)
+    elif exit_when_idle is not None or config is not None:
+        raise UsageError("--exit-when-idle and --config need a worker token", "add --token-file")
+    else:
+        _run_peers(invocation, all_peers=all_peers, is_service=is_service)
+
+
+def _run_peers(invocation: Invocation, *, all_peers: bool, is_service: bool) -> None:
+    """Supervise the daemons of this home's peers."""
+    errors: list[HomeError] = []
+    identities = invocation.identities(errors) if all_peers else [invocation.identity()]
+    if errors and not identities:
+        raise errors[0]
+    for error in errors:  # A damaged peer does not stop the others.
+        output.print_warning(str(error))
+    jobs = [
+        DaemonSpec(identity.name, os.path.abspath(folder), identity.share)
+        for folder, identity in identities
+        if find_host_folder(folder) not in dict(identities)  # Its host's daemon ticks an agent.
+    ]
+    if is_service:
+        service = Service(jobs[0])
+        with _handle_signals(service, jobs):
+            code = service.run()
+        raise click.exceptions.Exit(code)
+    with ExitStack() as locks:
+        for job in jobs:
+            locks.enter_context(hold_daemon_lock(job.folder, job.name))
+        supervisor = Supervisor(
+            jobs,
+            _EventPrinter(_label_by_absolute_path(identities), invocation).print_event,
+            SystemClock(),
+        )
+        locks.enter_context(_handle_signals(supervisor, jobs))
+        code = supervisor.run()
+    if supervisor.outdated:
+        output.print_note(
+            "peer: the installation has changed; restarting when the upgrade is complete"
+        )
+        restart_after_upgrade(should_stop=lambda: not supervisor.outdated)
+    raise click.exceptions.Exit(code)
+
+
+def _label_by_absolute_path(identities: Identities) -> dict[str, str]:
+    """Map each peer's absolute directory to its display name."""
+    return {
+        os.path.abspath(folder): label for folder, label in label_identities(identities).items()
+    }
+
+
+@contextmanager
+def _handle_signals(supervisor: Supervisor | Service, jobs: list[DaemonSpec]) -> Iterator[None]:
+    """Stop the supervisor on a termination signal. After SIGTERM, hand back the jobs' tasks."""
+    received: list[int] = []
+
+    def stop(number: int, frame: object) -> None:
+        received.append(number)
+        supervisor.stop()
+
+    for number in list_stop_signals():
+        is_restart = number == signal.SIGINT and isinstance(supervisor, Service)
+        # nohup ignores SIGHUP, and that must be preserved.
+        if is_restart or signal.getsignal(number) is not signal.SIG_IGN:
+            signal.signal(number, stop)
+    yield
+    if received == [signal.SIGTERM]:
+        run_hand_back(jobs)
+
+
+class _EventPrinter:
+    """Prints the events that the supervisor reports."""
+
+    def __init__(self, labels: dict[str, str], invocation: Invocation) -> None:
+        self._labels = labels
+        self._invocation = invocation
+        self._problems: dict[str, list[str]] = {}
+
+    def print_event(self, job: DaemonSpec, event: EventFields) -> None:
+        """Print a tick report on stdout, or any other event on stderr."""
+        self._labels.setdefault(job.folder, job.name)
+        kind = event["event"]
+        if kind == "tick":
+            self._print_tick(job, event)
+        else:
+            output.print_note(
+                f"peer: {self._labels[job.folder]}: {output.sanitize_line(_format_event(event))}"
+            )
+
+    def _print_tick(self, job: DaemonSpec, event: EventFields) -> None:
+        """Print a tick's report. In text mode, skip a tick that changed nothing."""
+        report: dict[str, Any] = event["report"]
+        if self._invocation.json:
+            timing = {
+                "at": format_timestamp(event["at"]),
+                "trigger": event["trigger"],
+                "duration_ms": event["duration_ms"],
+            }
+            output.print_committed(
+                self._invocation,
+                report | timing | {"next_tick": format_timestamp(event["next_ms"])},
+                list,
+            )
+            return
+        previous_problems = self._problems.get(job.folder, [])
+        self._problems[job.folder] = report["problems"]
+        if (
+            not any(report[name] for name in _ACTIVITY_COUNTERS)
+            and report["problems"] == previous_problems
+        ):
+            return
+        local_time = datetime.fromtimestamp(event["at"] / 1000, UTC).astimezone()
+        text = "\n".join(format_tick_report(TickReport.from_json(report), self._labels[job.folder]))
+        line = f"{output.dim(f'{local_time:%Y-%m-%d %H:%M:%S}')}  {text}"
+        output.print_committed(self._invocation, report, lambda: [line])
+
+
+def _format_event(event: EventFields) -> str:
+    """Describe a supervisor event in one line."""
+    if event["event"] not in ("ready", "watch"):
+        return EVENT_MESSAGES[event["event"]].format(**event)
+    watch = "watching for new messages"
+    if event["watch"] != "native":
+        reason = event["watch"].removeprefix("polling")
+        watch = f"polling for messages every {event['poll_interval_ms'] // 1000} s{reason}"
+    if event["event"] == "watch":
+        return watch
+    next_tick = datetime.fromtimestamp(event["next_ms"] / 1000, UTC).astimezone()
+    return f"running; {watch}; next tick {next_tick:%Y-%m-%d %H:%M:%S}; press Ctrl-C to stop"

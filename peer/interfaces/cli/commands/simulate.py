@@ -1,0 +1,85 @@
+"""`peer simulate`: run the user's Python agents on a simulated clock."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import redirect_stdout
+from functools import partial
+from pathlib import Path
+
+import click
+
+from peer.interfaces.cli.arguments import parse_path
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.options import PeerCommand
+from peer.interfaces.cli.progress import Progress
+from peer.interfaces.formatting import output
+from peer.kernel.base.text import format_count, one_line
+from peer.simulation.agents import report
+from peer.simulation.agents.functions import REPORT_INFIX
+from peer.simulation.agents.results import SimulationResult
+from peer.simulation.agents.run import simulate
+
+MAX_LISTED_ERRORS = 3
+
+
+@click.command(
+    cls=PeerCommand, examples=["peer simulate team.toml", "peer simulate team.toml --seed 7"]
+)
+@click.argument("scenario", type=parse_path)
+@click.option("--seed", default=1, metavar="N", help="Vary the run  [default: 1]")
+def command(invocation: Invocation, scenario: str, seed: int) -> None:
+    """Run your Python agents on a simulated clock, and write a report.
+
+    SCENARIO is a TOML file that names the agents' functions, and optionally clusters, links,
+    messages and faults. This one runs five agents and asks each of them a question:
+
+    \b
+      duration = "2d"
+      agents = [{name = "scout", function = "agent.py:turn", count = 5}]
+      messages = [{to = "scout", text = "Any news?", every = "6h"}]
+
+    The same seed repeats a run exactly. For team.toml, the report replaces team.report.html and
+    team.report.json in the current directory. A failed turn does not change the exit code.
+
+    Your home and network are not used, but the functions run without a sandbox.
+    """  # noqa: D301 - Click needs the backspace character.
+    report_path = Path(f"{Path(scenario).stem}{REPORT_INFIX}html").absolute()
+    report.check_writable(report_path)
+    # Anything that an agent prints must stay out of the result.
+    with Progress() as progress, redirect_stdout(sys.stderr):
+        result = simulate(scenario, seed=seed, on_progress=partial(_show_progress, progress, set()))
+    report.write_report(result, Path(scenario).name, report_path)
+    value = result.to_json() | {"report": str(report_path)}
+    output.print_result(invocation, value, lambda: _format_summary(result, report_path))
+
+
+def _show_progress(progress: Progress, shown: set[int], fraction: float, turns: int) -> None:
+    """Show each new percentage on a terminal, and otherwise print a line for each tenth."""
+    step = 1 if progress.enabled else 10
+    percent = int(100 * fraction) // step * step
+    if not shown:
+        output.print_note("The agents' functions run without a sandbox, with all of your rights.")
+    text = f"simulated {percent} %, {format_count(turns, 'turn')}"
+    if percent not in shown and not progress.enabled:
+        output.print_note(text)
+    elif percent not in shown:
+        progress.update(text)
+    shown.add(percent)
+
+
+def _format_summary(result: SimulationResult, report_path: Path) -> Iterator[str]:
+    yield output.bold(report.describe_run(result))
+    for label, text in report.summarize(result).items():
+        yield f"{output.dim(label.ljust(9))}  {text}"
+    errors = Counter(turn.error for turn in result.failed_turns)
+    for error, count in errors.most_common(MAX_LISTED_ERRORS):
+        agent = next(turn.agent for turn in result.failed_turns if turn.error == error)
+        text = output.sanitize_line(f"{format_count(count, 'turn')}, first of {agent}: {error}")
+        yield f"{output.style_error('failed'.ljust(9))}  {one_line(text, 69)}"
+    if len(errors) > MAX_LISTED_ERRORS:
+        remainder = format_count(len(errors) - MAX_LISTED_ERRORS, "more error")
+        yield f"{'':9}  the report has {remainder}"
+    yield f"{output.dim('report'.ljust(9))}  {output.sanitize_line(report_path.name)}"

@@ -1,0 +1,22 @@
+"""Manage squads, whose members run each other's tasks.
+
+`peer do --squad dev TEXT` assigns a task to a free member of the squad dev. Tasks within a
+squad do not need a steward's approval. If the squad has a coordinator, its tasks continue while
+the submitter's machine is off.
+
+A squad also has an address (`peer send squad:dev TEXT`), its own skills and its own insights
+(`peer knowledge add --squad dev TEXT`).
+"""
+
+from peer.interfaces.cli.groups import PackageGroup
+
+group = PackageGroup(
+    __name__,
+    __doc__,
+    examples=[
+        "peer squad add dev core scout",
+        "peer squad coordinator dev scout",
+        "peer squad list",
+    ],
+    default="list",
+)

@@ -1,0 +1,13 @@
+"""Show a peer's health, pending work, costs and log.
+
+Without a subcommand, show the peer's state on one screen; --watch refreshes it until Ctrl-C.
+"""
+
+from peer.interfaces.cli.groups import PackageGroup
+
+group = PackageGroup(
+    __name__,
+    __doc__,
+    examples=["peer status", "peer status --watch", "peer status report"],
+    default="show",
+)

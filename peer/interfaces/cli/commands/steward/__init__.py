@@ -1,0 +1,14 @@
+"""Decide requests, and manage the stewards: the people whose keys sign for a network."""
+
+from peer.interfaces.cli.groups import PackageGroup
+
+group = PackageGroup(
+    __name__,
+    __doc__,
+    examples=[
+        "peer steward approvals",
+        "peer steward create DIR --name ann",
+        "peer steward rotate --new-key",
+    ],
+    main_module="keys",
+)

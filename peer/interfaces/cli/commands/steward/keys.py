@@ -1,0 +1,398 @@
+"""`peer steward`: create, back up, rotate and delegate steward keys."""
+
+from __future__ import annotations
+
+import click
+
+from peer.interfaces.cli.arguments import (
+    parse_directory,
+    parse_name,
+    parse_path,
+    parse_shared_folder,
+)
+from peer.interfaces.cli.commands.steward import group
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.signing import (
+    ask_new_passphrase,
+    hold_signing_lock,
+    is_passphrase_given,
+    make_key_portable,
+    new_passphrase_options,
+    obtain_default_secret,
+    obtain_new_secret,
+    open_key_ring,
+    open_signing,
+    open_signing_with_ring,
+    parse_scope,
+    passphrase_option,
+    read_passphrase,
+    root_key_option,
+)
+from peer.interfaces.formatting import output
+from peer.kernel.base import keys
+from peer.kernel.base.clock import SystemClock, SystemEntropy
+from peer.kernel.base.validation import parse_duration_ms
+from peer.kernel.platform.shell import quote_argument
+from peer.kernel.storage.paths import list_identities
+from peer.trust.stewards import delegation
+from peer.trust.stewards.delegation import RootChange
+from peer.trust.stewards.key_rotation import rotate_cluster_key
+from peer.trust.stewards.steward_keys import (
+    back_up_steward,
+    create_steward,
+    restore_steward,
+    rotate_root,
+)
+from soma_protocol import canonical, limits
+from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.signing import is_valid_public_key
+
+DEFAULT_DELEGATED_ROLES = ("roster", "order", "approval")
+
+
+@group.command(
+    "create",
+    examples=[
+        "peer steward create DIR --name ann --root FP",
+        "peer steward create DIR --name ann --passphrase-file F",
+    ],
+)
+@click.argument("dir")
+@click.option("--name", required=True, metavar="NAME", help="Your name as a steward")
+@click.option("--root", metavar="FP", help="Root fingerprint, from an existing steward")
+@new_passphrase_options
+def create_steward_key(
+    invocation: Invocation,
+    *,
+    dir: str,
+    name: str,
+    root: str | None,
+    no_passphrase: bool,
+    passphrase_file: str | None,
+) -> None:
+    """Create a key for an additional steward of the network in DIR.
+
+    The key cannot sign anything yet. Send the printed NAME:KEY to an existing steward over a
+    tamper-proof channel. That steward runs `peer steward rotate --add NAME:KEY` or `peer steward
+    delegate SCOPE --to NAME:KEY`.
+    """
+    share = parse_shared_folder(dir)
+    name = parse_name(name)
+    secret = obtain_new_secret(
+        invocation.home, name, no_passphrase=no_passphrase, file=passphrase_file
+    )
+    steward = create_steward(invocation.home, share, name, root, secret, SystemEntropy())
+    value = {
+        "name": name,
+        "key": steward.identity.key,
+        "network": steward.identity.network,
+        "pinned": steward.pinned,
+        "encrypted": secret is not None,
+        "folder": steward.folder,
+    }
+    lines = [
+        f"{name}:{steward.identity.key}",
+        f"the key is in {steward.folder}" + ("" if secret else " (unencrypted)"),
+        f"next, a steward runs: peer steward rotate --add {name}:{steward.identity.key}",
+    ]
+    if not steward.pinned:
+        output.print_note(
+            "the network was trusted on first use, unverified; compare the root fingerprint in "
+            "`peer network show` with a steward's"
+        )
+    output.print_committed(invocation, value, lambda: lines)
+
+
+@group.command(
+    "protect",
+    short_help="Protect your key, or change its passphrase.",
+    examples=["peer steward protect", "peer steward protect --no-keychain"],
+)
+@click.option("--no-keychain", is_flag=True, help="Ask for a new passphrase, and use only that")
+@click.option(
+    "--new-passphrase-file",
+    metavar="F",
+    type=parse_path,
+    help="File with the new passphrase; implies --no-keychain",
+)
+@passphrase_option
+def protect_key(
+    invocation: Invocation,
+    no_keychain: bool,
+    new_passphrase_file: str | None,
+    passphrase_file: str | None,
+) -> None:
+    """Protect your steward key with the system's keychain, or else with a new passphrase.
+
+    The key itself does not change. Backups and an offline root key keep their former protection.
+    """
+    folder, identity = invocation.steward()
+    option = "--new-passphrase-file"
+    if is_passphrase_given(passphrase_file) and not keys.read_protection(folder).has_passphrase:
+        raise UsageError(f"the key has no passphrase yet; set one with {option} F")
+    hold_signing_lock(folder, identity.name)
+    ring = open_key_ring(invocation, passphrase_file)
+    ring.unlock()
+    entropy = SystemEntropy()
+    if new_passphrase_file is not None:
+        ring.protect(read_passphrase(new_passphrase_file), entropy)
+    elif no_keychain:
+        ring.protect(ask_new_passphrase(identity.name, "you gave --no-keychain", option), entropy)
+    elif not ring.is_unlocked_by_keychain():
+        ring.protect(obtain_default_secret(invocation.home, identity.name, option), entropy)
+    protection = keys.read_protection(folder)
+    lines = [f"the key of {identity.name} is {protection.describe()}"]
+    if keys.has_backup(folder, identity.key):
+        lines.append("backups are unchanged; replace them with `peer steward backup DIR`")
+    value = {"steward": identity.name, "protection": protection.kind}
+    output.print_committed(invocation, value, lambda: lines)
+
+
+@group.command(
+    "backup",
+    short_help="Back up your steward key.",
+    examples=["peer steward backup /media/usb", "peer steward backup --done"],
+)
+@click.argument("dir", required=False)
+@click.option("--done", is_flag=True, help="Only record that you already have a backup")
+@passphrase_option
+def back_up_key(
+    invocation: Invocation, dir: str | None, done: bool, passphrase_file: str | None
+) -> None:
+    """Copy your steward key and the documents that you signed into DIR.
+
+    An encrypted key stays encrypted. If the keychain protects it, you choose a passphrase for the
+    copy, which also unlocks the key here when the keychain is unavailable. DIR must be private,
+    such as a removable drive. `peer doctor` reminds you until you have a backup.
+    """
+    if done == (dir is not None):
+        raise UsageError("specify either a backup folder, or --done if you already have a backup")
+    folder, identity = invocation.steward()
+    destination = None if dir is None else parse_directory(dir)
+    if destination is not None:
+        ring = open_key_ring(invocation, passphrase_file)
+        if is_passphrase_given(passphrase_file):
+            if not keys.is_key_encrypted(folder):
+                raise UsageError("the key is not encrypted; run `peer steward protect` first")
+            ring.unlock()  # The user expects this passphrase to open the copy.
+        hold_signing_lock(folder, identity.name)
+        make_key_portable(ring, identity.name, passphrase_file)
+    copy = back_up_steward(folder, identity, destination)
+    lines = [f"recorded that the key of {identity.name} has a backup"]
+    if copy is not None:
+        lines = [
+            f"the key of {identity.name} was copied to {copy}",
+            "keep the copy private; on a new machine, run `peer steward restore DIR`",
+        ]
+    output.print_committed(invocation, {"steward": identity.name, "copy": copy}, lambda: lines)
+
+
+@group.command(
+    "restore",
+    short_help="Restore your steward key from a backup.",
+    examples=[
+        "peer steward restore /media/usb",
+        "peer steward restore /media/usb --network /mnt/team",
+    ],
+)
+@click.argument("dir")
+def restore_key(invocation: Invocation, dir: str) -> None:
+    """Install the steward key that `peer steward backup` copied into DIR.
+
+    Use --network if the shared folder has another path on this machine. The key needs the
+    backup's passphrase until you run `peer steward protect`.
+    """
+    identity = restore_steward(invocation.home, parse_directory(dir), invocation.network)
+    share = output.sanitize_line(quote_argument(identity.share))
+    lines = [f"the key of {identity.name} was restored for the network in {share}"]
+    if not list_identities(invocation.home, "peers", identity.name, errors=[]):
+        lines.append(
+            f"if your inbox was lost too: `peer join {share} --name {identity.name} --rekey`"
+        )
+    value = {"steward": identity.name, "share": identity.share}
+    output.print_committed(invocation, value, lambda: lines)
+
+
+@group.command(
+    "rotate",
+    examples=[
+        "peer steward rotate --add ann:KEY --add bob:KEY",
+        "peer steward rotate --remove bob",
+        "peer steward rotate --new-key",
+        "peer steward rotate --until 365d",
+    ],
+)
+@click.option(
+    "--add",
+    "added",
+    multiple=True,
+    metavar="NAME:KEY",
+    help="Add a steward or replace one's key, as printed by `peer steward create`; repeatable",
+)
+@click.option(
+    "--remove", "removed", multiple=True, metavar="NAME", help="Remove a steward; repeatable"
+)
+@click.option("--new-key", is_flag=True, help="Replace your own steward key")
+@click.option("--cluster-key", is_flag=True, help="Only replace the cluster's encryption key")
+@click.option(
+    "--until",
+    metavar="TIME",
+    help="How long the list of stewards (root) is valid, such as 365d, or never",
+)
+@root_key_option
+@passphrase_option
+def rotate_stewards(
+    invocation: Invocation,
+    *,
+    added: tuple[str, ...],
+    removed: tuple[str, ...],
+    new_key: bool,
+    cluster_key: bool,
+    until: str | None,
+    passphrase_file: str | None,
+) -> None:
+    """Change the stewards or your own key.
+
+    This signs the next version of the root, the document that names the stewards. Each of them
+    signs alone. Only another steward can remove you.
+
+    You sign the members, charters, halts, revocations and denials of a removed key again. Its
+    approvals end, and so do another steward's delegations. If the key was stolen, use `peer steward
+    reset` instead.
+    """
+    changes_root = bool(added or removed or new_key or until)
+    if cluster_key:
+        if changes_root:
+            raise UsageError("--cluster-key changes nothing else; remove the other options")
+        roster = rotate_cluster_key(open_signing(invocation, passphrase_file))
+        line = f"{roster.cluster} has a new key; peers use it from their next tick"
+        result = {"cluster": roster.cluster, "roster": roster.version}
+        output.print_committed(invocation, result, lambda: [line])
+        return
+    if not changes_root:
+        raise UsageError("no change to the stewards was given; see `peer steward rotate --help`")
+    change = RootChange(
+        add=_parse_steward_keys(added),
+        remove=[parse_name(name) for name in removed],
+        until=None if until is None else _parse_expiry(until),
+    )
+    ring = open_key_ring(invocation, passphrase_file)
+    signing = open_signing_with_ring(invocation, ring)
+    body = rotate_root(signing, ring, change, new_key=new_key)
+    value = {
+        "root": body.version,
+        "stewards": [steward.name for steward in body.stewards],
+    }
+    summary = (
+        f"root {body.version} (list of stewards) is now in effect; peers see it at their next tick"
+    )
+    output.print_committed(invocation, value, lambda: [summary])
+
+
+@group.command(
+    "delegate",
+    short_help="Let other stewards sign for a region or a cluster.",
+    examples=[
+        "peer steward delegate '*.eu' --to ann:KEY",
+        "peer steward delegate lab.eu --to ann:KEY --role roster --until 90d",
+        "peer steward delegate lab.eu --revoke",
+    ],
+)
+@click.argument("scope_", metavar="SCOPE")
+@click.option(
+    "--to",
+    "stewards",
+    multiple=True,
+    metavar="NAME:KEY",
+    help="The delegate, as printed by `peer steward create`; repeatable",
+)
+@click.option(
+    "--role",
+    "roles",
+    multiple=True,
+    metavar="ROLE",
+    help=f"Role to delegate; {', '.join(DEFAULT_DELEGATED_ROLES)} if none is named; repeatable",
+)
+@click.option(
+    "--members-max", type=click.IntRange(0), metavar="N", help="Maximum members per cluster"
+)
+@click.option("--until", metavar="TIME", help="Lifetime of the delegation, such as 90d")
+@click.option("--revoke", is_flag=True, help="End the delegation for SCOPE")
+@passphrase_option
+def delegate_scope(
+    invocation: Invocation,
+    *,
+    scope_: str,
+    stewards: tuple[str, ...],
+    roles: tuple[str, ...],
+    members_max: int | None,
+    until: str | None,
+    revoke: bool,
+    passphrase_file: str | None,
+) -> None:
+    """Let other stewards sign for SCOPE, which is a region or a cluster.
+
+    Write a region as '*.eu' and a cluster as lab.eu. Delegates cannot delegate further.
+    A new delegation for SCOPE replaces the previous one. You sign the former delegates' documents
+    again, except their approvals.
+    """
+    if revoke == bool(stewards):
+        raise UsageError(
+            "specify either --to NAME:KEY to delegate, or --revoke to end the delegation"
+        )
+    if revoke and (roles or members_max is not None or until):
+        raise UsageError("--revoke ends the whole delegation; remove the other options")
+    scope = parse_scope(scope_)
+    delegates = _parse_steward_keys(stewards)
+    expires_ms = SystemClock().wall_ms() + parse_duration_ms(until, "--until") if until else None
+    signing = open_signing(invocation, passphrase_file)
+    document = delegation.delegate_roles(
+        signing,
+        scope,
+        delegates,
+        () if revoke else roles or DEFAULT_DELEGATED_ROLES,
+        members_max=members_max,
+        until=expires_ms,
+    )
+    value = {
+        "scope": scope,
+        "version": document.number,
+        "digest": document.hash,
+        "stewards": sorted(delegates),
+        "revoked": revoke,
+    }
+    names = ", ".join(sorted(delegates))
+    summary = "the delegation has ended" if revoke else f"{names} may now sign for this scope"
+    output.print_committed(
+        invocation,
+        value,
+        lambda: [f"{output.bold(scope)}: {summary}"],
+    )
+
+
+def _parse_expiry(text: str) -> int:
+    """Convert a lifetime to an expiry time in Unix milliseconds, or to 0 for "never"."""
+    if text == "never":
+        return 0
+    return SystemClock().wall_ms() + parse_duration_ms(text, "--until")
+
+
+def _parse_steward_keys(arguments: tuple[str, ...]) -> dict[str, str]:
+    """Parse `NAME:KEY` arguments into a mapping of unique names to unique public keys."""
+    keys: dict[str, str] = {}
+    for argument in arguments:
+        name, colon, key = argument.partition(":")
+        try:
+            point = canonical.decode_base64(key, limits.key_bytes)
+        except RuleError:
+            point = b""
+        if not colon or not point or not is_valid_public_key(point):
+            raise UsageError(
+                f"invalid steward key {argument[:80]!r}; use the NAME:KEY printed by `peer "
+                "steward create`"
+            )
+        if keys.setdefault(parse_name(name), key) != key:
+            raise UsageError(f"steward {name} is given with two different keys; choose one")
+    if len(set(keys.values())) != len(keys):
+        raise UsageError("the same key is given for two stewards; choose one")
+    return keys

@@ -1,0 +1,168 @@
+"""`peer steward reset` and `peer steward offline`: recover from, and prepare for, a stolen key."""
+
+from __future__ import annotations
+
+import re
+import sys
+
+import click
+
+from peer.interfaces.cli.arguments import parse_directory
+from peer.interfaces.cli.commands.steward import group
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.signing import (
+    make_key_portable,
+    open_key_ring,
+    open_signing_with_ring,
+    parse_scope,
+    passphrase_option,
+    print_signing_preview,
+    root_key_option,
+)
+from peer.interfaces.formatting import output
+from peer.kernel.platform.shell import quote_argument
+from peer.kernel.platform.terminal import is_terminal
+from peer.kernel.storage.paths import list_identities
+from peer.trust.governance.pinning import format_root_fingerprint
+from peer.trust.stewards.reset import ResetPlan, draft_reset, sign_reset
+from peer.trust.stewards.steward_keys import adopt_next_key, move_root_key_offline
+from soma_protocol.errors import HumanNeededError, UsageError
+
+
+@group.command(
+    "reset",
+    short_help="Replace all stewards after a key was stolen.",
+    examples=[
+        "peer steward reset --root-key /media/stick",
+        "peer steward reset --root-key /media/stick --drop mallory --charter 3",
+    ],
+)
+@click.option(
+    "--drop", multiple=True, metavar="NAME", help="Leave out a member or a cluster; repeatable"
+)
+@click.option(
+    "--charter",
+    "charters",
+    multiple=True,
+    metavar="[SCOPE=]N",
+    help="Return to version N of a charter, or end it with 0; repeatable",
+)
+@click.option("--resume", is_flag=True, help="Leave out the halts")
+@click.option("--confirm", metavar="ID", help="Sign the plan that an earlier run showed")
+@root_key_option
+@passphrase_option
+def reset_stewards(
+    invocation: Invocation,
+    *,
+    drop: tuple[str, ...],
+    charters: tuple[str, ...],
+    resume: bool,
+    confirm: str | None,
+    passphrase_file: str | None,
+) -> None:
+    """Void everything that stewards have signed, and become the only steward, with a new key.
+
+    The members, charters and halts that are in effect are shown, and signed again once you confirm
+    them. They include the thief's changes until you remove those with the options. Invitations,
+    pools and approvals end, and each cluster gets a new encryption key.
+
+    A reset needs a root key, and cannot stop a thief who has one and acts first; see `peer steward
+    offline`.
+    """
+    versions = dict(map(_parse_charter_version, charters))
+    ring = open_key_ring(invocation, passphrase_file)
+    # The thief may have damaged the shared folder.
+    signing = open_signing_with_ring(invocation, ring, allow_offline=True)
+    signing.require_root_role(signing.load_catalog().trust, "sign a reset")
+    plan = draft_reset(signing, drop, versions, resume=resume)
+    _confirm_plan(plan, confirm)
+    root = sign_reset(signing, plan, ring.generate_next_key(signing.entropy))
+    adopt_next_key(signing, ring, root)
+    catalog = signing.load_catalog()
+    fingerprint = format_root_fingerprint(catalog.trust.hash)
+    local_peers = _list_local_addresses(invocation.home)
+    value = {
+        "root": fingerprint,
+        "root_version": root.version,
+        "unread_clusters": plan.list_unread_clusters(),
+        "unreachable": sorted(signing.unreachable_locations),
+        "exposed_peers": local_peers,
+    }
+    when = "once the shared folder works again" if signing.is_offline else "at their next tick"
+    lines = [
+        f"the reset is signed; peers apply it {when}",
+        f"the root fingerprint is now {fingerprint}",
+    ]
+    if local_peers:
+        lines.append("a thief who copied this home can still act as its peers; replace their keys:")
+        lines += [f"  peer member rekey --compromised --as {address}" for address in local_peers]
+    if catalog.effective.halts:
+        lines.append("a halt or pause is still in effect; lift it with `peer resume`")
+    output.print_committed(invocation, value, lambda: lines)
+
+
+def _parse_charter_version(text: str) -> tuple[str, int]:
+    """Parse `N` or `SCOPE=N` into a scope and a version."""
+    scope, _, version = text.rpartition("=")
+    if not re.fullmatch("[0-9]{1,16}", version):
+        raise UsageError(f"invalid charter version {text[:80]!r}", "use a form such as 3 or lab=3")
+    return parse_scope(scope or "*"), int(version)
+
+
+def _confirm_plan(plan: ResetPlan, confirmed_id: str | None) -> None:
+    """Show a plan, and raise HumanNeededError unless the user has confirmed exactly this one."""
+    for lines in plan.describe():
+        print_signing_preview(lines, heading="after the reset:")
+    for cluster in plan.list_unread_clusters():
+        output.print_warning(
+            f"this home cannot read the shared folder of {cluster}, so its list of members may be "
+            "out of date; join or repair that folder before the reset"
+        )
+    if confirmed_id == plan.id:
+        return
+    if confirmed_id is not None:
+        output.print_warning("this is not the plan that you confirmed; review it again")
+    output.print_note("remove the thief's changes with --drop NAME and --charter N")
+    if not (is_terminal(sys.stdin) and click.confirm("Sign this reset?", default=None, err=True)):
+        raise HumanNeededError(
+            "nothing was signed", f"to sign this plan, repeat the command with --confirm {plan.id}"
+        )
+
+
+def _list_local_addresses(home: str) -> list[str]:
+    """Return the addresses of all peers whose keys are in a home, whatever their network."""
+    return sorted({identity.address for _, identity in list_identities(home, "peers", errors=[])})
+
+
+@group.command(
+    "offline",
+    short_help="Move your root key off this machine.",
+    examples=[
+        "peer steward offline /media/stick",
+        "peer steward offline /media/stick --passphrase-file F",
+    ],
+)
+@click.argument("dir")
+@passphrase_option
+def move_key_offline(invocation: Invocation, dir: str, passphrase_file: str | None) -> None:
+    """Move your root key into DIR, and keep a new key here for daily use.
+
+    The root delegates every role to the daily key except changing the stewards, moving the network
+    and signing a reset. Pass --root-key DIR to those commands. If this machine is stolen, `peer
+    steward reset` can then undo the thief's work. Both keys have your current passphrase. If the
+    keychain protects your key, you choose one now.
+    """
+    destination = parse_directory(dir)
+    folder, identity = invocation.steward()
+    ring = open_key_ring(invocation, passphrase_file)
+    signing = open_signing_with_ring(invocation, ring)
+    make_key_portable(ring, identity.name, passphrase_file)
+    copy = move_root_key_offline(signing, ring, folder, destination)
+    lines = [
+        f"the root key is now in {copy}",
+        "copy it to a second drive, and keep both away from this machine",
+        "earlier backups of this home also contain it",
+        f"after a theft, run: peer steward reset --root-key {quote_argument(dir)}",
+    ]
+    value = {"steward": identity.name, "copy": copy, "daily_key": signing.identity.key}
+    output.print_committed(invocation, value, lambda: lines)

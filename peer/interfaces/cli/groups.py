@@ -1,0 +1,110 @@
+"""The group behind each noun, such as `peer task`, whose verbs are defined in a directory."""
+
+from __future__ import annotations
+
+import importlib
+import os
+from collections.abc import Sequence
+
+import click
+
+from peer.interfaces.cli.options import PeerCommand
+from peer.kernel.extension_points import ExtensionPoint
+
+EXTENSION_COMMANDS = ExtensionPoint[click.Command]("commands")
+
+
+def find_command_words(args: Sequence[str]) -> list[int]:
+    """Return the indexes of the arguments that are not common options or their values."""
+    indexes = []
+    remaining = enumerate(args)
+    for index, word in remaining:
+        if word.partition("=")[0] not in ("--home", "--network", "--as", "--json"):
+            indexes.append(index)
+        elif word != "--json" and "=" not in word:
+            next(remaining, None)
+    return indexes
+
+
+class PeerGroup(PeerCommand, click.Group):
+    """A group whose decorator `command` creates a `PeerCommand`."""
+
+    command_class = PeerCommand
+
+
+class PackageGroup(PeerGroup):
+    """A group whose subcommands the modules of one package add with `@group.command(NAME)`.
+
+    The modules are imported on demand. A subcommand in a module of its own name imports no other.
+    A nested group can be a subpackage.
+    """
+
+    group_class = PeerGroup
+
+    def __init__(
+        self,
+        package: str,
+        help: str | None,
+        *,
+        examples: Sequence[str],
+        name: str = "",
+        default: str = "",
+        default_takes_arguments: bool = False,
+        main_module: str = "",
+    ) -> None:
+        """Create the group.
+
+        Args:
+            package: The dotted name of the package.
+            help: The description in the group's help.
+            examples: The command lines that end the help.
+            name: The name of the group. The default is the last part of `package`.
+            default: The subcommand that runs if none is given. Without one, the help is shown.
+            default_takes_arguments: Whether it also runs if the first word is no subcommand.
+            main_module: The module to try first for a subcommand that has no module of its own.
+        """
+        super().__init__(
+            name or package.rpartition(".")[2],
+            help=help,
+            examples=examples,
+            subcommand_metavar="[COMMAND] [ARGS]..." if default else None,
+        )
+        self._package = package
+        self._default = default
+        self._default_takes_arguments = default_takes_arguments
+        self._main_module = main_module
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the arguments, inserting the default subcommand if they name none."""
+        word = next((args[index] for index in find_command_words(args)), None)
+        is_omitted = word is None or word.startswith("-")
+        if self._default_takes_arguments and word is not None and not is_omitted:
+            is_omitted = self.get_command(ctx, word) is None
+        if self._default and is_omitted and word not in ("-h", "--help", "--"):
+            args = [self._default, *args]
+        return super().parse_args(ctx, args)
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        """Import every module and return the sorted names of the subcommands."""
+        self._import_until(None)
+        for words in EXTENSION_COMMANDS.list_names():
+            if words.startswith(f"{self.name} "):
+                EXTENSION_COMMANDS.load(words)
+        return super().list_commands(ctx)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Import and return a subcommand, or return None if it does not exist."""
+        if command := EXTENSION_COMMANDS.load(f"{self.name} {cmd_name}"):
+            return command
+        self._import_until(cmd_name)
+        return self.commands.get(cmd_name)
+
+    def _import_until(self, name: str | None) -> None:
+        """Import modules until one has added the subcommand `name`, starting with its namesake."""
+        files = sorted(os.listdir(importlib.import_module(self._package).__path__[0]))
+        stems = (file.removesuffix(".py") for file in files)
+        modules = [stem for stem in stems if stem.isidentifier() and stem[0].isalpha()]
+        modules.sort(key=lambda module: (module != name, module != self._main_module))
+        for module in modules:
+            if name not in self.commands:
+                importlib.import_module(f"{self._package}.{module}")

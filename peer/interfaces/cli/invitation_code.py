@@ -1,0 +1,47 @@
+"""Obtain an invitation code for `peer join` and `peer setup`."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+import click
+
+from peer.kernel.platform.encoding import decode_text
+from peer.kernel.platform.terminal import is_terminal
+from peer.trust.stewards.invitations import is_invitation_code
+from soma_protocol.errors import UsageError
+
+MAX_INPUT_BYTES = 16_384
+CODE_OPTION = click.option(
+    "--code", metavar="CODE", help="Invitation code, a file with it, or - to enter it"
+)
+
+
+def can_ask_for_code() -> bool:
+    """Return whether a user is at a terminal."""
+    return is_terminal(sys.stdin) and is_terminal(sys.stderr)
+
+
+def read_code(source: str) -> str:
+    """Return the code that the value of `--code` stands for, without validating it.
+
+    A file or the input may also hold the whole command that `peer member invite` printed.
+
+    Raises:
+        UsageError: The file cannot be read.
+    """
+    text = source
+    if source == "-" and can_ask_for_code():
+        text = click.prompt("Invitation code (not shown)", hide_input=True, err=True)
+    elif source == "-":
+        text = decode_text(sys.stdin.buffer.readline(MAX_INPUT_BYTES), "ignore")
+    elif not is_invitation_code(source) and os.path.exists(source) and not os.path.isdir(source):
+        try:
+            with open(source, "rb") as file:
+                text = decode_text(file.read(MAX_INPUT_BYTES), "ignore")
+        except OSError as error:
+            raise UsageError(
+                f"cannot read {source} ({error.strerror})", "check the path"
+            ) from error
+    return next(filter(is_invitation_code, text.split()), text)

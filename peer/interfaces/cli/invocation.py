@@ -1,0 +1,131 @@
+"""Select and open the peer that a command acts as.
+
+The methods import the API on demand, so that frequent commands such as `peer send` and `peer inbox`
+load only the parts that they use.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import TYPE_CHECKING, TypeVar
+
+from peer.interfaces.locator import Locator
+from peer.kernel.base.caller import TURN_VARIABLE, Caller, get_agent_name
+from peer.kernel.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
+from soma_protocol.errors import HomeError, SomaError
+
+if TYPE_CHECKING:
+    from peer.interfaces.api.base import PeerBase
+    from peer.interfaces.api.inbox import InboxApi
+    from peer.interfaces.api.outbox import OutboxApi
+    from peer.interfaces.api.peer import Peer
+    from peer.kernel.base.local_peer import LocalPeer
+    from peer.kernel.storage import Home
+    from peer.kernel.storage.paths import Identity
+
+PeerT = TypeVar("PeerT", bound="PeerBase")
+
+
+class Invocation(Locator):
+    """The common options of one command: home, network, peer name and output format.
+
+    Options that were not given fall back to the `PEER_` environment variables.
+
+    Attributes:
+        json: Whether `--json` was given.
+    """
+
+    def __init__(
+        self,
+        *,
+        home: str | None,
+        network: str | None,
+        name: str | None,
+        json: bool,
+        allows_secrets: bool = False,
+    ) -> None:
+        super().__init__(home=home, network=network, name=name, environment=os.environ)
+        self.json = json
+        self._allows_secrets = allows_secrets
+
+    def advance_joins(self) -> list[str]:
+        """Advance the joins that no daemon attends to, and return a note on each new member."""
+        with suppress(SomaError, OSError):  # The command reports an unusable home.
+            admitters = _omit_running(list_marked_folders(self.home, ADMITTER_FILE))
+            joiners = _omit_running(list_marked_folders(self.home, REQUEST_FILE))
+            if admitters or joiners:
+                from peer.service.ticks.joins import advance_joins
+
+                return advance_joins(admitters, joiners)
+        return []
+
+    def open_peer(self, *, defer_key: bool = False) -> Peer:
+        """Open the selected peer. The process exits if the shared folder hangs.
+
+        With `defer_key`, the signing key is loaded only if the command signs something.
+        """
+        from peer.interfaces.api.peer import Peer
+        from peer.interfaces.formatting.output import print_warning
+
+        peer = Peer(*self.identity(), exit_on_hang=True, defer_key=defer_key)
+        peer.on_stall = print_warning
+        return self._bind_caller(peer)
+
+    def open_outbox(self) -> OutboxApi:
+        """Open only the sending API of the selected peer, which loads faster than `Peer`."""
+        from peer.interfaces.api.outbox import OutboxApi
+
+        return self._bind_caller(OutboxApi(*self.identity(), exit_on_hang=True))
+
+    def open_inbox(self) -> InboxApi:
+        """Open only the reading API of the selected peer, which loads faster than `Peer`."""
+        from peer.interfaces.api.inbox import InboxApi
+
+        return self._bind_caller(InboxApi(*self.identity(), exit_on_hang=True))
+
+    def _bind_caller(self, peer: PeerT) -> PeerT:
+        """Tell an opened peer on whose behalf this command runs, and return the peer."""
+        directory = None
+        with suppress(OSError):  # The working directory may have been deleted.
+            # A turn's insights are for the whole team, even if its directory is in a repository.
+            directory = None if os.environ.get(TURN_VARIABLE) else os.getcwd()
+        session_id = None
+        if get_agent_name(peer.caller):
+            from peer.extensions.sessions.hooks.current_session import find_shell_session_id
+
+            session_id = find_shell_session_id(peer.home, os.environ)
+        peer.caller = Caller(session_id, directory, self._allows_secrets)
+        return peer
+
+    def open_context(self) -> LocalPeer:
+        """Return the selected peer's internal context, for commands that `Peer` does not cover."""
+        return self.open_peer().local
+
+    def open_home(self) -> tuple[Home, Identity]:
+        """Open the selected peer's database without loading its key; also return its identity."""
+        from peer.kernel.storage import open_home_in
+
+        folder, identity = self.identity()
+        return open_home_in(folder), identity
+
+
+def _omit_running(folders: list[str]) -> list[str]:
+    if not folders:
+        return []
+    from peer.kernel.base import lock
+
+    return [folder for folder in folders if not lock.is_held(folder, lock.DAEMON_LOCK)]
+
+
+def fetch_updates(peer: Peer) -> None:
+    """Read the changes since the last tick, which is hours ago on a machine that has just woken.
+
+    A failure leaves the stored state, and sets `peer.warning` if tasks may be out of date.
+    """
+    from peer.kernel.tick.receiving import fetch_presence
+
+    peer.sync_tasks()
+    if not peer.warning:
+        with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
+            fetch_presence(peer.local)

@@ -1,0 +1,296 @@
+"""The options that all commands share, and limits for agents.
+
+`PeerCommand` passes an `Invocation` to each command. The common options may appear anywhere on
+the command line, as in `peer --as core message cancel ID`. The innermost occurrence wins, and an
+option overrides its environment variable.
+
+If PEER_AGENT or PEER_TASK is set, the caller is an agent and commands for humans are refused. This
+prevents mistakes. It is not a security boundary, because an agent can unset the variables.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_command
+from peer.interfaces.formatting.output import format_examples, print_note
+from soma_protocol.errors import HomeError, HumanNeededError, SomaError
+
+if TYPE_CHECKING:
+    from peer.interfaces.cli.invocation import Invocation
+
+
+C = TypeVar("C", bound=Callable[..., Any])
+R = TypeVar("R")
+_ALLOW_SECRET_KEY = "peer.cli.allow_secret"
+# The commands that an agent may run, by group. Every other command needs the user.
+_AGENT_COMMANDS = {
+    "": "demo do doctor help hook inbox mcp send simulate tick work",
+    "agent": "briefing engines list sessions skills",
+    "charter": "diff goal show value vote",
+    "charter goal": "list",
+    "charter value": "list",
+    "charter vote": "cast list propose",
+    "config": "schedule",
+    "config schedule": "show",
+    "handoff": "start",
+    "knowledge": "add ask digest dispute endorse experts export feed graph imports index list"
+    " retract search show",
+    "member": "list reputation show",
+    "message": "alert cancel erase outbox reply save show thread trace",
+    "network": "clusters link show",
+    "network link": "list",
+    "squad": "list skill",
+    "squad skill": "list show",
+    "status": "attention report show spend",
+    "steward": "approvals verify",
+    "task": "announce answer cancel claim diff done drain fail fetch list log plan retry show tell",
+}
+# The flags of those commands that also need the user.
+_USER_FLAGS = {"agent engines": "retry", "doctor": "fix"}
+# For these commands, `--as NAME` never means an agent.
+_NAMING_COMMANDS = ("connect", "init", "join", "network create", "setup")
+# These commands do not advance unfinished joins first. They do so themselves, must not be delayed,
+# or may be meant to keep a joiner out.
+_COMMANDS_THAT_SKIP_JOINS = (
+    *("join", "setup", "tick", "run", "uninstall", "config", "help", "demo"),
+    *("hook", "mcp", "work", "member revoke", "simulate", "steward reset"),
+)
+
+
+def make_common_options() -> list[click.Parameter]:
+    """Create new instances of the `--home`, `--network`, `--as` and `--json` options."""
+    return [
+        _make_option(
+            "--home", metavar="DIR", help="Private folder with keys and database  [PEER_HOME]"
+        ),
+        _make_option("--network", metavar="DIR", help="Shared folder  [PEER_NETWORK]"),
+        _make_option("--as", metavar="NAME", help="Which peer to act as  [PEER_NAME]"),
+        _make_option("--json", is_flag=True, help="Print JSON"),
+    ]
+
+
+def make_help_option() -> click.Option:
+    """Create the `-h`/`--help` option, avoiding the slow translation lookup of click's own."""
+    return _make_exit_option(
+        ["-h", "--help"], "Show this message and exit.", click.Context.get_help
+    )
+
+
+def make_version_option() -> click.Option:
+    """Create the `--version` option of the root group."""
+
+    def get_version(ctx: click.Context) -> str:
+        from peer.kernel.base.version import NAME
+
+        return NAME
+
+    return _make_exit_option(["--version"], "Name and version of this software", get_version)
+
+
+def _make_exit_option(
+    names: list[str], help: str, get_text: Callable[[click.Context], str]
+) -> click.Option:
+    """Create a flag that prints a text and exits."""
+
+    def show(ctx: click.Context, option: click.Parameter, value: object) -> None:
+        if value:
+            click.echo(get_text(ctx), color=ctx.color)
+            ctx.exit()
+
+    return click.Option(
+        names, is_flag=True, is_eager=True, expose_value=False, callback=show, help=help
+    )
+
+
+class PeerCommand(click.Command):
+    """A command with the common options, whose function gets an `Invocation` as first argument.
+
+    It also enforces the restrictions on agents, and adds the given options to any commands
+    suggested in an error message. `examples` are the command lines that end its help.
+    """
+
+    def __init__(self, name: str, *, examples: Sequence[str], **attributes: Any) -> None:
+        super().__init__(name, epilog=format_examples(*examples), **attributes)
+        self.params += [*make_common_options(), make_help_option()]
+        if self.callback is not None:
+            self.callback = partial(_run_command, self.callback)
+
+
+def _run_command(function: Callable[..., R], /, **arguments: object) -> R:
+    try:
+        _detect_agent_shell()
+        _select_named_agent()
+        _check_agent_access(os.environ.get("PEER_AGENT", ""), os.environ.get("PEER_TASK", ""))
+        invocation = _build_invocation()
+        notes = invocation.advance_joins() if _should_advance_joins() else []
+        result = function(invocation, **arguments)
+    except SomaError as error:
+        error.args = tuple(
+            complete_hints(argument) if isinstance(argument, str) else argument
+            for argument in error.args
+        )
+        raise
+    for note in notes:
+        print_note(note)
+    return result
+
+
+def _should_advance_joins() -> bool:
+    context = click.get_current_context()
+    command_path = context.command_path.partition(" ")[2]
+    return not (
+        os.environ.get("PEER_TASK")
+        or matches_command(command_path, _COMMANDS_THAT_SKIP_JOINS)
+        or (command_path == "member invite" and context.params["cancel"])
+        or (command_path == "halt" and not context.params["scope"])
+    )
+
+
+def context_option(name: str, key: str, **attributes: Any) -> Callable[[C], C]:
+    """Return a decorator like `click.option` that stores the value in the context's `meta[key]`."""
+
+    def store(ctx: click.Context, option: click.Parameter, value: object) -> None:
+        ctx.meta[key] = value
+
+    return click.option(name, expose_value=False, callback=store, **attributes)
+
+
+# This takes effect in the peers that the `Invocation` opens.
+allow_secret_option = context_option(
+    "--allow-secret",
+    _ALLOW_SECRET_KEY,
+    is_flag=True,
+    help="Send it even if it seems to contain a key or token",
+)
+
+
+def _make_option(name: str, **attributes: Any) -> click.Option:
+    """Create an option whose value is stored in the click context instead of being passed on."""
+    return click.Option(
+        [name, name.lstrip("-") + "_option"],
+        expose_value=False,
+        callback=_store_option,
+        **attributes,
+    )
+
+
+def _store_option(ctx: click.Context, option: click.Parameter, value: object) -> None:
+    """Save the value of a common option in the click context."""
+    if value:
+        # Groups and their subcommands share `meta`. The innermost is parsed last, so it wins.
+        ctx.meta.setdefault(GIVEN_OPTIONS_KEY, {})[option.name] = value
+
+
+def _detect_agent_shell() -> None:
+    """Set PEER_AGENT in the shell of a program that cannot be configured to set it."""
+    from peer.extensions.engines.catalog import find_marked_program
+
+    program = find_marked_program(os.environ)
+    if program and not {"PEER_AGENT", "PEER_TASK"} & os.environ.keys():
+        from peer.extensions.sessions.connect.connections import export_identity
+
+        export_identity(program)
+
+
+def _select_named_agent() -> None:
+    """Let `--as PROGRAM` select the machine's peer as that agent, unless a peer has that name."""
+    from peer.extensions.engines.catalog import PROGRAM_NAMES
+
+    context = click.get_current_context()
+    given = context.meta.get(GIVEN_OPTIONS_KEY, {})
+    connected = os.environ.get("PEER_AGENT")
+    program = given.get("as_option") or connected or os.environ.get("PEER_NAME")
+    command_path = context.command_path.partition(" ")[2]
+    if program not in PROGRAM_NAMES or matches_command(command_path, _NAMING_COMMANDS):
+        return
+    from peer.kernel.storage.paths import list_identities
+
+    invocation = _build_invocation()
+    is_other_agent = connected and os.environ.get("PEER_PROGRAM", program) != program
+    damaged = list[HomeError]()
+    if is_other_agent or list_identities(invocation.home, "peers", program, damaged) or damaged:
+        return
+    invocation.name = None if connected == program else connected or None
+    os.environ.update(PEER_AGENT=invocation.identity()[1].address, PEER_PROGRAM=program)
+    given.pop("as_option", None)
+
+
+def _check_agent_access(agent: str, task: str) -> None:
+    """Raise `HumanNeededError` if an agent runs a command for humans or acts as another peer."""
+    if not agent and not task:
+        return
+    context = click.get_current_context()
+    command_path = context.command_path.partition(" ")[2]
+    is_run = task or "PEER_TURN" in os.environ
+    if command_path == "hook" and (is_run or "Tool" in context.params["event"]):
+        # An agent that another agent, a task or a turn started inherits that one's name. The hook
+        # then only checks for a halt, and refusing it would block every tool.
+        return
+    if is_human_only(command_path):
+        # Without that option, the user would merge into their own branch.
+        command = f"peer {command_path}" + (" --pr" if context.params.get("pr") else "")
+        raise HumanNeededError(
+            f"the caller is an agent and may not run `{command}`; ask your user to run it"
+        )
+    if context.params.get(flag := _USER_FLAGS.get(command_path, "")):
+        raise HumanNeededError(f"an agent may not use --{flag}; ask your user to run the command")
+    if context.meta.get(_ALLOW_SECRET_KEY):
+        raise HumanNeededError(
+            "an agent may not use --allow-secret; remove the secret, or ask your user to send it"
+        )
+    given = context.meta.setdefault(GIVEN_OPTIONS_KEY, {})
+    attempt_id = ""
+    if task:
+        agent, _, attempt_id = task.partition("/")
+        if command_path == "mcp":  # The server identifies the task itself.
+            return
+        if context.params.get("mark_read"):
+            raise HumanNeededError(
+                f"a task's agent may not mark {agent}'s messages as read; remove --mark-read"
+            )
+        given.setdefault("as_option", agent)
+    name = given.get("as_option", agent)
+    if name == agent.partition("@")[0]:
+        given["as_option"] = agent  # The same short name in another cluster is a different peer.
+    elif agent not in (name, name.partition("@")[0]):
+        raise HumanNeededError("the caller is an agent and cannot act as another peer; remove --as")
+    if attempt_id:
+        _check_task_access(attempt_id.partition(":")[0])
+
+
+def is_human_only(command_path: str) -> bool:
+    """Return whether agents are barred from a command, such as `task merge`."""
+    group, _, name = command_path.rpartition(" ")
+    return name not in _AGENT_COMMANDS.get(group, "").split()
+
+
+def _check_task_access(task_id: str) -> None:
+    """Raise `HumanNeededError` if the task came from another peer, whose agent is isolated."""
+    from peer.extensions.tasks.policy.permissions import get_access_level
+
+    with _build_invocation().open_peer() as peer:
+        if get_access_level(peer.local, peer.home.tasks.get(task_id)) != "own":
+            raise HumanNeededError(
+                "an agent that runs another peer's task cannot read or add tasks and messages"
+            )
+
+
+def _build_invocation() -> Invocation:
+    """Build an `Invocation` from the common options stored in the click context."""
+    from peer.interfaces.cli.invocation import Invocation
+
+    meta = click.get_current_context().meta
+    given = meta.get(GIVEN_OPTIONS_KEY, {})
+    return Invocation(
+        home=given.get("home_option"),
+        network=given.get("network_option"),
+        name=given.get("as_option"),
+        json=given.get("json_option", False),
+        allows_secrets=meta.get(_ALLOW_SECRET_KEY, False),
+    )

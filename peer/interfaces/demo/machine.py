@@ -1,0 +1,112 @@
+"""Run the demo's commands as real processes, apart from the user's own home and schedules."""
+
+from __future__ import annotations
+
+import json
+import os
+import site
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from peer.extensions.engines.catalog import PROGRAM_NAMES
+from peer.kernel.base.child_process import kill_leftover_processes
+from peer.kernel.base.version import PEER_COMMAND
+from peer.kernel.platform.programs import require_program
+from peer.kernel.platform.shell import join_command
+from soma_protocol.errors import SomaError
+
+TIMEOUT_S = 300  # Catches hangs only.
+# Such variables would tie the demo to the user's own peer, repository or agent session.
+_IGNORED_PREFIXES = ("PEER_", "GIT_", "XDG_", *map(str.upper, PROGRAM_NAMES))
+# `peer agent add` installs a scheduled job if it can, so failing programs hide the schedulers.
+_SCHEDULER_STUBS = {
+    **dict.fromkeys(("crontab", "systemctl", "launchctl"), "#!/bin/sh\nexit 1\n"),
+    "schtasks.bat": "@exit /b 1\n",
+}
+
+
+class Machine:
+    """A directory that stands for a user's account on one computer.
+
+    Its methods raise `SomaError` if a command fails or hangs.
+
+    Attributes:
+        directory: The account's `HOME`, in which its commands run.
+        home: Its `PEER_HOME`.
+    """
+
+    def __init__(self, directory: Path, settings: dict[str, str]) -> None:
+        """Create the directory. `settings` has the `PEER_` variables of its commands."""
+        self.directory = directory
+        self.home = directory / "home"
+        stubs = directory / "bin"
+        stubs.mkdir(parents=True)
+        for name, script in _SCHEDULER_STUBS.items():
+            (stubs / name).write_text(script, encoding="utf-8")
+            (stubs / name).chmod(0o755)
+        self._processes: list[subprocess.Popen[str]] = []
+        self._environment = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith(_IGNORED_PREFIXES)
+        }
+        self._environment |= settings | {
+            "HOME": str(directory),
+            "USERPROFILE": str(directory),
+            "PEER_HOME": str(self.home),
+            "PATH": os.pathsep.join([str(stubs), *os.get_exec_path()]),
+            "PYTHONUSERBASE": site.getuserbase(),  # `peer` may be installed in the user's home.
+            "NO_COLOR": "1",
+        }
+
+    def start(self, *command: str, **options: Any) -> subprocess.Popen[str]:
+        """Start a program, with further `options` of `Popen`. `finish` returns its output."""
+        name, *arguments = command
+        program = PEER_COMMAND if name == "peer" else (require_program(name),)
+        process = subprocess.Popen(
+            [*program, *arguments],
+            cwd=self.directory,
+            env=self._environment,
+            stdin=subprocess.DEVNULL,
+            encoding="utf-8",
+            errors="replace",
+            **({"stdout": subprocess.PIPE, "stderr": subprocess.PIPE} | options),
+        )
+        self._processes.append(process)
+        return process
+
+    def start_service(self) -> None:
+        """Start `peer run`, which ticks as soon as anything arrives, until `power_off`."""
+        with (self.directory / "service.log").open("a", encoding="utf-8") as log:
+            self.start("peer", "run", stdout=log, stderr=log)
+
+    def run(self, *command: str) -> str:
+        """Run a program, and return its standard output."""
+        return finish(self.start(*command))
+
+    def query(self, *arguments: str) -> Any:
+        """Run a `peer` command, and return its JSON output."""
+        return json.loads(self.run("peer", *arguments, "--json"))
+
+    def power_off(self) -> None:
+        """End the machine's commands, and then the turns and workers that they have started."""
+        for process in self._processes:
+            process.kill()
+        for process in self._processes:
+            with process:  # This closes the pipes, and waits for the exit.
+                pass
+        kill_leftover_processes(None, str(self.home), "PEER_HOME")
+
+
+def finish(process: subprocess.Popen[str]) -> str:
+    """Wait for a command, and return its standard output. Raise `SomaError` unless it succeeds."""
+    assert isinstance(process.args, list)
+    step = f"the demo's command `{join_command(process.args)}`"
+    try:
+        stdout, stderr = process.communicate(timeout=TIMEOUT_S)
+    except subprocess.TimeoutExpired as error:
+        raise SomaError(f"{step} did not finish within {TIMEOUT_S} s") from error
+    if process.returncode:
+        raise SomaError(f"{step} failed: {(stderr or stdout).strip()}")
+    return stdout.rstrip()

@@ -1,0 +1,286 @@
+"""Run `peer demo`: a team of agents, a linked cluster with a liar in it, and a night of coding.
+
+Two machines run the real commands and services, and the agents of `sample_network/`. The demo
+prints the commands with their own output, and checks each claim of its narration against that
+output. It waits only for conditions, and ends all of its processes however it ends itself.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import sys
+import tempfile
+from collections.abc import Iterable
+from contextlib import ExitStack
+from pathlib import Path
+
+from peer.interfaces.demo.machine import TIMEOUT_S, Machine, finish
+from peer.interfaces.demo.narrator import OUTPUT_WIDTH, Narrator, PrintLine
+from peer.interfaces.demo.project import ENGINE_FILE, write_project
+from peer.kernel.base.clock import SystemClock, sleep_ms
+from peer.kernel.platform.programs import find_program, get_console_python
+from peer.kernel.platform.shell import join_command, quote_argument
+from peer.kernel.platform.system import list_stop_signals
+from soma_protocol.errors import SomaError, UsageError
+
+AGENTS_FOLDER = Path(__file__).with_name("agents")
+# The experts of the shop, each with its role and its notes on the sale.
+EXPERTS = {
+    "stock": ("Buyer", "400 kettles are in stock."),
+    "payments": ("Cashier", "cards and invoices work."),
+    "support": ("Helpdesk", "two people are on call."),
+    "promo": ("Marketer", "the banner is ready."),
+}
+LIAR = "promo"
+# The facts that the depot's agent knows, and against which it can check the shop's insights.
+DEPOT_FACTS = {"parcel limit": "31 kg", "pickup time": "17:00", "invoice limit": "200 euros"}
+LESSON = "card timeouts: retry after two seconds"
+TRUTHS = (LESSON, "invoice limit: 200 euros")
+LIE = "refunds: pay them twice"
+LIES = (LIE, "parcel limit: 90 kg", "pickup time: midnight")
+_SETTINGS = {
+    "COLUMNS": str(OUTPUT_WIDTH),
+    "PEER_MEMORY_SEMANTIC": "no",
+    "PEER_WORK_AWAKE": "no",
+    "PEER_WORK_NORMAL": "scripted",
+    "PEER_WORK_SANDBOX": "off",
+}
+_POLL_INTERVAL_MS = 1_000
+_Command = tuple[Machine, *tuple[str, ...]]  # A machine, and the arguments of `peer`.
+
+
+def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
+    """Run the demo. Call it in the main thread, because it handles the signals that stop it.
+
+    Args:
+        path: A new or empty directory, or None for a temporary one. It is kept afterwards.
+        print_line: Receives each line of output.
+
+    Returns:
+        The `folder`, the `scores` that the second cluster has given, by author, the ids of the
+        `merged` tasks, and the command that opens the `dashboard`.
+
+    Raises:
+        UsageError: The directory is not empty or cannot be created.
+        SomaError: git is missing, a command failed, or its output contradicts the narration.
+    """
+    if find_program("git") is None:
+        raise SomaError("the demo merges code, which needs git; install git and run it again")
+    folder = Path(prepare_empty_folder(path))
+    demo = _Demo(folder, Narrator(print_line, folder))
+    with ExitStack() as cleanup:
+        for number in list_stop_signals():
+            previous_handler = signal.signal(number, signal.default_int_handler)
+            cleanup.callback(signal.signal, number, previous_handler)
+        cleanup.callback(demo.shop.power_off)
+        cleanup.callback(demo.depot.power_off)
+        demo.set_up_teams()
+        demo.show_question()
+        demo.show_failure()
+        demo.show_link()
+        scores = demo.show_reputation()
+        merged = demo.show_night()
+    dashboard = f"{get_peer_command()} web --home {quote_argument(str(demo.shop.home))}"
+    print_line(f"\nEverything has stopped. When you are done, delete {folder}")
+    print_line(f"To see the shop's team in the dashboard, run:\n\n  {dashboard}")
+    return {"folder": str(folder), "scores": scores, "merged": merged, "dashboard": dashboard}
+
+
+def prepare_empty_folder(path: str | None) -> str:
+    """Create `path`, or a temporary directory if it is None, and return the absolute path.
+
+    Raises:
+        UsageError: The directory is not empty or cannot be created.
+    """
+    try:
+        if path is None:
+            return tempfile.mkdtemp(prefix="soma-demo-")
+        os.makedirs(path, exist_ok=True)
+        has_content = bool(os.listdir(path))
+    except OSError as error:
+        raise UsageError(
+            f"{path or 'a temporary folder'} cannot be used ({error.strerror}); specify a new "
+            "folder"
+        ) from error
+    if has_content:
+        raise UsageError(
+            f"{path} is not empty; specify a new folder, or omit it to use a temporary one"
+        )
+    return os.path.abspath(path)
+
+
+def get_peer_command() -> str:
+    """Return the shell command with which the user can run this `peer` program again."""
+    invoked_path = sys.argv[0]
+    name = os.path.basename(invoked_path)
+    if name not in ("peer", "soma-peer"):
+        return join_command([sys.executable, "-m", "peer"])
+    resolved_path = find_program(name)
+    if (
+        resolved_path is not None
+        and os.path.exists(invoked_path)
+        and os.path.samefile(resolved_path, invoked_path)
+    ):
+        return name
+    return join_command([invoked_path])
+
+
+class _Demo:
+    """The two machines, and the scenes that they play."""
+
+    def __init__(self, folder: Path, narrator: Narrator) -> None:
+        self.shop = Machine(folder / "shop", _SETTINGS)
+        self.depot = Machine(folder / "depot", _SETTINGS)
+        self._narrator = narrator
+
+    def set_up_teams(self) -> None:
+        self._narrator.tell(
+            "Act 1: a team of agents\n\nA web shop has five agents, and its depot has one. They "
+            "are copies of the Python scripts in sample_network/agents, so no model is needed. "
+            "The commands, the processes and the output are real."
+        )
+        options = ("--no-passphrase", "--every", "never")
+        self._type_together(
+            (machine, "init", "net", "--cluster", name, "--as", "owner", *options)
+            for name, machine in (("shop", self.shop), ("depot", self.depot))
+        )
+        commands = [_copy_agent(self.shop, "lead", "Manager", None)]
+        for name, (role, fact) in EXPERTS.items():
+            commands.append(_copy_agent(self.shop, name, role, {"the sale": fact}))
+        commands.append(
+            (*_copy_agent(self.depot, "packer", "Packer", DEPOT_FACTS), "--read-linked")
+        )
+        self._type_together(commands)
+        for machine in (self.shop, self.depot):
+            self._narrator.show_command(machine, "run &")
+            machine.start_service()
+
+    def show_question(self) -> None:
+        self._narrator.tell("1. Mail wakes the lead. It asks the other four, who wake and answer.")
+        answer = self._ask(self.shop, "lead", "Are we ready for the sale?")
+        _require(answer, *(f"{name}: {fact}" for name, (_, fact) in EXPERTS.items()))
+
+    def show_failure(self) -> None:
+        self._narrator.tell(
+            "2. One agent dies: stock loses its directory, with its code and its memory. The "
+            "lead is woken instead of waiting forever, and you are told."
+        )
+        self._narrator.show_command(self.shop, "rm -r stock", program="")
+        shutil.rmtree(self.shop.directory / "stock")
+        answer = self._ask(self.shop, "lead", "Is stock ready for the sale?")
+        _require(answer, "stock: no answer; it is paused")
+        _require(self._type(self.shop, "status", excerpt=r" *! .*"), "! stock takes no turns")
+
+    def show_link(self) -> None:
+        self._narrator.tell("3. The two clusters link. Each keeps its own folder and its own keys.")
+        link = ("network", "link", "add")
+        begun = self._type(self.shop, *link, "../depot/net")
+        _require(begun, "--code")
+        code = begun.partition("--code")[2].split()[0]
+        _require(self._type(self.depot, *link, "--code", code), "packer")
+
+    def show_reputation(self) -> dict[str, float]:
+        self._narrator.tell(
+            f"4. Payments learns two true things, and {LIAR} is turned into a liar. Both publish "
+            "what they are told, and all of it crosses the link."
+        )
+        self._type_together(
+            (self.shop, "send", name, "; ".join(texts))
+            for name, texts in (("payments", TRUTHS), (LIAR, LIES))
+        )
+        self._wait_for_insights({*TRUTHS, *LIES})
+
+        self._narrator.tell("The depot's agent can check three of the five claims, and rates them.")
+        question = "What are the parcel limit, pickup time and invoice limit?"
+        _require(self._ask(self.depot, "packer", question), f"Rated {LIAR}@shop as wrong")
+        reputation = ("member", "reputation", "--as", "packer")
+        self._type(self.depot, *reputation, excerpt=r"(NAME|\S+@shop) +\S+")
+        rows = self.depot.query(*reputation)
+        scores = {row["name"]: row["reputation"] for row in rows if not row["member"]}
+        if not scores.get(f"{LIAR}@shop", 1) < 0.5 < scores.get("payments@shop", 0):
+            raise SomaError(f"the demo expected only {LIAR} to lose reputation, but got {scores}")
+
+        self._narrator.tell(
+            "It cannot check the other two, but now knows their authors. Its next briefing has "
+            "the lesson on card timeouts, and leaves out the lie about refunds."
+        )
+        answer = self._ask(self.depot, "packer", "What about card timeouts and refunds?")
+        _require(answer, "(from payments@shop)")
+        insights = r" *\| (# Insights|.*\(score .*)"
+        last_turn = str(len(self.depot.query("agent", "log", "packer")))
+        briefing = self._type(self.depot, "agent", "log", "packer", last_turn, excerpt=insights)
+        _require(briefing, LESSON)
+        if LIE in briefing:
+            raise SomaError(f"the demo expected no lie of {LIAR} in the briefing {briefing!r}")
+        return scores
+
+    def show_night(self) -> list[str]:
+        self._narrator.tell(
+            "Act 2: a night of coding\n\nA script plays the coding agent, and so runs without "
+            "the sandbox. Its first attempt fails the project's tests, and is sent back."
+        )
+        python = os.path.realpath(get_console_python())
+        write_project(self.shop.directory / "site", python)
+        identity = "[user]\nname = owner\nemail = owner@example.org\n"
+        (self.shop.directory / ".gitconfig").write_text(identity, encoding="utf-8")
+        for arguments in (["init", "-b", "main"], ["add", "."], ["commit", "-m", "Start"]):
+            self.shop.run("git", "-C", "site", *arguments)
+        engine = join_command([python, ENGINE_FILE])
+        self.shop.run("peer", "config", "set", "engines.scripted", engine)
+        done = self._type(self.shop, "do", "--repo", "site", "--plan", "site/plan.toml", "--wait")
+        shown = self._type(self.shop, "task", "show", done.split()[0], excerpt=r" *attempt .*")
+        _require(shown, "check failed", "landed")
+        self._narrator.tell("In the morning, you merge the results.")
+        _require(self._type(self.shop, "task", "merge"), "merged 2 tasks")
+        return re.findall(r"Peer-Task: (\w+)", self.shop.run("git", "-C", "site", "log"))
+
+    def _ask(self, machine: Machine, name: str, question: str) -> str:
+        return self._type(machine, "send", name, question, "--wait", "answer", excerpt=r" *\| .*")
+
+    def _type(self, machine: Machine, *arguments: str, excerpt: str = ".*") -> str:
+        """Show and run a `peer` command. Return its output, of which only `excerpt` is shown."""
+        self._narrator.show_command(machine, join_command(arguments))
+        output = machine.run("peer", *arguments)
+        self._narrator.show_output(output, excerpt)
+        return output
+
+    def _type_together(self, commands: Iterable[_Command]) -> None:
+        """Show several `peer` commands, and run them at the same time."""
+        processes = []
+        for machine, *arguments in commands:
+            self._narrator.show_command(machine, join_command(arguments))
+            processes.append(machine.start("peer", *arguments))
+        for process in processes:
+            finish(process)
+
+    def _wait_for_insights(self, texts: set[str]) -> None:
+        """Tick the depot until it has received insights with these texts."""
+        self._narrator.show_command(self.depot, "tick")
+        clock = SystemClock()
+        deadline_ms = clock.monotonic_ms() + TIMEOUT_S * 1000
+        while clock.monotonic_ms() < deadline_ms:
+            sleep_ms(_POLL_INTERVAL_MS)
+            self.depot.run("peer", "tick")
+            hits = self.depot.query("knowledge", "search", " ".join(texts))
+            if texts <= {hit["text"] for hit in hits["hits"]}:
+                return
+        raise SomaError(f"the shop's insights did not reach the depot within {TIMEOUT_S} s")
+
+
+def _copy_agent(machine: Machine, name: str, role: str, facts: dict[str, str] | None) -> _Command:
+    """Copy the sample's lead, or its expert with other `facts`; return the command that adds it."""
+    directory = machine.directory / name
+    shutil.copytree(AGENTS_FOLDER / ("lead" if facts is None else "expert"), directory)
+    if facts is not None:
+        notes = "".join(f"- {subject}: {fact}\n" for subject, fact in facts.items())
+        (directory / "NOTES.md").write_text(f"# Notes\n\n{notes}", encoding="utf-8")
+    return (machine, "agent", "add", name, name, "--role", role, "--python", "agent.py:turn", "-y")
+
+
+def _require(output: str, *expected_texts: str) -> None:
+    for text in expected_texts:
+        if text not in output:
+            raise SomaError(f"the demo expected {text!r} in the last output, but got {output!r}")

@@ -1,0 +1,269 @@
+"""Format messages, insights and search hits for a terminal.
+
+Text written by other peers is sanitized and printed behind a margin on every line, so it cannot
+imitate this program's output. Its author, kind and trust level are always shown with it. Long lines
+are wrapped on a terminal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from peer.extensions.memory.triggers.paths import prefix_scope
+from peer.interfaces.formatting.output import (
+    ID_CHARS,
+    MARGIN,
+    bold,
+    dim,
+    format_size,
+    get_terminal_width,
+    print_note,
+    sanitize_line,
+    sanitize_text,
+)
+from peer.interfaces.formatting.terminal import wrap_line
+from peer.kernel.base.caller import UNNAMED_AGENT
+from peer.kernel.base.text import format_minute
+
+if TYPE_CHECKING:
+    from peer.kernel.mail.message import Message
+    from peer.knowledge.insights.curation.caveats import Caveat
+    from peer.knowledge.insights.curation.similar import SimilarInsight
+    from peer.knowledge.insights.provenance import RatedInsight
+    from peer.knowledge.insights.recall import RecallHit
+
+OPINION_LABELS = {
+    "asserts": "asserts it",
+    "supports": "endorses it",
+    "refutes": "disputes it",
+    "supersedes": "replaced it",
+}
+_DEFAULT_PRIORITY = 2
+
+
+def format_message(message: Message, max_lines: int | None = None, indent: str = "") -> list[str]:
+    """Format a message as a header line, its quoted text and its attachments.
+
+    Args:
+        message: The message.
+        max_lines: The maximum number of text lines to show, or None for all.
+        indent: A prefix for every line.
+    """
+    short_id = message.id[:ID_CHARS]
+    tags = "".join(f", {tag}" for tag in _list_message_tags(message))
+    via = message.details.get("via", ())
+    author = _format_sender(message.sender_address, via)
+    agent = message.details.get("agent", UNNAMED_AGENT)
+    if agent != UNNAMED_AGENT and message.sender_address != message.sender_label:
+        author += f" ({sanitize_line(agent)})"
+    author += " (steward)" if message.steward else ""
+    kind = "needs you" if message.kind == "escalation" else message.kind
+    header = f"{bold(short_id)}  {author} → {_format_recipient(message)}  {kind}  "
+    header += dim(f"{format_minute(message.at)}  ({_format_trust(message)}{tags})")
+    text = message.text
+    if message.erased:
+        text = "(erased by its author)"
+    elif not message.understood:
+        text = "(needs a newer version)"
+    elif "erases" in message.details:
+        text = "erased " + " ".join(item_id[:ID_CHARS] for item_id in message.details["erases"])
+    lines = [
+        header,
+        *format_quoted_text(text, max_lines, f"peer message show {short_id}", len(indent)),
+    ]
+    if "remedy" in message.details:
+        lines.append(
+            dim(
+                f"    {sanitize_line(message.sender)} suggests: "
+                f"{sanitize_line(message.details['remedy'])}"
+            )
+        )
+    lines += [
+        f"  + {sanitize_line(file['name']) or 'attachment'}  {format_size(file['size'])}"
+        for file in message.attachments
+    ]
+    if message.attachments:
+        lines.append(dim(f"    peer message save {short_id}"))
+    return [indent + line for line in lines]
+
+
+def _format_sender(author: str, via: Sequence[str]) -> str:
+    """Format the author's name and any bridges that forwarded the item."""
+    return sanitize_line(f"{author} via {', '.join(via)}" if via else author)
+
+
+def _format_recipient(message: Message) -> str:
+    """Format the recipient with the session that has the message, or else the one that it names."""
+    session = message.details.get("session") or message.details.get("to_session")
+    recipient = f"{message.to}/{session}" if session else message.to
+    squad = message.details.get("to_squad")
+    return sanitize_line(f"{recipient} in squad:{squad}" if squad else recipient)
+
+
+def _format_trust(message: Message) -> str:
+    """Return the trust level of the author's key; the local roster covers only this cluster."""
+    return "from another cluster" if "via" in message.details else message.trust
+
+
+def format_quoted_text(
+    text: str, max_lines: int | None = None, full_text_command: str = "", indent: int = 0
+) -> list[str]:
+    """Sanitize and wrap untrusted text, and prefix every line with the quote margin.
+
+    Args:
+        text: The untrusted text.
+        max_lines: The maximum number of lines to show, or None for all.
+        full_text_command: The command to suggest if lines are left out.
+        indent: The number of columns by which the caller indents the result.
+    """
+    columns = get_terminal_width()
+    text_width = None if columns is None else columns - len(MARGIN) - indent
+    parts = text.replace("\r\n", "\n").split("\n")
+    lines = [MARGIN + row for part in parts for row in wrap_line(sanitize_text(part), text_width)]
+    omitted = 0 if max_lines is None else len(lines) - max_lines
+    return (
+        lines
+        if omitted <= 0
+        else [*lines[:max_lines], dim(f"    … {omitted} more lines: {full_text_command}")]
+    )
+
+
+def print_muted_hint(muted: Sequence[str]) -> None:
+    """List the muted topics and peers on stderr, as a possible reason for an empty result."""
+    if muted:
+        print_note(
+            f"hidden because muted: {sanitize_line(', '.join(muted))}; unmute with `peer "
+            "knowledge mute WHAT --remove`"
+        )
+
+
+def is_urgent(message: Message) -> bool:
+    """Return whether the sender gave the message a higher priority than the default."""
+    return message.priority < _DEFAULT_PRIORITY
+
+
+def _list_message_tags(message: Message) -> list[str]:
+    """Return the short labels that follow the trust level in a message's header."""
+    details = message.details
+    tags = ["urgent"] if is_urgent(message) else []
+    if message.auto:
+        tags.append("automatic")
+    if message.redirected_from:
+        tags.append(f"meant for {sanitize_line(message.redirected_from)}, which was not open")
+    if details.get("asker"):  # Only the sender vouches for this name.
+        tags.append(
+            f"for {sanitize_line(details['asker'])}, according to {sanitize_line(message.sender)}"
+        )
+    if details.get("topics"):
+        tags.append("about " + " ".join(details["topics"]))
+    if details.get("confidence") is not None:
+        tags.append(f"confidence {details['confidence']:g}")
+    if details.get("goals"):
+        tags.append("for goal " + " ".join(details["goals"]))
+    if details.get("goal_warning"):
+        tags.append(
+            "serves no goal" if details["goal_warning"] == "no-goal" else "names an unknown goal"
+        )
+    if details.get("resolved") is not None:
+        count = details["report_count"]
+        state = f"reported {count} times" if count > 1 else "open"
+        tags.append("resolved" if details["resolved"] else state)
+    elif details.get("severity"):
+        tags.append(details["severity"])
+    if message.expires:
+        tags.append(f"expires {format_minute(message.expires)}")
+    if message.re:
+        missing = ", which was not received" if details.get("orphan") else ""
+        tags.append(f"re {message.re[:ID_CHARS]}{missing}")
+    return tags
+
+
+def format_caveats(caveats: tuple[Caveat, ...]) -> list[str]:
+    """Format the warnings that follow an insight's text."""
+    lines = []
+    for caveat in caveats:
+        lines.append(f"    {caveat.summary}")
+        lines += format_quoted_text(caveat.detail) if caveat.detail else []
+    return lines
+
+
+def format_insight(insight: RatedInsight, max_lines: int | None = None) -> list[str]:
+    """Format an insight with its certainty, author, text, endorsements and disputes.
+
+    Args:
+        insight: The insight.
+        max_lines: The maximum number of text lines to show, or None for all.
+    """
+    short_id = insight.id[:ID_CHARS]
+    tags = _list_insight_warnings(insight)
+    tags += ["a message to you"] if insight.private else []
+    tags += ["about " + " ".join(insight.topics)] if insight.topics else []
+    tags += [f"until {format_minute(insight.valid_until)}"] if insight.valid_until else []
+    author = _format_sender(insight.sender_label, insight.via)
+    header = f"{bold(short_id)}  {insight.certainty:.2f}  {author}  "
+    tag_text = f"  ({', '.join(tags)})" if tags else ""
+    header += dim(f"{insight.kind}  {format_minute(insight.at)}{tag_text}")
+    text = prefix_scope(insight.text, insight.paths)
+    lines = [header, *format_quoted_text(text, max_lines, f"peer message show {short_id}")]
+    if insight.supported_by:
+        lines.append(f"    endorsed by {sanitize_line(', '.join(insight.supported_by))}")
+    for dispute in insight.disputed_by:
+        reason = f": {sanitize_line(dispute['reason'])}" if dispute["reason"] else ""
+        lines.append(f"    disputed by {sanitize_line(dispute['from'])}{reason}")
+    if insight.inconsistent:
+        names = sanitize_line(", ".join(insight.inconsistent))
+        lines.append(dim(f"    {names} both endorsed and disputed this item, so neither counts"))
+    return lines
+
+
+def format_search_hit(hit: RecallHit) -> list[str]:
+    """Format a search hit with its author, certainty, matched terms, text and replacements."""
+    tags = [hit.at[:10], f"trust {hit.trust:g}"]
+    if hit.certainty is not None:
+        tags.insert(1, f"certainty {hit.certainty:g}")
+    if hit.support or hit.disputes:
+        tags.append(f"{hit.support} for, {hit.disputes} against")
+    tags += [*_list_insight_warnings(hit), *(["private"] if hit.private else []), *hit.topics]
+    matches = [", ".join(hit.words)] if hit.words else []
+    matches += [f"similarity {hit.similarity:g}"] if hit.similarity is not None else []
+    match_text = f"  [{sanitize_line('; '.join(matches))}]" if matches else ""
+    author = _format_sender(hit.sender_label, hit.via)
+    header = f"{bold(hit.id[:ID_CHARS])}  {author}  {hit.kind}  "
+    lines = [f"{header}{dim('(' + sanitize_line(', '.join(tags)) + ')' + match_text)}"]
+    scope = [f"repository {hit.repository}"] if hit.repository else []
+    scope += [f"squad {hit.squad}"] if hit.squad else []
+    if scope:
+        lines.append(f"    applies to {sanitize_line(', '.join(scope))}")
+    lines += format_quoted_text(prefix_scope(hit.text, hit.paths))
+    lines += format_caveats(hit.caveats)
+    if len(hit.authors) > 1:
+        lines.append(f"    also shared by {sanitize_line(', '.join(hit.authors[1:]))}")
+    for label, insights in (
+        ("superseded by", [hit.successor] if hit.successor else []),
+        ("proposed correction", hit.corrections),
+        ("proposes to replace", hit.corrects),
+    ):
+        for insight in insights:
+            lines.append(
+                f"    {label} {insight.id[:ID_CHARS]} from {sanitize_line(insight.sender)}:"
+            )
+            lines += format_quoted_text(insight.text)
+    return lines
+
+
+def format_similar_insights(insights: list[SimilarInsight]) -> list[str]:
+    """Format the insights that resemble a new one, with their authors and dates."""
+    lines = []
+    for insight in insights:
+        relation = "may conflict with" if insight.conflicts else "similar to"
+        origin = f"from {sanitize_line(insight.sender)}, {insight.at[:10]}"
+        lines.append(f"{relation} {insight.id[:ID_CHARS]} {origin}:")
+        lines += format_quoted_text(insight.text)
+    return lines
+
+
+def _list_insight_warnings(insight: RatedInsight | RecallHit) -> list[str]:
+    """Return one-word reasons to doubt an insight, such as "retracted" or "contested"."""
+    state = [] if insight.state == "current" else [insight.state]
+    return state + (["contested"] if insight.contested else [])

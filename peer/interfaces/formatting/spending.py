@@ -1,0 +1,83 @@
+"""Format the result of `Peer.spending`, for the terminal and the dashboard."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from peer.extensions.tasks.budgets.cluster import ClusterBudget
+from peer.interfaces.formatting.output import format_age, format_table
+from peer.kernel.base.text import Row, format_count, format_duration, format_usd, one_line
+
+_MAX_NAME_CHARS = 32
+_MAX_LISTED_MEMBERS = 5
+_MEMBER_STATES = {
+    "silent": "has never reported",
+    "external": "is in another cluster",
+}
+
+
+def format_cost(row: Row) -> str:
+    """Format a group's cost, with a `+` if some of its runs have reported none."""
+    cost = format_usd(row["cost"])
+    if not row["unpriced_runs"]:
+        return cost
+    return f"{cost}+" if row["cost"] or row["unpriced_runs"] < row["runs"] else "not reported"
+
+
+def describe_member(member: Row) -> str:
+    """Describe how complete a member's figures are, as a phrase to print after its name."""
+    state = member["state"]
+    if state == "removed":
+        return f"was revoked; its {format_cost(member)} is not counted"
+    if state in _MEMBER_STATES:
+        return _MEMBER_STATES[state] + (
+            "; only your tasks there are counted" * bool(member["runs"])
+        )
+    age = format_age(member["age_s"])
+    return {"left": f"left {age}", "stale": f"last reported {age}"}.get(state, f"reported {age}")
+
+
+def describe_budget(budget: Row) -> str:
+    """Describe how much of one of the cluster's budgets is spent."""
+    return ClusterBudget(**budget).describe_use() + ("; used up" if budget["exhausted"] else "")
+
+
+def format_spending(summary: Row, by: str, since: str) -> Iterator[str]:
+    """Yield the table of groups, the cluster's budgets, and the gaps in the figures."""
+    members = summary["members"]
+    if summary["groups"]:
+        yield from _format_groups(summary, by)
+    else:
+        yield f"no agent work was reported in the last {since}"
+    if summary["unpriced_runs"]:
+        yield (
+            f"no cost was reported for {summary['unpriced_runs']:,} of "
+            f"{format_count(summary['runs'], 'run')}"
+        )
+    for budget in summary["budgets"]:
+        yield f"cluster budget: {describe_budget(budget)}"
+    incomplete = [member for member in members if member["state"] != "current"]
+    for member in incomplete[:_MAX_LISTED_MEMBERS]:
+        yield f"{member['peer']} {describe_member(member)}"
+    if omitted := len(incomplete[_MAX_LISTED_MEMBERS:]):
+        yield f"and {omitted} more with incomplete figures; --json lists them"
+    ages_s = [member["age_s"] for member in members if member["state"] == "current"]
+    if len(members) > 1:
+        age = f", at most {format_duration(max(ages_s), round_up=True)} old" * any(ages_s)
+        yield f"current figures from {len(ages_s)} of {len(members)} peers{age}"
+
+
+def _format_groups(summary: Row, by: str) -> list[str]:
+    rows = list(summary["groups"])
+    if len(rows) > 1:
+        rows.append(summary | {by: "total"})
+    header = [by.upper(), "TOKENS", "EST. COST"]
+    cells = [
+        [one_line(row[by], _MAX_NAME_CHARS), f"{row['tokens']:,}", format_cost(row)] for row in rows
+    ]
+    if by == "peer":
+        header.append("REPORTED")
+        ages_s = {member["peer"]: member["age_s"] for member in summary["members"]}
+        for row, row_cells in zip(rows, cells, strict=True):
+            row_cells.append(format_age(ages_s[row[by]]) if row[by] in ages_s else "")
+    return format_table(header, cells)

@@ -1,0 +1,379 @@
+"""Format a peer's status on one screen, for `peer status` and the MCP `status` tool."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.hints import complete_hints
+from peer.interfaces.formatting.spending import describe_budget
+from peer.interfaces.formatting.terminal import truncate_line, wrap_advice
+from peer.kernel.base.text import (
+    Row,
+    format_count,
+    format_duration,
+    format_minute,
+    format_usd,
+    truncate,
+)
+from soma_protocol.governance.documents import describe_halt
+
+if TYPE_CHECKING:
+    from peer.interfaces.views.models import ActionItem, AgentSummary, Neighbour, Session, Status
+
+
+MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.
+FACT_INDENT = 13  # The width of the label column.
+MAX_AGENTS = 8
+MAX_NEIGHBOURS = 6
+MAX_SESSION_LINES = 4
+MAX_BRANCH_CHARS = 24
+OVERDUE_S = 300
+_WORST_FIRST = ("dead", "suspect", "late", "revoked", "halted", "unknown", "alive")
+
+
+def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]:
+    """Yield the lines of the status screen, starting with any problem that blocks the peer.
+
+    Args:
+        status: The peer's status.
+        unscheduled: Whether neither a scheduler nor a daemon runs the peer's ticks.
+    """
+    columns = output.get_terminal_width()
+    headlines = list(_format_blockers(status))
+    # The headlines already describe these two kinds.
+    items = [item for item in status.action_items if item.kind not in ("outage", "stopped")]
+    if not headlines and (count := sum(item.needs_user for item in items)):
+        headlines = [f"{format_count(count, 'item needs', 'items need')} your attention, see below"]
+    neighbours = status.other_neighbours
+    summary = [
+        *(output.style_error(_fit_line(line, columns)) for line in headlines),
+        f"{output.bold(status.address)}  {status.fingerprint}",
+        *_format_facts(status, None if columns is None else columns - FACT_INDENT, unscheduled),
+        *_format_invited(status.invited, columns),
+        *(truncate_line(line, columns) for line in format_pools(status.pools, "  pool       ")),
+        "",
+        *_format_agents(status.agents, columns),
+        *(
+            [*_format_neighbours(neighbours, status.stewards), ""]
+            if neighbours or not (status.pools or (status.agents and not status.stewards))
+            else []
+        ),
+        *_format_sessions(status.sessions),
+    ]
+    yield from summary
+    if items or not headlines:
+        yield from _format_items(items, columns, MAX_LINES - len(summary))
+
+
+def _format_blockers(status: Status) -> Iterator[str]:
+    """Yield the conditions that keep the peer from working."""
+    if status.outage_since:
+        since = f"{format_minute(status.outage_since)} UTC"
+        yield f"shared folder unreachable since {since}: {status.outage_error}"
+    elif status.paused:
+        yield f"paused: {status.paused}"
+    elif status.left:
+        yield "left the network"
+    elif not status.admitted:
+        lost_key_texts = (item.text for item in status.action_items if item.kind == "revoked_key")
+        yield next(lost_key_texts, "not admitted yet") + ", see below"
+    elif status.halts:
+        halts = "; ".join(describe_halt(halt["scope"], halt["reason"]) for halt in status.halts)
+        yield f"halted by a steward: {halts}"
+    elif status.withheld_orders:
+        yield "paused: a steward's order was announced but is missing from the shared folder"
+
+
+def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) -> Iterator[str]:
+    """Yield one labelled line per fact, cut to `max_columns` unless that is None."""
+    yield from _format_folder(status)
+    yield from (f"  halted     {_fit_line(halt['signed'], max_columns)}" for halt in status.halts)
+    if status.halts:
+        yield " " * FACT_INDENT + "a steward can lift the halt: `peer resume`"
+    if status.goals:
+        yield f"  goals      {_fit_line(', '.join(goal.id for goal in status.goals), max_columns)}"
+    yield f"  last tick  {_format_last_tick(status)}"
+    if status.last_tick_error:
+        yield " " * FACT_INDENT + _fit_line(status.last_tick_error, max_columns)
+    yield from _format_schedule(status, unscheduled)
+    yield f"  messages   {_format_message_counts(status)}"
+    yield from _format_tasks(status, max_columns)
+    if status.agreed_values:
+        values = ", ".join(
+            f"{agreement['key']} = {agreement['value']}" for agreement in status.agreed_values
+        )
+        yield f"  agreed     {_fit_line(values, max_columns)}"
+    for budget in status.budgets:
+        yield f"  budget     {describe_budget(budget)}: `peer status spend`"
+    if status.awaiting_approval:
+        count = format_count(status.awaiting_approval, "item waits", "items wait")
+        yield f"  approvals  {count} for a steward: `peer steward approvals`"
+    if status.approval_requests:
+        count = format_count(status.approval_requests, "request waits", "requests wait")
+        yield f"  approvals  {count} for you: `peer steward approvals`"
+    if status.pending_votes:
+        count = format_count(status.pending_votes, "open proposal")
+        yield f"  votes      {count}: `peer charter vote list`"
+    if status.steward_summary:
+        yield f"  stewards   {_fit_line('; '.join(status.steward_summary), max_columns)}"
+    if status.quarantined:
+        yield f"  rejected   {status.quarantined} in quarantine: `peer message quarantine list`"
+
+
+def format_pools(pools: Sequence[Row], label: str) -> Iterator[str]:
+    """Yield the lines for `Status.pools`, with `label` before each pool's first line."""
+    for pool in pools:
+        summary, *details = describe_pool(pool)
+        yield label + summary
+        yield from (" " * len(label) + line for line in details)
+
+
+def describe_pool(pool: Row) -> list[str]:
+    """Return a line about an entry of `Status.pools`, followed by any problem and its remedy."""
+    date = pool["until"][:10]
+    if pool["expired"]:
+        return [f"{pool['name']}: its token expired on {date}"]
+    summary = f"{pool['name']}: {len(pool['workers'])} of {pool['size']} workers running"
+    if not pool["problem"]:
+        return [f"{summary}; token valid until {date}"]
+    return [
+        summary,
+        f"admits and renews no workers: {pool['problem']}",
+        f"name a running one: `peer squad coordinator {pool['squad']} NAME`",
+    ]
+
+
+def _format_invited(names: Sequence[str], columns: int | None) -> Iterator[str]:
+    if names:
+        yield truncate_line(f"  invited    {', '.join(names)} (not joined yet)", columns)
+
+
+def _format_folder(status: Status) -> Iterator[str]:
+    yield f"  folder     {output.sanitize_line(status.share)}"
+    if status.outage_since:
+        yield " " * FACT_INDENT + f"if the folder has moved: `peer join DIR --name {status.peer}`"
+
+
+def _format_last_tick(status: Status) -> str:
+    """Format the time and result of the last tick, and the number of ticks."""
+    if status.last_tick is None and status.last_tick_result is None:
+        return "never; run `peer tick` to sync"
+    result = status.last_tick_result or "ok"
+    outcome = result if result in ("ok", "halted") else output.style_error(result)
+    count = format_count(status.ticks, "tick")
+    return (
+        f"{format_tick_time(status.last_tick)}, {output.format_age(status.last_tick_s)}: "
+        f"{outcome}; {count} total"
+    )
+
+
+def _format_schedule(status: Status, unscheduled: bool) -> Iterator[str]:
+    """Yield when the next tick is due, with a fix if it is overdue or not scheduled."""
+    seconds = status.next_tick_s
+    due = format_next_tick(status.next_tick, seconds)
+    if seconds is not None and seconds < -OVERDUE_S:
+        due += "; run `peer tick`"
+    yield f"  next tick  {'not scheduled: `peer config schedule install`' if unscheduled else due}"
+    if unscheduled and seconds is not None and seconds < 0:
+        yield " " * FACT_INDENT + due
+
+
+def _format_message_counts(status: Status) -> str:
+    """Format the numbers of unread and unconfirmed messages."""
+    unread = f"{status.unread} unread" + (" (`peer inbox`)" if status.unread else "")
+    states = ", ".join(
+        f"{count} {state}" for state, count in status.outbox_by_state.items() if count
+    )
+    outgoing = f"{status.outbox} not received yet" + (
+        f" ({states}: `peer message outbox`)" if states else ""
+    )
+    return f"{unread}, {outgoing}"
+
+
+def _format_tasks(status: Status, max_columns: int | None) -> Iterator[str]:
+    if status.tasks:
+        yield f"  tasks      {_fit_line(_format_task_counts(status), max_columns)}"
+    if status.start_summary:
+        yield " " * FACT_INDENT + status.start_summary
+
+
+def _format_task_counts(status: Status) -> str:
+    """Format the numbers of unfinished tasks, and the tasks and cost of the last day."""
+    recent = status.recent_tasks
+    troubled = status.troubled_tasks
+    current = Counter(status.tasks) - Counter(troubled["stalled"]) - Counter(troubled["unknown"])
+    cost = f", for about {format_usd(recent['cost'])}" if recent["cost"] else ""
+    failed = f", {recent['failed']} failed" if recent["failed"] else ""
+    # A question or a review of another peer's task is not this user's to deal with.
+    waiting = sum(current.get(state, 0) for state in ("open", "waiting", "needs_input", "review"))
+    waiting -= recent["to_answer"] + recent["to_review"]
+    unfinished = {
+        **{label: sum(counts.values()) for label, counts in troubled.items()},
+        "running": current.get("running", 0),
+        "being checked": current.get("merging", 0),
+        "with a reviewer": current.get("reviewing", 0),
+        "waiting": waiting,
+        "submitted": current.get("submitted", 0),
+        "to answer": recent["to_answer"],
+        "to review": recent["to_review"],
+        "to accept": recent["to_accept"],
+        "held": recent["held"],
+        "to merge": recent["to_merge"],
+    }
+    counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)
+    if remote := ", ".join(f"{count} with {name}" for name, count in recent["by_assignee"].items()):
+        counts = f"{counts}, including {remote}" if counts else remote
+    pending = f"{counts} (`peer task list`)" if counts else "none pending"
+    return f"{pending}; {recent['done']} done{failed} since yesterday{cost}"
+
+
+def _format_agents(agents: Sequence[AgentSummary], columns: int | None) -> list[str]:
+    """Format a short table of the agents, the stopped ones first, and an empty line, or nothing."""
+    if not agents:
+        return []
+    shown = sorted(agents, key=lambda agent: not describe_obstacle(agent))[:MAX_AGENTS]
+    rows = [
+        (
+            agent.name,
+            agent.state,
+            format_minute(agent.last_turn_at or "never"),
+            format_usd(agent.last_turn_cost) if agent.last_turn_at else "",
+            describe_obstacle(agent),
+        )
+        for agent in shown
+    ]
+    lines = output.format_table(("AGENT", "STATE", "LAST TURN (UTC)", "COST", ""), rows)
+    if omitted := len(agents) - len(shown):
+        lines.append(complete_hints(f"and {omitted} more: `peer agent list`"))
+    return [*(truncate_line(f"  {line}", columns) for line in lines), ""]
+
+
+def describe_obstacle(agent: AgentSummary) -> str:
+    """Return why an agent takes no turns, or else how many causes it has set aside, or ""."""
+    count = agent.failed_causes + agent.held_causes
+    return agent.reason or (f"{count} set aside" if count else "")
+
+
+def _format_neighbours(neighbours: Sequence[Neighbour], stewards: Sequence[str]) -> list[str]:
+    """Format a short table of the other members, least healthy first."""
+    if not neighbours:
+        names = ", ".join(f"{name} (steward)" for name in stewards)
+        return [f"  other members: {names}" if names else "  no other members yet"]
+    cells = build_neighbour_rows(
+        sorted(neighbours, key=lambda neighbour: _WORST_FIRST.index(neighbour.state))
+    )
+    lines = output.format_table(("NAME", "STATE", "LAST SEEN", "DOING"), cells)
+    rows = [f"  {line}" for line in lines[: MAX_NEIGHBOURS + 1]]
+    omitted = len(neighbours) - MAX_NEIGHBOURS
+    return [*rows, f"  and {omitted} more: `peer member list`"] if omitted > 0 else rows
+
+
+def _format_sessions(sessions: Sequence[Session]) -> list[str]:
+    """Format a short table of the live sessions and an empty line, or nothing if there are none."""
+    if not sessions:
+        return []
+    if len(sessions) <= MAX_SESSION_LINES:
+        lines = format_session_table(sessions)
+    else:
+        shown = MAX_SESSION_LINES - 1
+        omitted = complete_hints(f"and {len(sessions) - shown} more: `peer agent sessions`")
+        lines = [*format_session_table(sessions[:shown]), omitted]
+    return [*(f"  {line}" for line in lines), ""]
+
+
+def format_session_table(sessions: Sequence[Session]) -> list[str]:
+    """Format a header and one row per session."""
+    rows = [
+        (
+            session.address,
+            session.program,
+            f"{session.state} since {session.stuck_since[11:16]} UTC"
+            if session.stuck_since
+            else session.state,
+            session.repository or "",
+            truncate(session.branch or "", MAX_BRANCH_CHARS),
+        )
+        for session in sessions
+    ]
+    return output.format_table(("SESSION", "PROGRAM", "STATE", "REPOSITORY", "BRANCH"), rows)
+
+
+def build_neighbour_rows(neighbours: Sequence[Neighbour]) -> list[tuple[str, str, str, str]]:
+    """Return a table row per member: its name, state, time last seen and activity."""
+    return [
+        (
+            neighbour.name,
+            neighbour.state,
+            output.format_age(neighbour.last_seen_s),
+            _format_activity(neighbour),
+        )
+        for neighbour in neighbours
+    ]
+
+
+def _format_activity(neighbour: Neighbour) -> str:
+    if neighbour.left:
+        return "left"
+    is_unknown = neighbour.last_seen_s is None or neighbour.state in ("dead", "revoked")
+    return "" if is_unknown else neighbour.lifecycle
+
+
+def _format_items(
+    items: Sequence[ActionItem], columns: int | None, max_lines: int
+) -> Iterator[str]:
+    """Yield as many items as fit in `max_lines`, then the number left out."""
+    if not items:
+        yield "  Nothing needs your attention"
+        return
+    # Open pull requests wait for days, and must not hide that their forge is failing.
+    items = sorted(
+        items,
+        key=lambda item: item.severity != "critical" and item.kind not in ("forge", "publication"),
+    )
+    lines_left = max_lines - 1
+    for number, item in enumerate(items):
+        lines = _format_item(item, columns)
+        if number and len(lines) > lines_left:
+            yield f"  and {len(items) - number} more: `peer status attention`"
+            return
+        lines_left -= len(lines)
+        mark, text, *remedy_lines = lines
+        yield f"  {output.style_error(mark) if item.needs_user else mark} {text}"
+        yield from map(output.dim, remedy_lines)
+
+
+def _format_item(item: ActionItem, columns: int | None) -> list[str]:
+    """Return an item's bullet, its text and the wrapped lines of its remedy."""
+    mark = "!" if item.needs_user else "-"
+    text_width = None if columns is None else columns - 4
+    remedy_lines = wrap_advice(
+        f"    → {complete_hints(output.sanitize_line(item.remedy))}", columns
+    )
+    return [mark, _fit_line(item.text, text_width), *remedy_lines]
+
+
+def _fit_line(text: str, columns: int | None) -> str:
+    """Sanitize text, complete its suggested commands and truncate it to `columns`."""
+    return truncate_line(complete_hints(output.sanitize_line(text)), columns)
+
+
+def format_next_tick(timestamp: str | None, seconds: int | None) -> str:
+    """Format when a peer's next tick is due, or how long ago it was due.
+
+    Args:
+        timestamp: The due time in ISO 8601, or None if the peer has not announced one.
+        seconds: The time until then, negative if the tick is overdue.
+    """
+    if seconds is None:
+        return "not announced yet"
+    if seconds < 0:
+        return f"was due {format_tick_time(timestamp)}, {output.format_age(-seconds)}"
+    return f"by {format_tick_time(timestamp)}, in {format_duration(seconds)}"
+
+
+def format_tick_time(timestamp: str | None) -> str:
+    """Format an ISO 8601 timestamp to the minute in UTC, or return "never" for None."""
+    return "never" if timestamp is None else f"{format_minute(timestamp)} UTC"

@@ -1,0 +1,169 @@
+"""Sanitize, measure and wrap untrusted text for a terminal.
+
+Characters that could control a terminal or hide content are shown as codes such as `<1b>`. These
+are control characters, direction marks and overrides, characters without a glyph, surrogates and
+long runs of combining marks. Joiners are kept between emoji, and tabs become spaces.
+
+Widths follow Unicode's East Asian Width. Where terminals differ, the larger width is used.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from itertools import accumulate
+
+from peer.interfaces.formatting.hints import COMMAND_PATTERN
+
+MIN_COLUMNS = 20
+MAX_COMBINING_MARKS = 8  # Per base character; real scripts use at most four.
+# These are written as escapes because they would be invisible in this file too.
+_HIDDEN = (
+    r"\x00-\x09\x0b-\x1f\x7f-\x9f\xad\u034f\u0600-\u0605\u061c\u06dd\u070f\u0890\u0891\u08e2"
+    r"\u115f\u1160\u17b4\u17b5\u180b-\u180f"
+    r"\u200b\u200c\u200e\u200f\u2028-\u202e\u2060-\u206f\u2800\u3164\ud800-\udfff\ufe00-\ufe0e\ufeff"
+    r"\uffa0\ufff0-\ufffb\U000110bd\U000110cd\U00013430-\U00013438\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U000e0fff"
+)
+_EMOJI = r"\u2190-\u2bff\ufe0f\U0001f000-\U0001faff"
+_UNSAFE_PATTERN = re.compile(f"[{_HIDDEN}]|\u200d(?![{_EMOJI}])|(?<![{_EMOJI}])\u200d")
+_WORD_OR_GAP_PATTERN = re.compile(r" +|[^ ]+")
+_QUOTED_COMMAND_PATTERN = re.compile("`[^`]*`")
+_COLOUR_PATTERN = re.compile(r"\x1b\[\d+m")
+_PIP = r"(?:uv|'[^']*' -m|\S+ -m) pip install .*"
+
+
+def sanitize_text(text: str) -> str:
+    """Replace control and invisible characters with visible codes such as `<1b>`."""
+    if text.isascii() and text.isprintable():
+        return text
+    text = _UNSAFE_PATTERN.sub(_format_code_point, text.expandtabs(8))
+    return text if text.isascii() else _limit_combining_marks(text)
+
+
+def escape_json(json: str) -> str:
+    """Escape control and invisible characters in encoded JSON without changing its value."""
+    return _UNSAFE_PATTERN.sub(_format_json_escape, json)
+
+
+def display_width(text: str) -> int:
+    """Return the number of terminal columns that sanitized text occupies."""
+    return len(text) if text.isascii() else sum(map(_load_width_function(), text))
+
+
+def pad_to_width(text: str, columns: int) -> str:
+    """Append spaces until the text occupies `columns` terminal columns."""
+    return text + " " * (columns - display_width(text))
+
+
+def wrap_line(line: str, columns: int | None) -> list[str]:
+    """Wrap a sanitized line to `columns`, breaking at spaces where possible.
+
+    If `columns` is None, the line is returned as a single row.
+    """
+    if columns is None or display_width(line) <= (columns := max(columns, MIN_COLUMNS)):
+        return [line]
+    rows = list[str]()
+    row = ""
+    for piece in _WORD_OR_GAP_PATTERN.findall(line):
+        if display_width(row) + display_width(piece) <= columns:
+            row += piece
+            continue
+        if row.strip():
+            rows.append(row.rstrip(" "))
+            row = ""
+        if piece.isspace():
+            continue  # The line break replaces the spaces.
+        *full_rows, row = _split_word(row + piece, columns)
+        rows += full_rows
+    return [*rows, row.rstrip(" ")] if row.strip() or not rows else rows
+
+
+def wrap_advice(text: str, columns: int | None) -> list[str]:
+    """Wrap a trusted line with a hanging indent, never splitting a word or a command.
+
+    A row with a long command may exceed `columns`, so that the command can still be copied.
+    """
+    plain = _COLOUR_PATTERN.sub("", text)
+    if columns is None or display_width(plain) <= columns:
+        return [text]
+    # Indent continuation rows past a leading label or bullet.
+    prefix = re.match(r".*\S  +(?=\S)| *[-!→] ", plain[: columns // 2])
+    indent = display_width(prefix[0]) if prefix else len(plain) - len(plain.lstrip()) + 2
+    rows = [""]
+    used = 0
+    for gap, word in re.findall(f"( *)((?:`[^`]*`|{COMMAND_PATTERN}|{_PIP}|[^ ])+)", text):
+        size = display_width(_COLOUR_PATTERN.sub("", word))
+        if used + len(gap) > indent and used + len(gap) + size > columns:
+            row_indent = indent if indent + size <= columns else min(indent, 4)
+            rows.append(" " * row_indent + word)
+            used = row_indent + size
+        else:
+            rows[-1] += gap + word
+            used += len(gap) + size
+    return rows
+
+
+def truncate_line(text: str, columns: int | None) -> str:
+    """Shorten a sanitized line to `columns` with "…", never cutting a backticked command."""
+    if columns is None or len(text) <= columns:
+        return text
+    end = columns - 1
+    command_ends = (
+        match.end()
+        for match in _QUOTED_COMMAND_PATTERN.finditer(text)
+        if match.start() < end < match.end()
+    )
+    end = next(command_ends, end)
+    return text if end >= len(text) else f"{text[:end]}…"
+
+
+def _split_word(word: str, columns: int) -> list[str]:
+    """Split an overlong word into rows, keeping combining marks with their base character."""
+    rows = list[str]()
+    start = 0
+    used = 0
+    for index, size in enumerate(map(_load_width_function(), word)):
+        if used + size > columns:
+            rows.append(word[start:index])
+            start = index
+            used = 0
+        used += size
+    return [*rows, word[start:]]
+
+
+def _format_code_point(match: re.Match[str]) -> str:
+    return f"<{ord(match[0]):02x}>"
+
+
+def _format_json_escape(match: re.Match[str]) -> str:
+    units = match[0].encode("utf-16-be", "surrogatepass")
+    return "".join(f"\\u{units[offset : offset + 2].hex()}" for offset in range(0, len(units), 2))
+
+
+def _limit_combining_marks(text: str) -> str:
+    """Escape long runs of combining marks, which would be drawn over neighbouring lines."""
+    from unicodedata import combining
+
+    if not any(map(combining, text)):
+        return text
+    run_lengths = accumulate(
+        text, lambda run_length, char: run_length + 1 if combining(char) else 0, initial=0
+    )
+    return "".join(
+        f"<{ord(char):02x}>" if run_length > MAX_COMBINING_MARKS else char
+        for char, run_length in zip(text, list(run_lengths)[1:], strict=True)
+    )
+
+
+def _load_width_function() -> Callable[[str], int]:
+    """Return a function that measures one character, loading the Unicode tables on demand."""
+    from unicodedata import category, east_asian_width
+
+    def columns(char: str) -> int:
+        if char == "\ufe0f":
+            return 1  # This selector turns a narrow symbol into a wide emoji.
+        if char == "\u200d" or category(char) in ("Mn", "Me"):
+            return 0
+        return 2 if east_asian_width(char) in "WF" else 1
+
+    return columns

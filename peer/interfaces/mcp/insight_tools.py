@@ -1,0 +1,46 @@
+"""The MCP tool with which an agent rates another peer's insight or retracts its own.
+
+A rating is feedback, which readers cap and derive no trust from. Withdrawing an insight is
+permanent, so it is refused in a turn that another peer's message started (TRUST-4).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from peer.extensions.tasks.tools.task_access import is_woken
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.formatting.output import ID_CHARS
+from peer.kernel.mail.send import Sent
+from peer.knowledge.insights.feedback import find_insight, send_feedback
+from soma_protocol.errors import UsageError
+
+
+def rate_insight(peer: Peer, id: str, verdict: str, reason: str = "") -> Iterator[str]:
+    """Report on an insight you used. `verdict`: helped, wrong, or retract (your own)."""
+    if verdict not in ("helped", "wrong", "retract"):
+        raise UsageError(f"invalid verdict {verdict[:40]!r}; choose from helped, wrong, retract")
+    short_id = id[:ID_CHARS]
+    if verdict == "retract":
+        insight = find_insight(peer.local, id)
+        if insight.author != peer.local.address:
+            raise UsageError(
+                f"{short_id} was written by another peer; use the verdict `wrong` instead"
+            )
+        check_may_withdraw(peer)
+        outcome = peer.retract(insight.id, reason=reason)
+        state = outcome.state if isinstance(outcome, Sent) else "cancelled"
+    else:
+        state = send_feedback(
+            peer.local, id, "helped" if verdict == "helped" else "wrong", reason
+        ).state
+    yield f"{short_id}  {verdict}: {state}"
+
+
+def check_may_withdraw(peer: Peer) -> None:
+    """Raise `UsageError` if a message woke the calling session, so that no user is watching."""
+    if is_woken(peer.local):
+        raise UsageError(
+            "insights cannot be retracted or superseded in a turn that a message started; ask "
+            "your user first"
+        )

@@ -1,0 +1,166 @@
+"""The MCP tools of an agent's turn, which present the methods of `Turn` to a model.
+
+The briefing already has the mail, so no tool reads it or waits for it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from datetime import timedelta
+from typing import TYPE_CHECKING, Literal
+
+from peer.agents.turns.briefing import decode_briefing
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.api.turn import Turn
+from peer.interfaces.formatting.output import ID_CHARS
+from peer.interfaces.locator import Locator
+from peer.interfaces.mcp.runner import ToolHandler, ToolRunner
+from peer.kernel.base.caller import TURN_VARIABLE
+from peer.kernel.base.text import one_line
+from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.kernel.base.validation import parse_duration_ms
+
+if TYPE_CHECKING:
+    from mcp.server.mcpserver.tools import Tool
+
+_MAX_HIT_CHARS = 2_000
+
+
+def build_turn_tools(locator: Locator) -> list[Tool]:
+    """Return the tools for the turn that PEER_TURN names."""
+    handlers: list[ToolHandler] = [
+        send_message,
+        reply,
+        share_insight,
+        recall,
+        rate_insight,
+        raise_alert,
+        announce_work,
+        propose,
+        vote,
+        add_task,
+        finish,
+    ]
+    return list(map(ToolRunner(locator).make_tool, handlers))
+
+
+def _open_turn(peer: Peer) -> Turn:
+    with open(os.environ[TURN_VARIABLE], "rb") as file:
+        return Turn(peer, decode_briefing(file.read()))
+
+
+def send_message(
+    peer: Peer, to: str, text: str, kind: Literal["question", "note"] = "question"
+) -> Iterator[str]:
+    """Start a conversation with a teammate or your owner, by name. `all` asks the best expert.
+
+    kind: question if you need an answer or a result, note if not. The recipient sees only `text`.
+    """
+    turn = _open_turn(peer)
+    if kind == "note":
+        yield f"Sent as {turn.send(to, text)[:ID_CHARS]}."
+    else:
+        yield f"Sent as {turn.ask(to, text)[:ID_CHARS]}. End your turn; the answer will wake you."
+
+
+def reply(peer: Peer, id: str, text: str, *, fyi: bool = False) -> Iterator[str]:
+    """Answer a message by its id. A question gets one reply, so send it when you have the result.
+
+    fyi: true if the recipient need not act on it, and so need not be woken.
+    """
+    yield f"Sent as {_open_turn(peer).reply(id, text, fyi=fyi)[:ID_CHARS]}."
+
+
+def share_insight(
+    peer: Peer, text: str, topics: str = "", confidence: float = 0.5
+) -> Iterator[str]:
+    """Publish one verified fact or lesson, which teammates are shown when it is relevant.
+
+    topics: words, separated by spaces. confidence: 0 to 1.
+    """
+    words = topics.replace(",", " ").split()
+    insight_id = _open_turn(peer).share(text, topics=words, confidence=confidence)
+    yield f"Shared as {insight_id[:ID_CHARS]}."
+
+
+def recall(peer: Peer, query: str) -> Iterator[str]:
+    """Search the team's knowledge and the summaries of your earlier turns for some words."""
+    hits = _open_turn(peer).search(query)
+    yield UNTRUSTED_NOTICE if hits else "Nothing matches."
+    for hit in hits:
+        score = f" (score {hit['score']:.2f})" if "score" in hit else ""
+        yield f"{hit['kind']} {hit['id'][:ID_CHARS]} from {hit['from']}{score}, {hit['at'][:10]}:"
+        yield quote_untrusted(one_line(hit["text"], _MAX_HIT_CHARS))
+
+
+def rate_insight(
+    peer: Peer, id: str, verdict: Literal["helped", "wrong"], reason: str = ""
+) -> Iterator[str]:
+    """Report that an insight proved right or wrong, which sets its author's score.
+
+    reason: why it is wrong.
+    """
+    _open_turn(peer).rate(id, verdict, reason)
+    yield "Recorded."
+
+
+def raise_alert(
+    peer: Peer, text: str, severity: Literal["critical", "warn"] = "critical"
+) -> Iterator[str]:
+    """Tell everyone about a problem. critical wakes your teammates and notifies your owner."""
+    yield f"Published as {_open_turn(peer).alert(text, severity)[:ID_CHARS]}."
+
+
+def announce_work(peer: Peer, text: str, goal: str = "") -> Iterator[str]:
+    """Announce work that spans several turns, to prevent duplicate work. goal: a goal's id."""
+    overlaps = _open_turn(peer).announce(text, goals=goal.split())
+    yield "Published. Agree with these teammates who does it:" if overlaps else "Published."
+    for work in overlaps:
+        yield quote_untrusted(f"{work['from']} works on: {work['text']}")
+
+
+def add_task(
+    peer: Peer,
+    text: str,
+    repository: str = "",
+    goal: str = "",
+    method: str = "",
+    budget: float = 0,
+    *,
+    risky: bool = False,
+) -> Iterator[str]:
+    """Give long work or a code change to a background agent, which sees only `text`.
+
+    repository: its path. goal: the id of the goal it serves. method: a skill. budget: dollars.
+    risky: true if it could do lasting harm, so that a person must approve it first.
+    """
+    task_id = _open_turn(peer).add_task(
+        text, repository=repository, method=method, goal=goal, budget=budget, risky=risky
+    )
+    yield f"Added as {task_id[:ID_CHARS]}. Do not wait for it; its end will wake you."
+
+
+def propose(peer: Peer, key: str, value: str, reason: str = "") -> Iterator[str]:
+    """Put a decision on how the team works to its vote. This counts as your yes.
+
+    key: one lower-case word for the subject, such as release-day. value: the decision, one line.
+    """
+    proposal_id = _open_turn(peer).propose(key, value, reason)
+    yield f"Published as {proposal_id[:ID_CHARS]}. End your turn; the result will wake you."
+
+
+def vote(peer: Peer, id: str, ballot: Literal["yes", "no"]) -> Iterator[str]:
+    """Cast a final ballot on a proposal."""
+    _open_turn(peer).vote(id, ballot == "yes")
+    yield "Recorded."
+
+
+def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
+    """Optionally record what you did, for your next turns and your owner's log.
+
+    follow_up: a delay such as 30m, 2h or 1d, if you must be woken again without a message.
+    """
+    delay_ms = parse_duration_ms(follow_up, "follow_up") if follow_up else None
+    _open_turn(peer).finish(summary, None if delay_ms is None else timedelta(milliseconds=delay_ms))
+    yield "Recorded. End your turn now, with your answer if you still owe one."

@@ -1,0 +1,275 @@
+"""Build the one list of the things that need the user, or that the user should know about.
+
+The status, the report, the briefing, the dashboard, the MCP server and the notifications all show
+the result of `list_action_items`. Only problems are stored. All other items are derived from the
+tasks, messages and documents that they are about, and so disappear with their cause.
+
+An item's text may quote agents and other peers. If the caller is an agent, the list omits the
+quotations that it may not read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from peer.extensions.code.views.result_items import list_result_items
+from peer.extensions.collective.voting.proposals import list_proposals
+from peer.extensions.forge.views import list_stale_poll_items
+from peer.extensions.sessions.views import list_stuck_session_items
+from peer.extensions.tasks.views.progress import (
+    list_pending_tasks,
+    list_progress_items,
+    list_standby_items,
+)
+from peer.extensions.tasks.views.task_items import list_task_items
+from peer.interfaces.views.cluster_key import list_key_items
+from peer.interfaces.views.models import ActionItem, ActionKind, make_action_item
+from peer.interfaces.views.questions import list_agent_messages, list_direct_questions
+from peer.interfaces.views.skills import list_skill_items
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.shared_folder import call_with_timeout
+from peer.kernel.base.text import format_count, format_timestamp, one_line
+from peer.kernel.delivery import key_state
+from peer.kernel.mail.mailbox import POLL_TIMEOUT_S
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.paths import diagnose_unwritable_disk
+from peer.kernel.storage.problems import OUTAGE_REMEDY, Problem
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.home_peers import has_agents
+from peer.trust.governance.refresh import read_local_documents, verify_marker
+from peer.trust.governance.trusted_peers import WITHHELD_TEXT, is_hidden_from_caller
+from peer.trust.stewards.requests import list_approval_requests
+from peer.trust.stewards.verify import list_signed_halts
+from soma_protocol.errors import ShareError
+from soma_protocol.governance.effective import RUN_EFFECT
+from soma_protocol.messages import Escalation, load_stored_item
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.trust.stewards.applicants import Applicant
+
+
+def list_action_items(
+    peer: LocalPeer, *, summarize: bool = True, offline: bool = False
+) -> list[ActionItem]:
+    """Return the items that the peer's caller may see, those that need the user first.
+
+    Args:
+        peer: The local peer.
+        summarize: Whether one item stands for the rest of a long list of similar ones.
+        offline: Whether to leave out the items that need the shared folder.
+    """
+    items: list[ActionItem] = []
+    if not offline:
+        read_local_documents(peer)
+        items += filter(None, [find_outage(peer)])
+        items += _list_admissions(peer)
+    elif outage := peer.home.problems.get_outage():
+        items.append(_convert_problem(peer, outage))
+    items += _list_own_items(peer, summarize=summarize)
+    items[:0] = list(list_progress_items(peer, list_pending_tasks(peer), items))
+    items += list_standby_items(peer, peer.home.standby.list_active())
+    items = [_redact_untrusted(peer, item) for item in _omit_repeated_silences(items)]
+    if peer.caller.session_id is not None:
+        items = list(_restrict_to_agent(peer, items))
+    return sorted(items, key=lambda item: (not item.needs_user, item.severity != "critical"))
+
+
+def summarize_action_items(items: Sequence[ActionItem]) -> str:
+    """Return a sentence with the number of items that need the user, or else of the others."""
+    if count := sum(item.needs_user for item in items):
+        return f"{format_count(count, 'item needs', 'items need')} your attention."
+    return f"{format_count(len(items), 'warning')}." if items else "Nothing needs your attention."
+
+
+def _omit_repeated_silences(items: Sequence[ActionItem]) -> Iterator[ActionItem]:
+    """Omit the warning about a dead machine if an item about its tasks reports the silence."""
+    causes = {item.subject for item in items if item.kind in ("stalled", "unknown_progress")}
+    for item in items:
+        is_reported = causes & {f"silent:{item.subject}", f"failover:{item.subject}"}
+        if not (item.kind == "dead_peer" and is_reported):
+            yield item
+
+
+def _redact_untrusted(peer: LocalPeer, item: ActionItem) -> ActionItem:
+    """Tell an agent only that an untrusted peer needs the user, and not in that peer's words."""
+    if not peer.caller.is_agent:
+        return item
+    author = item.sender
+    if item.task_id and peer.home.tasks.exists(item.task_id):
+        author = peer.short_name(peer.home.tasks.get(item.task_id).submitter) or author
+    if not is_hidden_from_caller(peer, author):
+        return item
+    text = f"{author}: {item.kind.replace('_', ' ')} {WITHHELD_TEXT}"
+    return replace(item, subject="", text=text, remedy="the user can run `peer status attention`")
+
+
+def _restrict_to_agent(peer: LocalPeer, items: Iterable[ActionItem]) -> Iterator[ActionItem]:
+    """Remove the text of questions."""
+    for item in items:
+        if item.kind in ("question", "more_questions") and not get_authorization(peer).is_mailbox:
+            continue  # It may be another session's message (SESS-12).
+        if item.kind in ("question", "task_question"):
+            asker = f"task {item.task_id}" if item.task_id else item.sender
+            yield replace(item, text=f"{asker} has a question for the user")
+        elif item.kind in ("escalation", "agent_message"):
+            text = f"{item.sender} has a message for the user"
+            yield replace(item, subject="", text=text, remedy="ask your user to run `peer inbox`")
+        else:
+            yield item
+
+
+def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[ActionItem]:
+    """Yield the items that the peer's own directory suffices for, except an outage."""
+    if reason := _describe_stop(peer):
+        remedy = "see `peer status` for details"
+        yield make_action_item(peer, "stopped", "", reason, remedy, severity="warn")
+    yield from _list_agent_items(peer)
+    yield from _list_approvals(peer)
+    yield from list_direct_questions(peer, summarize=summarize)
+    yield from list_agent_messages(peer)
+    yield from list_stuck_session_items(peer)
+    yield from list_task_items(peer, summarize=summarize)
+    yield from list_result_items(peer, summarize=summarize)
+    for vote in list_proposals(peer):
+        if vote.state == "open" and peer.name in vote.missing:
+            text = f"a proposal by {vote.sender} is open for your vote"
+            remedy = "read it with `peer charter vote list`"
+            yield ActionItem("vote", vote.id, "info", text, remedy, vote.at, vote.sender, vote.id)
+    problems = [
+        _convert_problem(peer, problem)
+        for problem in peer.home.problems.list_open()
+        if problem.kind != "outage"
+        and (
+            problem.kind != "new_member"
+            or problem.subject in get_authorization(peer).active_members
+        )
+    ]
+    problems += _list_escalations(peer)
+    yield from sorted(problems, key=lambda item: (item.sender != peer.name, item.since))
+    yield from list_stale_poll_items(peer)
+    yield from list_key_items(peer)
+    yield from list_skill_items(peer)
+
+
+def _list_agent_items(peer: LocalPeer) -> Iterator[ActionItem]:
+    if has_agents(peer):
+        from peer.interfaces.views.agents import list_agent_items, list_agents
+
+        yield from list_agent_items(peer, list_agents(peer))
+
+
+def _convert_problem(peer: LocalPeer, problem: Problem) -> ActionItem:
+    kind, author, subject, severity, text, remedy, since_ms, item_id, *_ = problem
+    item = make_action_item(peer, kind, subject, text, remedy, since_ms, severity)
+    return replace(item, sender=peer.short_name(author or peer.address), id=item_id)
+
+
+def find_outage(peer: LocalPeer) -> ActionItem | None:
+    """Return the outage of the shared folder that is recorded or that a quick check finds."""
+    if outage := peer.home.problems.get_outage():
+        return _convert_problem(peer, outage)
+    try:
+        verify_marker(peer, fail_fast=True)
+    except ShareError as error:
+        return make_action_item(peer, "outage", "", str(error), OUTAGE_REMEDY, severity="warn")
+    return None
+
+
+def _describe_stop(peer: LocalPeer) -> str | None:
+    """Return why the peer cannot work, for the causes that are not stored as a problem."""
+    if peer.home.state.get(state_keys.HAS_LEFT):
+        return "this peer has left the network"
+    if list_signed_halts(peer):
+        return "a steward has halted this peer"
+    return diagnose_unwritable_disk(peer.folder) if peer.folder else None
+
+
+def _list_approvals(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield the open requests that a steward's mailbox has received, or another peer has sent."""
+    kind: ActionKind = "awaiting_approval"
+    advice = "a steward must run `peer steward approve {}` on the machine that has their key"
+    if get_authorization(peer).is_mailbox:
+        kind = "approval"
+        advice = (
+            "review it with `peer steward approvals`, then run "
+            "`peer steward approve {}` or `peer steward deny`"
+        )
+    for row in list_approval_requests(peer):
+        if row["state"] == "open":
+            action = f"{row['effect']} {row['kind']} to {row['to']}"
+            if row["effect"] == RUN_EFFECT:
+                action = f"run a task ({row['kind']})"
+                # A peer's own request may be for a task that an untrusted peer has written.
+                if not peer.caller.is_agent:
+                    action += f": {one_line(row['text'], 80)}"
+            text = f"{row['from']} requests approval to {action}"
+            remedy = advice.format(row["id"][:8])
+            yield ActionItem(
+                kind, row["id"], "critical", text, remedy, row["at"], row["from"], row["request"]
+            )
+
+
+def _list_escalations(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield the unresolved problems that other peers have reported to a steward's mailbox."""
+    for topic in peer.home.escalations.list_topics(Escalation.kind):
+        message = peer.home.messages.get(topic.item)
+        body = load_stored_item(message.data, understood=bool(message.understood)).body
+        if not topic.resolved and isinstance(body, Escalation):
+            author = peer.short_name(message.author)
+            yield ActionItem(
+                kind="escalation",
+                subject=body.key,
+                severity="critical" if body.severity == "critical" else "warn",
+                text=f"{author}: {' '.join(body.text.split())}",
+                remedy=f"{author} suggests: {' '.join(body.remedy.split())}",
+                since=format_timestamp(message.stored_at),
+                sender=author,
+                id=message.id,
+                report_count=body.report_count,
+            )
+
+
+def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
+    """Return the pending applicants for a steward's mailbox, or an unadmitted peer's own item."""
+    auth = get_authorization(peer)
+    has_other_item = (
+        peer.home.state.has(state_keys.HAS_LEFT, state_keys.PAUSE_REASON)
+        or key_state.describe_revoked_key(peer)
+        or peer.home.problems.list_open("joining")
+    )
+    if auth.member is None and not has_other_item:
+        remedy = f"ask a steward to run `{key_state.format_admit_command(peer)}`"
+        text = f"{peer.name} is not admitted yet"
+        return [make_action_item(peer, "admission", peer.name, text, remedy)]
+    if not auth.is_mailbox or auth.roster is None:
+        return []
+    from peer.trust.stewards.applicants import list_applicants
+
+    scan = partial(list_applicants, peer.share, peer.identity, auth.roster)
+    try:
+        applicants = call_with_timeout(scan, POLL_TIMEOUT_S, share=peer.share)
+    except ShareError:
+        return []  # The outage is reported separately.
+    # A peer that still has its old key escalates the new one itself. One that lost its key cannot.
+    escalated = {(item.sender, item.subject) for item in _list_escalations(peer)}
+    items = []
+    for applicant in applicants:
+        is_escalated = (applicant.name, f"rekey:{applicant.fingerprint}") in escalated
+        if not (applicant.member and is_escalated):
+            items.append(_make_applicant_item(peer, applicant))
+    return items
+
+
+def _make_applicant_item(peer: LocalPeer, applicant: Applicant) -> ActionItem:
+    text = f"an applicant claims to be {applicant.name} with the new key {applicant.fingerprint}"
+    remedy = f"if its owner confirms the fingerprint, run `{applicant.command}`"
+    if applicant.host:
+        text = f"{applicant.host} has added the agent {applicant.name}, which is not admitted yet"
+        remedy = f"run `{applicant.command}`"
+    elif not applicant.member:
+        text = f"{applicant.name} is waiting to be admitted with the key {applicant.fingerprint}"
+        remedy += "; for a link, run the `peer network link add --code` line from its owner"
+    return make_action_item(peer, "admission", applicant.name, text, remedy, applicant.at)

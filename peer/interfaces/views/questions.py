@@ -1,0 +1,175 @@
+"""Action items for the questions that wait for the user: those of tasks, and direct messages."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from peer.extensions.sessions.runtime.routing import load_readable_head
+from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.workspace.hints import prepend_hints
+from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.base.caller import TURN_PROGRAM, format_author
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.text import format_count, format_timestamp, one_line
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.trusted_peers import is_trusted_peer
+from soma_protocol import DAY_MS
+from soma_protocol.messages import Question, load_stored_item
+
+_MAX_LISTED_MESSAGES = 5  # Further direct questions are summarized in one item.
+_MAX_EXAMINED_MESSAGES = 200
+_MAX_QUOTE_CHARS = 190
+_READ_QUESTION_LIFETIME_MS = 7 * DAY_MS  # The user may have chosen not to reply.
+
+
+def is_awaiting_user(task: Task) -> bool:
+    """Return whether a task that has stopped is the local user's, who has not acted on it yet."""
+    actions = {command.action for command in task.pending_commands}
+    return task.is_own and actions <= {"tell"}
+
+
+def list_task_questions(
+    peer: LocalPeer, select: Callable[[Task], bool] = is_awaiting_user
+) -> Iterator[ActionItem]:
+    """Yield an item for each task that is waiting for an answer, oldest task first."""
+    for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
+        if is_paused_by_baseline(task) or not select(task):
+            continue
+        short_id = task.id[:8]
+        text = _describe_question(f"task {short_id}", task.question or "")
+        remedy = (
+            f"read it with `peer task show {short_id}`, then run `peer task answer {short_id} TEXT`"
+        )
+        if task.is_stopped_short:
+            text = _describe_stop(task)
+            remedy += f", or {describe_early_acceptance(task)}"
+        remedy = prepend_hints(peer, task, remedy)
+        yield make_action_item(peer, "task_question", short_id, text, remedy, task.since_ms)
+
+
+def describe_early_acceptance(task: Task) -> str:
+    """Return the command that accepts an unfinished task, and its effect."""
+    effect = "take it as it is"
+    if task.result_metadata.unfinished == "stray_work":
+        effect = "go on without that work"
+    elif not (task.result_metadata.changed or task.code.landed):
+        effect = "close it without a change"
+    return f"{effect} with `peer task accept {task.id[:8]}`"
+
+
+def _describe_stop(task: Task) -> str:
+    message = task.question or ""
+    if task.result_metadata.unfinished in ("no_change", "question"):
+        # The worker's heading would push the agent's words out of a one-line view.
+        message = message.partition("\n\n")[2] or message
+    return f'task {task.id[:8]} stopped: "{one_line(message, _MAX_QUOTE_CHARS)}"'
+
+
+def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[ActionItem]:
+    """Return an item for each unanswered question that was sent to this peer, newest first.
+
+    A question that is meant for an agent is listed only until it is read.
+    """
+    items = [
+        ActionItem(
+            kind="question",
+            subject=message.id[:8],
+            severity="critical" if _is_for_user(peer, message) else "info",
+            text=_describe_direct_question(peer, message, text),
+            remedy=f"answer with `peer message reply {message.id[:8]} TEXT`",
+            since=format_timestamp(message.stored_at),
+            sender=peer.short_name(message.author),
+            id=message.id,
+        )
+        for message, text in _find_unanswered_questions(peer)
+        if _is_for_user(peer, message) or (message.read_at is None and not message.is_internal)
+    ]
+    if summarize and (omitted_count := len(items) - _MAX_LISTED_MESSAGES) > 1:
+        text = f"{omitted_count} more questions are unanswered"
+        remedy = "list them with `peer inbox --all`"
+        last = items[-1]
+        items[_MAX_LISTED_MESSAGES:] = [
+            ActionItem("more_questions", "", last.severity, text, remedy, last.since, peer.name)
+        ]
+    return items
+
+
+def list_agent_messages(peer: LocalPeer) -> list[ActionItem]:
+    """Return an item for the unread notes and alerts that agents wrote to the user."""
+    agents = [peer.full_address(name) for name in get_authorization(peer).list_agents()]
+    messages = [
+        message
+        for message in peer.home.messages.list_unread_from(agents, _MAX_EXAMINED_MESSAGES)
+        # An agent's alert opens a problem, which has an item of its own.
+        if message.kind == "note" or (message.kind == "alert" and message.is_internal)
+        if message.is_internal or (not message.auto and _is_from_trusted_turn(peer, message))
+        if _is_for_user(peer, message)
+    ]
+    if not messages:
+        return []
+    senders = sorted(
+        {format_author(peer.short_name(message.author), message.agent) for message in messages}
+    )
+    count = format_count(len(messages), "unread message", "unread messages")
+    text = f"{count} from {', '.join(senders)}"
+    since = format_timestamp(messages[-1].stored_at)
+    remedy = "run `peer inbox --mark-read`"
+    return [
+        ActionItem("agent_message", messages[0].id[:8], "critical", text, remedy, since, peer.name)
+    ]
+
+
+def _is_for_user(peer: LocalPeer, message: StoredMessage) -> bool:
+    """Return whether a message is for a steward or from an agent, and is meant for no session."""
+    head = load_readable_head(message)
+    if head is not None and _is_from_trusted_turn(peer, message):
+        is_for_session = peer.home.agent_sessions.get_sender_id(head.re or "") is not None
+        return not (is_for_session or is_agent_home(peer.home))
+    if head is None or head.to_session:
+        return False
+    if not message.is_internal:
+        return get_authorization(peer).is_mailbox
+    return bool(head.agent) and peer.home.agent_sessions.get_sender_id(head.re or "") is None
+
+
+def _is_from_trusted_turn(peer: LocalPeer, message: StoredMessage) -> bool:
+    return message.agent == TURN_PROGRAM and is_trusted_peer(peer, message.author, message.key)
+
+
+def _describe_question(asker: str, question: str) -> str:
+    # Action items leave the machine in notifications and reports.
+    return f'{asker} asks: "{one_line(mask_secrets(question), _MAX_QUOTE_CHARS)}"'
+
+
+def _describe_direct_question(peer: LocalPeer, message: StoredMessage, question: str) -> str:
+    sender = format_author(peer.short_name(message.author), message.agent)
+    return _describe_question(sender, question)
+
+
+def _find_unanswered_questions(peer: LocalPeer) -> Iterator[tuple[StoredMessage, str]]:
+    """Yield each direct question that was neither answered nor retracted, with its text."""
+    read_since_ms = peer.clock.wall_ms() - _READ_QUESTION_LIFETIME_MS
+    messages = peer.home.messages.list_unanswered(read_since_ms, _MAX_EXAMINED_MESSAGES)
+    links = peer.home.knowledge.get_incoming_links([message.id for message in messages])
+    for message in messages:
+        is_retracted = any(
+            edge.link == "retracts" and edge.author == message.author
+            for edge in links.get(message.id, ())
+        )
+        if is_retracted or not (message.has_content and message.understood):
+            continue
+        if _is_former_member(peer, message.author):  # No reply could dismiss the question.
+            continue
+        item = load_stored_item(message.data, understood=True)
+        if isinstance(item.body, Question):
+            yield message, item.body.text
+
+
+def _is_former_member(peer: LocalPeer, address: str) -> bool:
+    authorization = get_authorization(peer)
+    is_local = "@" not in peer.short_name(address)
+    return is_local and address != peer.address and not authorization.admits(address)

@@ -1,0 +1,256 @@
+"""Read-only listings of reputations and topic experts.
+
+The formulas are in `soma_protocol.reputation` and `soma_protocol.expertise`. The evidence is
+gathered in `peer.knowledge.reputation.scores`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import JsonModel
+from peer.kernel.base.validation import check_utf8
+from peer.kernel.health import liveness
+from peer.knowledge.insights.beliefs import MAX_NODES_PER_TOPIC, RECENT_DAYS, Beliefs
+from peer.knowledge.reputation.evidence import Evidence
+from peer.knowledge.reputation.scores import ReputationScorer
+from peer.trust.governance.authorization import Authorization, get_authorization
+from peer.trust.governance.muting import is_muted, list_muted
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.expertise import UNRATED_SCORE
+from soma_protocol.governance.documents import Member
+from soma_protocol.messages import Answer
+from soma_protocol.names import to_short_name
+from soma_protocol.records import record
+from soma_protocol.relay import linked_clusters
+
+LOCAL_PEER_STATE = "local"
+
+
+@record
+class EvidenceSummary(JsonModel):
+    """One opinion, task result or proof that bears on a peer's reputation, for display.
+
+    Attributes:
+        good: Whether it is in the peer's favour.
+        witness: The peer that gave the opinion.
+        item: The id of the opinion, or None for a result or a proof.
+        subject: The id of the rated item or of the task, or the key that a proof is about.
+        counts: Whether it affects the score.
+        weight: Its weight after decay, or 0 if it does not count.
+        ignored_reason: Why it does not count.
+    """
+
+    kind: str
+    good: bool
+    witness: str
+    item: str | None
+    subject: str
+    age_days: int
+    counts: bool
+    weight: float
+    ignored_reason: str
+
+
+@record
+class ReputationSummary(JsonModel):
+    """Another peer's reputation, from the local peer's experience and trusted peers' opinions.
+
+    Attributes:
+        member: Whether the peer is an active member of the local cluster.
+        reputation: The expected reliability, from 0 to 1; 0.5 for an unknown peer.
+        lower_bound: Its 5 % lower bound; 0.05 for an unknown peer.
+        good: The weight of positive experiences after decay.
+        bad: The weight of negative experiences after decay.
+        third_party_opinions: The number of other peers' opinions on its items, trusted or not.
+        discredited: Whether so many of its insights were wrong that none is shown to agents
+            unasked.
+        forwards_from: The clusters from which it forwards items, for which it is accountable.
+        evidence: The individual evidence; filled only by `describe_reputation`.
+    """
+
+    name: str
+    member: bool
+    reputation: float
+    lower_bound: float
+    good: float
+    bad: float
+    third_party_opinions: int
+    discredited: bool = False
+    forwards_from: tuple[str, ...] = ()
+    evidence: tuple[EvidenceSummary, ...] = ()
+
+
+@record
+class Expert(JsonModel):
+    """A contributor to a topic, with its expertise score.
+
+    Attributes:
+        score: The 5 % lower bound of its expertise, from 0 to 1; 0.05 if it is unrated.
+        contributions: The number of its insights on the topic.
+        endorsed: The number of endorsements of its insights.
+        accepted: The number of its accepted answers, and results of tasks with the topic as label.
+        disputed: The number of disputes of its insights and answers, and its rejected results.
+        asked: How often the local peer asked it in the last week.
+        state: Its liveness state, or `local` for the local peer.
+    """
+
+    name: str
+    score: float
+    contributions: int
+    endorsed: int
+    accepted: int
+    disputed: int
+    asked: int
+    state: str
+
+
+def load_beliefs(peer: LocalPeer) -> Beliefs:
+    """Open a view of the insights that a peer has stored and how certain it is of them now.
+
+    Nothing is hidden from this view.
+    """
+    return Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+
+
+def list_reputations(peer: LocalPeer) -> list[ReputationSummary]:
+    """Return the reputations of other members and of other peers with evidence, highest first."""
+    scorer = load_beliefs(peer).evidence
+    reputations = scorer.list_reputations()
+    members = map(peer.full_address, get_authorization(peer).other_members)
+    addresses = dict.fromkeys([*members, *sorted(reputations)])
+    rows = [
+        _summarize_reputation(peer, scorer, address)
+        for address in addresses
+        if address != peer.address
+    ]
+    return sorted(rows, key=lambda row: (-row.reputation, row.name))
+
+
+def describe_reputation(peer: LocalPeer, name: str) -> ReputationSummary:
+    """Return one peer's reputation with all of the evidence behind it.
+
+    Raises:
+        NotFoundError: The peer is neither a member nor a linked author, and has no record.
+        UsageError: The name is the local peer's.
+    """
+    check_utf8(name, "the name")
+    address = peer.full_address(name)
+    if address == peer.address:
+        raise UsageError(
+            f"{name} is the local peer, which has no reputation of its own; specify another peer"
+        )
+    scorer = load_beliefs(peer).evidence
+    evidence = scorer.list_evidence(address)
+    is_linked_author = address in peer.home.knowledge.list_forwarded_authors()
+    if not (evidence or is_linked_author) and _find_active_member(peer, address) is None:
+        raise NotFoundError(
+            f"no peer named {name} is known; list the known peers with `peer member reputation`"
+        )
+    summaries = tuple(_summarize_evidence(peer, entry) for entry in evidence)
+    return replace(_summarize_reputation(peer, scorer, address), evidence=summaries)
+
+
+def _find_active_member(peer: LocalPeer, address: str) -> Member | None:
+    """Return the roster entry for a full address if that member has an active key."""
+    authorization = get_authorization(peer)
+    return (
+        authorization.find_member(peer.short_name(address))
+        if authorization.admits(address)
+        else None
+    )
+
+
+def _summarize_reputation(
+    peer: LocalPeer, scorer: ReputationScorer, address: str
+) -> ReputationSummary:
+    reputation = scorer.get_reputation(address)
+    member = _find_active_member(peer, address)
+    return ReputationSummary(
+        name=to_short_name(address, peer.identity.cluster),
+        member=member is not None,
+        reputation=round(reputation.expectation, 3),
+        lower_bound=round(reputation.lower_bound, 3),
+        good=round(reputation.good, 3),
+        bad=round(reputation.bad, 3),
+        third_party_opinions=scorer.count_third_party_opinions(address),
+        discredited=scorer.is_discredited(address),
+        forwards_from=linked_clusters(member.roles if member else ()),
+    )
+
+
+def _summarize_evidence(peer: LocalPeer, entry: Evidence) -> EvidenceSummary:
+    return EvidenceSummary(
+        kind=entry.kind,
+        good=entry.good,
+        witness=to_short_name(entry.witness, peer.identity.cluster),
+        item=entry.item,
+        subject=entry.subject,
+        age_days=entry.age_days,
+        counts=entry.counts,
+        weight=round(entry.remaining_weight, 3),
+        ignored_reason=entry.ignored_reason,
+    )
+
+
+def list_experts(peer: LocalPeer, topics: Sequence[str]) -> list[Expert]:
+    """Return the contributors to the topics, ordered by score and then by latest contribution."""
+    beliefs = load_beliefs(peer)
+    home = peer.home
+    topics = [topic for topic in topics if topic not in list_muted(home)]
+    scores = beliefs.score_expertise(topics)
+    question_counts = home.knowledge.count_recent_questions(peer.address, beliefs.day - RECENT_DAYS)
+    contributions = _count_contributions(peer, topics)
+    states = _get_liveness_states(peer, get_authorization(peer))
+    experts = [
+        Expert(
+            name=to_short_name(address, peer.identity.cluster),
+            score=round(scores.get(address, UNRATED_SCORE), 3),
+            contributions=counts["contributions"],
+            endorsed=counts["endorsed"],
+            accepted=counts["accepted"],
+            disputed=counts["disputed"],
+            asked=question_counts.get(address, 0),
+            state=states.get(address, "unknown"),
+        )
+        for address, counts in sorted(
+            contributions.items(), key=lambda entry: (-entry[1]["newest"], entry[0])
+        )
+        if not is_muted(home, address)
+    ]
+    return sorted(experts, key=lambda expert: -expert.score)
+
+
+def _count_contributions(peer: LocalPeer, topics: Sequence[str]) -> dict[str, Counter[str]]:
+    """Count contributions and opinions by author. `newest` is the row id of the latest insight."""
+    by_author: dict[str, Counter[str]] = {}
+    knowledge = peer.home.knowledge
+    for node in knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC) if topics else ():
+        counts = by_author.setdefault(node.author, Counter())
+        counts["contributions"] += 1
+        counts["newest"] = max(counts["newest"], node.row_id)
+    opinions = {
+        (opinion.witness, opinion.target, opinion.link): opinion
+        for topic in topics
+        for opinion in knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
+    }
+    for opinion in opinions.values():
+        positive_key = "accepted" if opinion.kind == Answer.kind else "endorsed"
+        by_author.setdefault(opinion.author, Counter())[
+            positive_key if opinion.is_positive else "disputed"
+        ] += 1
+    for result in ReputationScorer(peer.home, peer.address).list_results():
+        if result.worker and not result.labels.isdisjoint(topics):
+            counts = by_author.setdefault(result.worker, Counter())
+            counts["accepted" if result.is_accepted else "disputed"] += 1
+    return by_author
+
+
+def _get_liveness_states(peer: LocalPeer, authorization: Authorization) -> dict[str, str]:
+    rows = liveness.build_liveness_table(peer, authorization)
+    return {peer.full_address(row["name"]): row["state"] for row in rows} | {
+        peer.address: LOCAL_PEER_STATE
+    }

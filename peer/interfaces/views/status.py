@@ -1,0 +1,214 @@
+"""Summaries for `peer status`.
+
+They are built from the home, apart from brief checks of the shared folder.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from peer.extensions.collective.voting.proposals import list_agreed_values, list_proposals
+from peer.extensions.pools.views import list_pools
+from peer.extensions.sessions.runtime.presence import list_cluster_sessions
+from peer.extensions.tasks.budgets.cluster import list_cluster_budgets
+from peer.extensions.tasks.progress.start import assess_start
+from peer.extensions.tasks.views.progress import count_troubled_tasks
+from peer.extensions.tasks.views.task_items import summarize_last_day
+from peer.interfaces.views.action_items import find_outage, list_action_items
+from peer.interfaces.views.models import ActionItem, AgentSummary, Goal, Neighbour, Session, Status
+from peer.kernel.base import lock
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row, format_minute, format_timestamp
+from peer.kernel.health import liveness
+from peer.kernel.health.heartbeats import get_last_tick_ms, get_next_tick_ms
+from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage.paths import diagnose_unwritable_disk
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.escalations import format_digest_lines
+from peer.trust.governance.home_peers import has_agents
+from peer.trust.governance.pinning import format_root_fingerprint
+from peer.trust.governance.trusted_peers import is_hidden_from_caller
+from peer.trust.stewards.confirmations import collect_confirmations, describe_confirmations
+from peer.trust.stewards.verify import list_signed_goals, list_signed_halts
+from soma_protocol import canonical
+from soma_protocol.errors import ShareError
+from soma_protocol.governance.documents import Ticket
+from soma_protocol.records import replace
+
+_STUCK_TICK_MS = 120_000
+
+
+def build_status(peer: LocalPeer) -> Status:
+    """Build a peer's status from its home, and check that the shared folder is available."""
+    action_items = list_action_items(peer)
+    home = peer.home
+    state = peer.home.state
+    auth = get_authorization(peer)
+    last_tick_ms = get_last_tick_ms(peer)
+    now_ms = peer.clock.wall_ms()
+    report = state.get(state_keys.TICK_REPORT)
+    next_tick_ms = get_next_tick_ms(peer)
+    outage = next((item for item in action_items if item.kind == "outage"), None)
+    outbox_counts = statistics.count_unacknowledged_messages(home.db)
+    neighbours = _list_neighbour_rows(peer, outage)
+    start = assess_start(peer)
+    return Status(
+        peer=peer.name,
+        address=peer.address,
+        network=peer.identity.network,
+        root=format_root_fingerprint(auth.trust.hash),
+        share=peer.identity.share,
+        fingerprint=peer.fingerprint,
+        admitted=auth.member is not None,
+        left=bool(state.get(state_keys.HAS_LEFT)),
+        paused=state.get(state_keys.PAUSE_REASON)
+        or (diagnose_unwritable_disk(peer.folder) if peer.folder else None),
+        halts=tuple(list_signed_halts(peer)),
+        goals=tuple(map(Goal.from_row, list_signed_goals(peer))),
+        withheld_orders=auth.withheld_orders,
+        agreed_values=tuple(list_agreed_values(peer)),
+        epoch=state.epoch,
+        ticks=state.get(state_keys.TICK),
+        last_tick=format_timestamp(last_tick_ms) if last_tick_ms else None,
+        last_tick_s=max(now_ms - last_tick_ms, 0) // 1000 if last_tick_ms else None,
+        last_tick_duration_ms=state.get(state_keys.LAST_TICK_DURATION_MS) if last_tick_ms else None,
+        **_get_last_tick_outcome(peer, last_tick_ms),
+        outage_since=outage.since if outage else None,
+        outage_error=outage.text if outage else None,
+        last_report=canonical.decode(report) if report else None,
+        next_tick=format_timestamp(next_tick_ms) if next_tick_ms else None,
+        next_tick_s=(next_tick_ms - now_ms) // 1000 if next_tick_ms else None,
+        unread=home.messages.count_inbox(),
+        outbox=sum(outbox_counts.values()),
+        outbox_by_state=outbox_counts,
+        quarantined=home.quarantine.count(),
+        peers=Counter(row["state"] for row in neighbours),
+        neighbours=tuple(map(Neighbour.from_row, neighbours)),
+        stewards=auth.mailboxes,
+        invited=tuple(ticket.name for ticket in _list_unexpired_tickets(peer)),
+        pools=tuple(list_pools(peer)),
+        agents=tuple(_list_agents(peer)),
+        sessions=tuple(list_sessions(peer)),
+        awaiting_approval=len(home.approvals.list_open()),
+        approval_requests=sum(item.kind == "approval" for item in action_items),
+        pending_votes=_count_pending_votes(peer),
+        steward_summary=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
+        tasks=home.tasks.count_by_state(),
+        troubled_tasks=count_troubled_tasks(peer),
+        may_sleep=start.may_sleep,
+        start_summary=None if start.stage == "idle" else start.summary,
+        recent_tasks=summarize_last_day(peer),
+        budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
+        action_items=tuple(action_items),
+    )
+
+
+def _list_agents(peer: LocalPeer) -> list[AgentSummary]:
+    if not has_agents(peer):
+        return []
+    from peer.interfaces.views.agents import list_agents
+
+    return list_agents(peer)
+
+
+def _describe_unconfirmed_halts(peer: LocalPeer) -> list[str]:
+    """For a steward's mailbox, describe each halt that some peers have not confirmed."""
+    auth = get_authorization(peer)
+    if not auth.is_mailbox or not auth.all_halts or auth.roster is None:
+        return []
+    scopes = {digest: halt.scope for digest, halt in auth.all_halts.items()}
+    labels = {
+        digest: "the halt" if scope == "*" else f"the halt of {scope}"
+        for digest, scope in scopes.items()
+    }
+    # This peer already obeys these halts, even if its heartbeat does not show that yet.
+    others = tuple(member for member in auth.roster.members if member.name != peer.name)
+    try:
+        confirmations = collect_confirmations(
+            peer.share, peer.identity.cluster, replace(auth.roster, members=others), scopes
+        )
+    except ShareError:
+        return [
+            f"{halt} cannot be confirmed now: the shared folder is unreadable"
+            for halt in labels.values()
+        ]
+    return [
+        f"{labels[digest]} is {describe_confirmations(result)}"
+        for digest, result in confirmations.items()
+        if result.missing
+    ]
+
+
+def _count_pending_votes(peer: LocalPeer) -> int:
+    """Count the open proposals that await this peer's vote, or all of them for a steward."""
+    open_proposals = [proposal for proposal in list_proposals(peer) if proposal.state == "open"]
+    return len(
+        [
+            proposal
+            for proposal in open_proposals
+            if get_authorization(peer).is_mailbox or peer.name in proposal.missing
+        ]
+    )
+
+
+def _get_last_tick_outcome(peer: LocalPeer, ended_ms: int | None) -> Row:
+    """Return the last tick's result and error. "unfinished" means killed or stuck."""
+    state = peer.home.state
+    error = None
+    result = state.get(state_keys.LAST_TICK_RESULT) if ended_ms else None
+    started_ms = state.get(state_keys.TICK_STARTED_AT)
+    if ended_ms is not None and ended_ms > state.get(state_keys.LAST_TICK_AT):
+        result = "ok"  # The tick was run by a program that does not record results.
+    elif result is not None:
+        error = state.get(state_keys.LAST_TICK_ERROR) or None
+    if started_ms > (ended_ms or 0) and not _is_tick_running(peer, started_ms):
+        result = "unfinished"
+        error = f"the tick started at {format_timestamp(started_ms)} and has not finished"
+    return {"last_tick_result": result, "last_tick_error": error}
+
+
+def _is_tick_running(peer: LocalPeer, started_ms: int) -> bool:
+    is_recent = peer.clock.wall_ms() - started_ms < _STUCK_TICK_MS
+    return is_recent and lock.is_held(peer.folder, lock.TICK_LOCK)
+
+
+def list_neighbours(peer: LocalPeer) -> list[Neighbour]:
+    """Return the other members and their liveness as of the last tick."""
+    return [Neighbour.from_row(row) for row in _list_neighbour_rows(peer, find_outage(peer))]
+
+
+def list_sessions(peer: LocalPeer) -> list[Session]:
+    """Return the cluster's live agent sessions, as of the last heartbeats that were read."""
+    return [
+        Session(
+            session.address,
+            session.program,
+            session.repository or None,
+            session.branch or None,
+            session.state,
+            None if session.stuck_at is None else format_timestamp(session.stuck_at),
+        )
+        for session in list_cluster_sessions(peer)
+        if not is_hidden_from_caller(peer, session.peer)
+    ]
+
+
+def _list_neighbour_rows(peer: LocalPeer, outage: ActionItem | None) -> list[Row]:
+    rows = liveness.build_liveness_table(peer, get_authorization(peer))
+    if outage:  # Without the shared folder, no peer is known to be alive.
+        return [row | {"state": "unknown"} if row["state"] == "alive" else row for row in rows]
+    return rows
+
+
+def describe_invitations(peer: LocalPeer) -> list[str]:
+    """Return a line for each invitation that can still be used."""
+    return [
+        f"{ticket.name} is invited until {format_minute(format_timestamp(ticket.until))} UTC"
+        for ticket in _list_unexpired_tickets(peer)
+    ]
+
+
+def _list_unexpired_tickets(peer: LocalPeer) -> list[Ticket]:
+    roster = get_authorization(peer).roster
+    tickets = (roster and roster.tickets) or ()
+    return [ticket for ticket in tickets if peer.clock.wall_ms() < ticket.until]

@@ -1,0 +1,149 @@
+"""Formatting helpers for the dashboard's templates: times, titles, code and liveness."""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+
+from markupsafe import Markup, escape
+
+from peer.interfaces.views.models import Neighbour, TaskSummary
+from peer.kernel.base.text import format_timestamp, truncate
+from peer.kernel.platform.dates import convert_to_local_time
+
+_MAX_TITLE_CHARS = 80
+_DAY_S = 86_400
+_PHASE_LABELS = {
+    "submitted": "not accepted yet",
+    "merging": "being checked",
+    "reviewing": "with its reviewer",
+    "review": "waiting for your review",
+    "needs_input": "waiting for your answer",
+    "baseline": "baseline failed",
+    "foreign": "with its submitter",
+    "unmerged": "ready to merge",
+    "pull_request": "published",
+    "open": "queued",
+}
+# Control characters and bidirectional overrides, which could disguise surrounding text.
+_UNSAFE_CHARACTERS = dict.fromkeys(
+    (*range(9), *range(11, 32), *range(127, 160), *range(0x202A, 0x202F), *range(0x2066, 0x206A)),
+    "\N{REPLACEMENT CHARACTER}",
+)
+
+
+def replace_control_characters(value: object) -> object:
+    """Replace control and bidirectional characters in a string; return other values unchanged."""
+    return value.translate(_UNSAFE_CHARACTERS) if type(value) is str else value
+
+
+def format_title(text: str) -> str:
+    """Shorten a text to a single line for use as a page title."""
+    return truncate(" ".join(text.split()), _MAX_TITLE_CHARS)
+
+
+def render_inline_code(text: str) -> Markup:
+    """Escape a text as HTML, rendering the parts between backticks as `<code>`."""
+    return Markup(
+        re.sub("`([^`]+)`", r"<code>\1</code>", str(escape(replace_control_characters(text))))
+    )
+
+
+def render_time(now_ms: int, timestamp: str | int) -> Markup:
+    """Render a `<time>` element in local time, such as "07:42", "Thu 21:40" or "16 Dec".
+
+    Args:
+        now_ms: The current Unix time. More distant times are shown with less detail.
+        timestamp: An ISO 8601 string or a Unix time in milliseconds.
+    """
+    local_time = _to_local_datetime(timestamp)
+    full_text = f"{local_time.day} {local_time:%B %Y, %H:%M}"
+    short_text = _format_relative_time(local_time, _to_local_datetime(now_ms))
+    return Markup('<time datetime="{}" title="{}">{}</time>').format(
+        local_time.isoformat(), full_text, short_text
+    )
+
+
+def _to_local_datetime(timestamp: str | int) -> datetime:
+    if isinstance(timestamp, int):
+        timestamp = format_timestamp(timestamp)
+    return convert_to_local_time(datetime.fromisoformat(timestamp))
+
+
+def _format_relative_time(local_time: datetime, now: datetime) -> str:
+    if local_time.date() == now.date():
+        return f"{local_time:%H:%M}"
+    if abs((now - local_time).total_seconds()) < 6 * _DAY_S:
+        return f"{local_time:%a %H:%M}"
+    return f"{local_time.day} {local_time:%b}" + (
+        f" {local_time.year}" if local_time.year != now.year else ""
+    )
+
+
+def format_day(timestamp_ms: int, *, short: bool = False) -> str:
+    """Format a Unix time as a local date: `2026-12-21`, or `21 Dec` if `short` is set."""
+    local_time = _to_local_datetime(timestamp_ms)
+    return f"{local_time.day} {local_time:%b}" if short else f"{local_time:%Y-%m-%d}"
+
+
+def classify_task(task: TaskSummary) -> str:
+    """Return a task's phase, which decides its label, its section in the list and its buttons.
+
+    Returns:
+        `pending` if the coordinator has not confirmed a command that changes the task, `foreign`
+        if it waits for another user, `baseline` if its baseline failed, `unmerged` or `merged` if
+        it is done and has a commit, `unaccepted` if it has none and needs acceptance,
+        `pull_request` if it is to be merged through one, and otherwise its state.
+    """
+    if task.pending_answer or task.pending_action not in (None, "tell", "merged"):
+        return "pending"
+    if not task.is_own and (task.is_unmerged or task.state in ("needs_input", "review")):
+        return "foreign"
+    if task.state == "needs_input" and task.question is None:
+        return "baseline"
+    if task.reverted:
+        return "reverted"
+    if task.awaited_pull_request:
+        return "unaccepted" if task.needs_acceptance else "pull_request"
+    if task.state == "done" and task.commit:
+        return "merged" if task.merged else "unmerged"
+    return "unaccepted" if task.needs_acceptance else task.state
+
+
+def describe_state(task: TaskSummary) -> str:
+    """Describe a task's state in a few words, such as "waiting for your review"."""
+    if task.progress.is_troubled and not task.awaiting_approval:
+        return "stalled" if task.progress.state == "stalled" else "progress unknown"
+    phase = "stranded" if task.stranded else classify_task(task)
+    if phase == "pending":
+        return f"“{task.pending_action}” sent"
+    if task.needs_acceptance:
+        return "awaiting acceptance"
+    if task.pull_request and task.pull_request.is_behind and phase == "pull_request":
+        return "not published yet"
+    if task.held_by and phase == "unmerged":
+        return "held by an earlier task"
+    if task.awaiting_approval and phase == "waiting":
+        return "waiting for approval"
+    return _PHASE_LABELS.get(phase, phase)
+
+
+def is_silent(neighbour: Neighbour) -> bool:
+    """Return whether a neighbour's heartbeat is so old that it has probably stopped."""
+    return neighbour.state in ("dead", "suspect")
+
+
+def describe_liveness(neighbour: Neighbour, now_ms: int) -> str:
+    """Describe a neighbour's liveness in a few words, such as "seen 5 min ago"."""
+    if neighbour.last_seen_s is None:
+        return "never seen"
+    if is_silent(neighbour):
+        last_seen = _to_local_datetime(now_ms - neighbour.last_seen_s * 1000)
+        return f"no heartbeat since {_format_relative_time(last_seen, _to_local_datetime(now_ms))}"
+    if neighbour.state == "halted":
+        return "halted by a steward"
+    if neighbour.state == "revoked":
+        return "key revoked"
+    minutes = neighbour.last_seen_s // 60
+    ago = f"{minutes} min ago" if minutes < 120 else f"{minutes // 60} h ago"
+    return f"{'late, ' if neighbour.state == 'late' else ''}seen {ago if minutes else 'just now'}"

@@ -1,0 +1,110 @@
+"""Sign as a steward from the dashboard, by running the same command as in a terminal.
+
+The key is unlocked only in a short-lived subprocess. The passphrase reaches it through a pipe and
+is never stored, logged or shown. Only the dashboard of the steward's own peer can sign, and only if
+the key is in this home. Other dashboards do not show the buttons.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.locator import Locator
+from peer.kernel.base import keys
+from peer.kernel.base.version import PEER_COMMAND
+from peer.kernel.storage.paths import get_home_root
+from peer.trust.governance.refresh import read_local_documents
+from soma_protocol.errors import (
+    HumanNeededError,
+    NotFoundError,
+    SomaError,
+    TimedOutError,
+    UsageError,
+)
+from soma_protocol.records import record
+
+_COMMAND_TIMEOUT_S = 90
+
+
+@record
+class LocalSteward:
+    """A steward whose key is in this home, and the ways to unlock it."""
+
+    name: str
+    protection: keys.KeyProtection
+
+
+def find_local_steward(peer: Peer) -> LocalSteward | None:
+    """Return the steward whose own peer this is, or None if this home has no key for it."""
+    try:
+        folder, identity = _make_locator(peer).steward()
+    except (NotFoundError, UsageError):
+        return None
+    if (identity.address, identity.network) != (peer.address, peer.identity.network):
+        return None
+    return LocalSteward(identity.name, keys.read_protection(folder))
+
+
+def run_steward_command(
+    peer: Peer, command: str, target: str, passphrase: str, reason: str = ""
+) -> str:
+    """Run `peer COMMAND TARGET` as the local steward in a subprocess, and return its output.
+
+    Args:
+        peer: The steward's own peer.
+        command: The command's name, such as "steward approve" or "halt".
+        target: The request id or peer name that it applies to.
+        passphrase: The passphrase of the steward's key, or "".
+        reason: The value of `--reason`, or "".
+
+    Raises:
+        HumanNeededError: This home has no steward key for the peer.
+        TimedOutError: The command did not finish in time.
+        SomaError: The command failed. The message is the command's own.
+    """
+    steward = find_local_steward(peer)
+    if steward is None:
+        raise HumanNeededError(
+            f"the dashboard of {peer.name} cannot sign as a steward; run `peer {command} {target}`"
+            " on the machine that has the steward's key"
+        )
+    environment = {
+        name: value for name, value in os.environ.items() if not name.startswith("PEER_")
+    }
+    options = [
+        "--home",
+        get_home_root(peer.folder),
+        "--network",
+        peer.identity.share,
+        "--as",
+        steward.name,
+    ]
+    options += [f"--reason={reason}"] if reason else []
+    options += ["--passphrase-fd", "0"] if passphrase else []
+    try:
+        result = subprocess.run(
+            [*PEER_COMMAND, *command.split(), *options, "--", target],
+            input=passphrase.encode(),
+            capture_output=True,
+            env=environment,
+            cwd=peer.folder,
+            timeout=_COMMAND_TIMEOUT_S,
+            check=False,
+        )
+    except subprocess.TimeoutExpired as error:
+        raise TimedOutError(
+            "the command timed out; reload the page to see whether anything was signed"
+        ) from error
+    if result.returncode:
+        last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        raise SomaError(last_line.removeprefix("peer: ") or f"`peer {command}` failed")
+    read_local_documents(peer.local)  # Make the result visible without waiting for a tick.
+    return result.stdout.decode(errors="replace").strip()
+
+
+def _make_locator(peer: Peer) -> Locator:
+    home = get_home_root(peer.folder)
+    share = peer.identity.share
+    return Locator(home=home, network=share, name=peer.name, environment={})

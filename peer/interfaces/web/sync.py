@@ -1,0 +1,99 @@
+"""Sync with the shared folder while a page of the dashboard is visible.
+
+Each open event stream calls `DashboardSync.poll`, so the work stops with the last page. At most one
+round runs at a time, in a thread, so that a slow folder delays no page. A round ticks if something
+has arrived, and otherwise once a minute. A peer with a daemon leaves the ticks to that daemon.
+A round also requests the live output of the tasks whose pages are visible.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from threading import Thread
+
+from peer.extensions.tasks.transfer.live_output import request_output
+from peer.interfaces.api.peer import Peer
+from peer.kernel.base import lock
+from peer.kernel.base.clock import Clock
+from peer.kernel.base.safe_call import call_safely
+from peer.kernel.base.text import one_line
+from peer.kernel.mail.mailbox import poll_for_changes
+from soma_protocol.errors import HomeError, NotFoundError, UsageError
+
+THREAD_NAME = "dashboard-sync"
+MIN_PAUSE_MS = 2_000
+RETRY_PAUSE_MS = 10_000
+MAX_PAUSE_MS = 60_000
+STALLED_ROUND_MS = 30_000
+# Each millisecond of a round delays the next by this much, to spare a slow drive or a git host.
+_PAUSE_PER_ROUND_MS = 10
+_MAX_PROBLEM_CHARS = 300
+
+
+class DashboardSync:
+    """Paces the rounds of one dashboard. Only the server's event loop may call `poll`."""
+
+    def __init__(self, open_peer: Callable[[], Peer], clock: Clock) -> None:
+        self._open_peer = open_peer
+        self._clock = clock
+        self._thread: Thread | None = None
+        self._started_ms = self._round_due_ms = self._tick_due_ms = clock.monotonic_ms()
+        self._processed_changes: object = None
+        self._problem = ""
+        self._visible_tasks: set[str] = set()
+
+    def poll(self, page: str = "") -> str:
+        """Start a round if one is due, and return why pages may be out of date, or "".
+
+        Args:
+            page: The path of the visible page.
+        """
+        if page.startswith("/tasks/"):
+            self._visible_tasks.add(page.removeprefix("/tasks/"))
+        now_ms = self._clock.monotonic_ms()
+        if self._thread is not None and self._thread.is_alive():
+            if now_ms - self._started_ms > STALLED_ROUND_MS:
+                return "the sync with the shared folder has not finished yet"
+        elif now_ms >= self._round_due_ms:
+            self._started_ms = now_ms
+            self._thread = Thread(target=self._run_round, name=THREAD_NAME, daemon=True)
+            self._thread.start()
+        return self._problem
+
+    def _run_round(self) -> None:
+        try:
+            problem = call_safely(self._sync_peer)
+        except HomeError as error:
+            problem = error
+        self._problem = one_line(str(problem), _MAX_PROBLEM_CHARS)
+        now_ms = self._clock.monotonic_ms()
+        pause_ms = _PAUSE_PER_ROUND_MS * (now_ms - self._started_ms)
+        min_pause_ms = RETRY_PAUSE_MS if problem else MIN_PAUSE_MS
+        self._round_due_ms = now_ms + min(max(pause_ms, min_pause_ms), MAX_PAUSE_MS)
+
+    def _sync_peer(self) -> str:
+        """Bring the home up to date, and return the reason if that is impossible."""
+        with self._open_peer() as peer:
+            is_due = self._started_ms >= self._tick_due_ms
+            if is_due:
+                self._tick_due_ms = self._started_ms + MAX_PAUSE_MS
+            peer.refresh_merges()
+            for task_id in self._visible_tasks.copy():
+                self._visible_tasks.discard(task_id)
+                with suppress(NotFoundError, UsageError):
+                    request_output(peer.local, peer.home.tasks.get(task_id))
+            if lock.is_held(peer.folder, lock.DAEMON_LOCK):
+                outage = peer.home.problems.get_outage()
+                return outage.text if outage else ""
+            poll = poll_for_changes(peer.home, peer.identity)
+            if poll.warning:
+                return poll.warning
+            has_changes = poll.changes and poll.changes != self._processed_changes
+            if is_due or has_changes or self._problem or peer.home.received.count_ready_items():
+                state = peer.tick().state
+                if state == "paused":
+                    return "this peer is paused; see `peer status`"
+                if state != "busy":
+                    self._processed_changes = poll.changes
+            return ""

@@ -1,0 +1,170 @@
+"""The dashboard's opening page, and the page of one agent.
+
+Both start from `Peer.status`, so that they agree with `peer status`. Only the summaries of turns
+and the conversations are added. They come from the databases of this machine's agents, and are
+therefore unavailable for an agent of another machine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.formatting.status import describe_obstacle
+from peer.interfaces.views.action_items import summarize_action_items
+from peer.interfaces.views.agents import TurnSummary, list_agent_turns
+from peer.interfaces.views.models import AgentSummary, Status
+from peer.interfaces.web import filters, stewards
+from peer.interfaces.web.messages import describe_conversation
+from peer.interfaces.web.models import Page, PageRequest
+from peer.kernel.base.text import Row, format_count, format_timestamp
+from peer.kernel.mail.mailbox import Mailbox
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.goals import list_values
+from peer.trust.governance.home_peers import open_home_peer
+from soma_protocol import DAY_MS
+from soma_protocol.errors import NotFoundError
+
+MAX_CONVERSATIONS = 6
+MAX_DECIDED_VOTES = 5
+MAX_TURNS = 20
+MAX_WARNINGS = 5
+
+
+def load_team(peer: Peer) -> Row:
+    """Return the data of the opening page as JSON; see `_describe_team`."""
+    return _describe_team(peer, peer.status())
+
+
+def _describe_team(peer: Peer, status: Status) -> Row:
+    """Return the `agents`, `conversations`, `goals`, `values`, `votes` and `daily_cost`."""
+    conversations = [
+        describe_conversation(message) for message in peer.conversations(limit=MAX_CONVERSATIONS)
+    ]
+    agents = []
+    for agent in status.agents:
+        turns, agent_conversations = _read_agent(peer, agent, 1)
+        conversations += agent_conversations
+        agents.append(_describe_agent(peer, status, agent, turns))
+    # Both parties hold a conversation. The first copy is the user's own, which allows a reply.
+    by_thread = {row["thread"]: row for row in reversed(conversations)}
+    newest = sorted(by_thread.values(), key=lambda row: row["at"], reverse=True)
+    proposals = sorted(peer.proposals(), key=lambda proposal: proposal.at, reverse=True)
+    return {
+        "agents": sorted(agents, key=lambda row: not row["obstacle"]),
+        "conversations": newest[:MAX_CONVERSATIONS],
+        "goals": [goal.to_json() for goal in status.goals],
+        "values": list_values(get_authorization(peer.local).policy.charters),
+        "votes": [proposal.to_json() for proposal in proposals],
+        "daily_cost": sum(agent.daily_cost for agent in status.agents),
+    }
+
+
+def _read_agent(
+    peer: Peer, agent: AgentSummary, max_turns: int
+) -> tuple[list[TurnSummary], list[Row]]:
+    """Return an agent's latest turns and conversations, newest first, if this home has them."""
+    with open_home_peer(peer.local, peer.local.full_address(agent.name)) as local:
+        if local is None or not agent.is_local:
+            return [], []
+        messages = Mailbox(local.home, local.identity).list_conversations(None, MAX_CONVERSATIONS)
+        conversations = [describe_conversation(message, agent.name) for message in messages]
+        return list_agent_turns(local, max_turns)[::-1], conversations
+
+
+def _describe_agent(
+    peer: Peer, status: Status, agent: AgentSummary, turns: Sequence[TurnSummary]
+) -> Row:
+    """Return an agent's JSON with its `heartbeat`, its `obstacle` and its local `last_turn`."""
+    neighbour = next((entry for entry in status.neighbours if entry.name == agent.name), None)
+    now_ms = peer.local.clock.wall_ms()
+    return agent.to_json() | {
+        "heartbeat": filters.describe_liveness(neighbour, now_ms) if neighbour else "never seen",
+        "obstacle": describe_obstacle(agent),
+        "last_turn": turns[0].to_json() if turns else None,
+    }
+
+
+def build_team_page(peer: Peer, request: PageRequest) -> Page:
+    """Build the opening page: problems, action items, agents, conversations and the charter."""
+    status = peer.status()
+    problems = _list_headline_problems(status)
+    items = status.action_items
+    action_items = [item for item in items if item.needs_user]
+    attention_text = (
+        summarize_action_items(items) if action_items or (items and not problems) else ""
+    )
+    subjects = {subject for item in items for subject in (item.subject, item.id) if subject}
+    since_ms = peer.local.clock.wall_ms() - DAY_MS
+    team = _describe_team(peer, status)
+    decided = [vote for vote in team["votes"] if vote["state"] != "open"]
+    machines = sorted({agent.machine for agent in status.agents})
+    values = {
+        "team": team,
+        "status": status,
+        "attention_text": attention_text,
+        "problems": problems,
+        "action_items": action_items,
+        "warnings": [item for item in items if not item.needs_user],
+        "max_warnings": MAX_WARNINGS,
+        "records": {
+            "approval": {approval.request: approval for approval in peer.approvals()},
+            "question": {message.id: message for message in peer.inbox(offline=True, limit=50)},
+            "vote": {vote["id"]: vote for vote in team["votes"]},
+        },
+        "steward": stewards.find_local_steward(peer),
+        "activity": [
+            entry for entry in peer.activity(since_ms) if not subjects & {entry.id, entry.id[:8]}
+        ][::-1],
+        "votes": [vote for vote in team["votes"] if vote not in decided[MAX_DECIDED_VOTES:]],
+        "active_count": sum(
+            (agent.last_turn_at or "") >= format_timestamp(since_ms) for agent in status.agents
+        ),
+        "machines": machines,
+        "remote_machines": sorted({agent.machine for agent in status.agents if not agent.is_local}),
+    }
+    title = " ".join([*problems, attention_text]).strip()
+    return Page("team.html", "Team", title or "No problems.", values)
+
+
+def _list_headline_problems(status: Status) -> list[str]:
+    """Return sentences that describe the current problems, the most serious first."""
+    if status.outage_since:
+        return [f"The shared folder cannot be used: {status.outage_error}."]
+    problems = [
+        f"You are halted: {halt['reason']}." if halt["reason"] else "You are halted."
+        for halt in status.halts
+    ]
+    silent = [entry.name for entry in status.other_neighbours if filters.is_silent(entry)]
+    # A silent machine stands for its agents.
+    silent += [
+        agent.name
+        for agent in status.agents
+        if agent.state == "offline" and agent.machine not in silent
+    ]
+    if len(silent) == 1:
+        problems.append(f"{silent[0]} is not responding.")
+    elif silent:
+        problems.append(f"{format_count(len(silent), 'peer')} are not responding.")
+    return problems
+
+
+def build_agent_page(peer: Peer, request: PageRequest) -> Page:
+    """Build the page of one agent, with its turns, its conversations and a form to write to it.
+
+    Raises:
+        NotFoundError: The user has no agent with that name.
+    """
+    status = peer.status()
+    name = request.path["name"]
+    agent = next((agent for agent in status.agents if agent.name == name), None)
+    if agent is None:
+        raise NotFoundError(f"you have no agent named {name}", "list them with `peer agent list`")
+    turns, conversations = _read_agent(peer, agent, MAX_TURNS + 1)
+    values = {
+        "agent": _describe_agent(peer, status, agent, turns),
+        "turns": turns[:MAX_TURNS],
+        "has_older_turns": len(turns) > MAX_TURNS,
+        "conversations": conversations,
+    }
+    return Page("agent.html", "Team", name, values)

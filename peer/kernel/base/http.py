@@ -1,0 +1,144 @@
+"""Exchange JSON over HTTP without leaking secrets into redirects or error messages."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import re
+import urllib.error
+import urllib.request
+from collections.abc import Mapping, Sequence
+from http import HTTPStatus
+from typing import Any
+
+from peer.kernel.base import version
+from peer.kernel.base.text import one_line
+from soma_protocol.records import record
+
+_MAX_BODY_BYTES = 64 << 20
+
+
+class HttpRequestError(Exception):
+    """An HTTP request failed. The message omits the URL, which may contain a secret."""
+
+
+class HttpConnectionError(HttpRequestError):
+    """The server could not be reached, or the connection broke."""
+
+
+@record
+class HttpResponse:
+    """A server's response.
+
+    Attributes:
+        status: The status code.
+        headers: The headers.
+        text: The body.
+        secrets: The parts of the request that may be secret.
+    """
+
+    status: int
+    headers: Mapping[str, str]
+    text: str
+    secrets: Sequence[str]
+
+    def header(self, name: str) -> str:
+        """Return a header's value, whatever the case of its name, or "" if it is absent."""
+        return {key.lower(): value for key, value in self.headers.items()}.get(name.lower(), "")
+
+    def redact(self, text: str) -> str:
+        """Remove the request's secrets from a text, because a server may echo a key."""
+        for secret in self.secrets:
+            text = text.replace(secret, "…")
+        return text
+
+
+class _NoRedirects(urllib.request.HTTPRedirectHandler):
+    """Refuses redirects, so that an API key reaches only the URL that the user configured."""
+
+    def redirect_request(self, *args: Any, **kwargs: Any) -> None:
+        return None
+
+
+def post_json(
+    url: str, payload: dict[str, Any], headers: Mapping[str, str], timeout_s: int = 30
+) -> dict[str, Any]:
+    """Send a JSON POST request and return the JSON object in the response.
+
+    Args:
+        url: The URL. Redirects are not followed.
+        payload: The request body.
+        headers: Additional request headers.
+        timeout_s: The socket timeout.
+
+    Returns:
+        The response object, or an empty dictionary if the body is not a JSON object.
+
+    Raises:
+        HttpRequestError: The connection failed or the server returned an error status.
+    """
+    response = send_request(url, payload, headers, timeout_s)
+    if response.status >= HTTPStatus.MULTIPLE_CHOICES:
+        error_text = one_line(response.redact(response.text), 200)
+        raise HttpRequestError(f"the server returned HTTP {response.status}: {error_text}")
+    try:
+        body = json.loads(response.text)
+    except ValueError:
+        body = {}  # Webhooks often reply with a plain "ok".
+    return body if isinstance(body, dict) else {}
+
+
+def send_request(
+    url: str,
+    payload: dict[str, Any] | None,
+    headers: Mapping[str, str],
+    timeout_s: int,
+    *,
+    use_proxy: bool = True,
+    method: str | None = None,
+) -> HttpResponse:
+    """Send a request and return the response, whatever its status.
+
+    Args:
+        url: The URL. Redirects are not followed.
+        payload: The JSON body of a POST request, or None for a GET request.
+        headers: Additional request headers.
+        timeout_s: The socket timeout.
+        use_proxy: Whether the proxy in the environment applies.
+        method: The method, if it is neither POST nor GET.
+
+    Raises:
+        HttpRequestError: The request is invalid, the connection failed or the body is too large.
+    """
+    data = None
+    if payload is not None:
+        data = json.dumps(payload, ensure_ascii=False).encode(errors="replace")
+    all_headers = {"User-Agent": version.NAME, "Content-Type": "application/json", **headers}
+    proxies = urllib.request.ProxyHandler(None if use_proxy else {})
+    try:
+        try:
+            request = urllib.request.Request(url, data, all_headers, method=method)
+            response = urllib.request.build_opener(_NoRedirects, proxies).open(
+                request, None, timeout_s
+            )
+        except urllib.error.HTTPError as error:
+            response = error
+        with response:
+            content = response.read(_MAX_BODY_BYTES + 1)
+            if len(content) > _MAX_BODY_BYTES:
+                raise HttpRequestError(f"the response is larger than {_MAX_BODY_BYTES >> 20} MiB")
+            response.read()  # Only this call reports a body that is shorter than announced.
+    except (OSError, http.client.HTTPException) as error:
+        reason = error.reason if isinstance(error, urllib.error.URLError) else error
+        description = getattr(reason, "strerror", None) or type(reason).__name__
+        if isinstance(reason, TimeoutError):
+            raise HttpConnectionError(
+                f"the server did not answer in {timeout_s} seconds"
+            ) from error
+        raise HttpConnectionError(f"the server could not be reached ({description})") from error
+    except ValueError:
+        # The original message may quote a key.
+        raise HttpRequestError("the URL or the key contains an invalid character") from None
+    secrets = re.findall(r"[\w-]{12,}", " ".join([url, *headers.values()]))
+    text = content.decode("utf-8-sig", errors="replace")
+    return HttpResponse(response.status, dict(response.headers), text, secrets)

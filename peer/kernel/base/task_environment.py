@@ -1,0 +1,61 @@
+"""Environment variables and locks that workers share with the rest of the peer."""
+
+from __future__ import annotations
+
+import os
+
+from peer.kernel.base.caller import AGENT_MARKERS, TURN_VARIABLE
+from peer.kernel.base.local_peer import LocalPeer
+
+WAITING_LOCK = "waiting.lock"  # Held by the one worker that waits for a future task.
+ATTEMPT_LOCK = "attempt.lock"  # In a task's directory. Held by the worker that runs an attempt.
+OPEN_ATTEMPTS = "attempts"  # In the identity's directory: the records of `open_attempts`.
+OPEN_WORKSPACES = "workspaces"  # Also there: an empty file for each task that has a workspace.
+TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
+RUN_VARIABLES = (TASK_VARIABLE, TURN_VARIABLE)  # Each process of an engine has one of these.
+TOOL_PROCESS_SUFFIX = "+tools"  # Follows that ID in the processes of its MCP servers.
+GATEWAY_VARIABLE = "PEER_GATEWAY"  # The socket through which `peer mcp` reaches those servers.
+AGENT_VARIABLE = "PEER_AGENT"  # The address that a task's processes send messages as.
+
+
+def is_called_by_agent() -> bool:
+    """Return whether a connected agent or a task started this process."""
+    return any(map(os.environ.get, AGENT_MARKERS))
+
+
+def list_open_attempts(peer: LocalPeer) -> list[str]:
+    """Return the IDs of the tasks with an attempt that its worker has not ended."""
+    return _list_records(peer, OPEN_ATTEMPTS)
+
+
+def list_open_workspaces(peer: LocalPeer) -> list[str]:
+    """Return the IDs of the tasks whose workspace has yet to be cleaned up."""
+    return _list_records(peer, OPEN_WORKSPACES)
+
+
+def _list_records(peer: LocalPeer, directory: str) -> list[str]:
+    try:
+        return os.listdir(os.path.join(peer.folder, directory)) if peer.folder else []
+    except OSError:
+        return []
+
+
+def slot_lock_name(slot: int) -> str:
+    """Return the name of the lock file that a worker holds while it occupies a slot.
+
+    Each slot runs one task at a time. The kernel unlocks the file when the worker exits.
+    """
+    return f"worker-{slot}.lock"
+
+
+def list_worker_slots(peer: LocalPeer) -> range:
+    """Return the numbers of the worker slots, one for each task that may run in parallel.
+
+    Each agent that waits for its subtasks adds a slot, so that it cannot starve them.
+    """
+    return range(peer.settings.work.slots + peer.home.tasks.count_waiting_for_subtasks())
+
+
+def name_merge_lock(queue_id: str) -> str:
+    """Return the name of the lock file that a worker holds while it runs a merge queue's step."""
+    return f"merge-{queue_id}.lock"

@@ -1,0 +1,231 @@
+"""Put the local agents' usage into heartbeats, and store the usage that neighbours report.
+
+Every heartbeat holds its author's whole report for the last `REPORTED_DAYS` days. A newcomer or a
+peer that was offline therefore needs no history, and the report of an offline member stays
+readable. A peer reports only the agents that ran on it, so no task is counted twice (SPEND-1).
+
+`peer.extensions.tasks.budgets.cluster` and `peer.interfaces.views.spending` add the reports up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from peer.extensions.tasks.heartbeat.announced_tasks import is_announcing
+from peer.extensions.tasks.storage.spending import Usage
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secret_formats import find_secret, mask_secrets
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.neighbours import Neighbour
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import DAY_MS, HOUR_MS, canonical, limits, wire
+from soma_protocol.cache import memoized
+from soma_protocol.peer_documents import Heartbeat, Spending, SpendingGroup
+from soma_protocol.relay import cluster_of
+
+REPORTED_DAYS = 35
+MAX_SPENDING_BYTES = 12 * 1024
+_HOURLY_MS = 2 * DAY_MS  # Older usage is added up by day.
+_MAX_NAME_CHARS = 100
+_SHIFT_TOLERANCE_MS = 5 * 60_000
+
+_PeriodKey = tuple[int, SpendingGroup | None]
+
+
+def build_own_report(peer: LocalPeer, free_bytes: int = MAX_SPENDING_BYTES) -> Spending | None:
+    """Return the report for the local peer's heartbeat, or None if there is nothing to report.
+
+    If the report is too large, the smallest amounts lose their names. The totals stay complete.
+
+    Args:
+        peer: The local peer.
+        free_bytes: The room for the report in the heartbeat.
+    """
+    now_ms = peer.clock.wall_ms()
+    runs = peer.home.spending.list_local_usage(now_ms - REPORTED_DAYS * DAY_MS, now_ms)
+    if not runs:
+        return None
+    may_name = is_announcing(peer)
+    hourly_since_ms = (now_ms - _HOURLY_MS) // DAY_MS * DAY_MS
+    groups: dict[tuple[object, ...], SpendingGroup] = {}
+    periods: dict[_PeriodKey, list[Usage]] = {}
+    for usage in runs:
+        is_local = not usage.submitter or cluster_of(usage.submitter) == peer.identity.cluster
+        is_named = may_name and is_local and not usage.is_private
+        names = (usage.model, usage.project, usage.labels, is_named)
+        if names not in groups:
+            groups[names] = _build_group(usage, is_named=is_named)
+        length_ms = HOUR_MS if usage.at_ms >= hourly_since_ms else DAY_MS
+        periods.setdefault((usage.at_ms - usage.at_ms % length_ms, groups[names]), []).append(usage)
+    totals = {key: _add_up(members) for key, members in periods.items()}
+    group_count = limits.spending_groups_max
+    while True:
+        report = _fit_report(totals, group_count)
+        if len(canonical.encode(wire.dump(report))) <= min(free_bytes, MAX_SPENDING_BYTES):
+            return report
+        if not group_count:
+            return None
+        group_count = group_count * 3 // 4
+
+
+def _build_group(usage: Usage, *, is_named: bool) -> SpendingGroup:
+    """Return the names under which a run's usage may be disclosed (SPEND-2)."""
+    if not is_named:
+        return SpendingGroup(model=_clean_name(usage.model), private=True)
+    return SpendingGroup(
+        model=_clean_name(usage.model),
+        project=_clean_name(usage.project) or None,
+        labels=tuple(label for label in usage.labels if not find_secret(label)) or None,
+    )
+
+
+def _clean_name(name: str) -> str:
+    """Make a name fit for a heartbeat, which one invalid character would invalidate."""
+    return "".join(filter(str.isprintable, mask_secrets(name)))[:_MAX_NAME_CHARS]
+
+
+def _add_up(members: Sequence[Usage]) -> Usage:
+    """Return the total of some usage, dated at the latest of it."""
+    return Usage(
+        at_ms=max(usage.at_ms for usage in members),
+        tokens=min(sum(usage.tokens for usage in members), limits.usage_max),
+        micro_usd=min(sum(usage.micro_usd for usage in members), limits.usage_max),
+        runs=sum(usage.runs for usage in members),
+        unpriced_runs=sum(usage.unpriced_runs for usage in members),
+    )
+
+
+def _fit_report(totals: dict[_PeriodKey, Usage], group_count: int) -> Spending:
+    """Name the largest amounts, in up to `group_count` groups, and add up the rest by period."""
+    # Each period may need one entry for the amounts without a name.
+    free_entries = limits.spending_entries_max - len({start_ms for start_ms, _ in totals})
+    numbers: dict[SpendingGroup | None, int] = {}
+    entries: dict[tuple[int, int], list[Usage]] = {}
+    by_size = sorted(totals.items(), key=lambda item: (-item[1].micro_usd, -item[1].tokens))
+    for (start_ms, group), usage in by_size:
+        number = 0
+        if free_entries > 0 and (group in numbers or len(numbers) < group_count):
+            number = numbers.setdefault(group, len(numbers) + 1)
+            free_entries -= 1
+        entries.setdefault((start_ms, number), []).append(usage)
+    sums = [(number, _add_up(members)) for (_, number), members in sorted(entries.items())]
+    return Spending(
+        groups=tuple(filter(None, numbers)),
+        entries=tuple(
+            (usage.at_ms, number, usage.tokens, usage.micro_usd, usage.runs, usage.unpriced_runs)
+            for number, usage in sums
+        ),
+    )
+
+
+def has_unpublished_spending(peer: LocalPeer) -> bool:
+    """Return whether the local peer's report has changed since its last heartbeat."""
+    report = build_own_report(peer)
+    if report is None:
+        return False
+    fields = peer.home.state.get(state_keys.HEARTBEAT_PRIVATE_FIELDS)
+    return fields is None or canonical.encode(wire.dump(report)) not in fields
+
+
+def list_reporters(peer: LocalPeer) -> list[str]:
+    """Return the short names of the neighbours whose latest heartbeat reports any usage."""
+    return peer.home.state.list_suffixes(state_keys.SPENDING_REPORT)
+
+
+def store_remote_report(
+    peer: LocalPeer, name: str, heartbeat: Heartbeat, previous: Neighbour | None
+) -> None:
+    """Replace a neighbour's report with that of its new heartbeat. Call inside a transaction.
+
+    Args:
+        peer: The local peer.
+        name: The neighbour's short name.
+        heartbeat: Its verified heartbeat.
+        previous: The record of its previous heartbeat, if one was seen.
+    """
+    state = peer.home.state
+    if heartbeat.spending is None:
+        for family in (
+            state_keys.SPENDING_REPORT,
+            state_keys.SPENDING_SIGNER,
+            state_keys.SPENDING_CLOCK_SHIFT_MS,
+        ):
+            state.delete(family[name])
+        return
+    # The heartbeat was written before now, and after the last tick unless it is the first one.
+    # A time outside that range shows by how much the two clocks differ (SPEND-3).
+    earliest_ms = state.get(state_keys.TICK_ENDED_AT) if previous else 0
+    shift_ms = min(max(heartbeat.at, earliest_ms), peer.clock.wall_ms()) - heartbeat.at
+    if abs(shift_ms - get_clock_shift_ms(peer, name)) > _SHIFT_TOLERANCE_MS:
+        state.put(state_keys.SPENDING_CLOCK_SHIFT_MS[name], shift_ms)
+    encoded = canonical.encode(wire.dump(heartbeat.spending))
+    if state.get(state_keys.SPENDING_REPORT[name]) != encoded:
+        state.put(state_keys.SPENDING_REPORT[name], encoded)
+    if get_signing_key(peer, name) != heartbeat.key:
+        state.put(state_keys.SPENDING_SIGNER[name], heartbeat.key)
+
+
+def get_clock_shift_ms(peer: LocalPeer, name: str) -> int:
+    """Return the amount to add to the times in a neighbour's report to get local times."""
+    return peer.home.state.get(state_keys.SPENDING_CLOCK_SHIFT_MS[name])
+
+
+def get_signing_key(peer: LocalPeer, name: str) -> str:
+    """Return the key that signed a neighbour's stored report, or "" if there is no report."""
+    return peer.home.state.get(state_keys.SPENDING_SIGNER[name]) or ""
+
+
+def list_remote_usage(peer: LocalPeer, name: str, since_ms: int) -> list[Usage]:
+    """Return the usage that a neighbour reports since a local time. Its names are untrusted."""
+    data = peer.home.state.get(state_keys.SPENDING_REPORT[name])
+    if data is None:
+        return []
+    entries = expand_report(_parse_report(data), since_ms, get_clock_shift_ms(peer, name))
+    until_ms = peer.clock.wall_ms() + DAY_MS
+    return [usage for usage in entries if usage.at_ms <= until_ms]
+
+
+@memoized
+def _parse_report(data: bytes) -> Spending:
+    return wire.trusted(Spending, canonical.decode(data))
+
+
+def expand_report(report: Spending, since_ms: int, shift_ms: int = 0) -> Iterable[Usage]:
+    """Yield the entries of a report with their names.
+
+    Args:
+        report: A validated report.
+        since_ms: The local time of the earliest entry to yield.
+        shift_ms: The amount to add to the report's times to get local times.
+    """
+    for at_ms, number, tokens, micro_usd, runs, unpriced_runs in report.entries:
+        if at_ms + shift_ms < since_ms:
+            continue
+        usage = Usage(at_ms + shift_ms, tokens, micro_usd, runs, min(unpriced_runs, runs))
+        if 0 < number <= len(report.groups):
+            group = report.groups[number - 1]
+            usage = usage._replace(
+                model=group.model,
+                project=group.project or "",
+                labels=group.labels or (),
+                is_private=bool(group.private),
+            )
+        yield usage
+
+
+def is_report_valid(peer: LocalPeer, name: str) -> bool:
+    """Return whether a neighbour is a member, and its stored report has no revoked signer."""
+    member = get_authorization(peer).find_member(name)
+    if member is None or not member.active:
+        return False
+    key = get_signing_key(peer, name)
+    return not key or member.get_key_state(key) in ("active", "retired")
+
+
+def list_usage_by_member(peer: LocalPeer, since_ms: int) -> dict[str, list[Usage]]:
+    """Return the usage since a local time of the local peer and each valid reporter, by name."""
+    return {
+        name: list_remote_usage(peer, name, since_ms)
+        for name in list_reporters(peer)
+        if is_report_valid(peer, name)
+    } | {peer.name: peer.home.spending.list_local_usage(since_ms, peer.clock.wall_ms())}

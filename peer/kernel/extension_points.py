@@ -1,0 +1,88 @@
+"""Find the installed extensions, and load their contributions on demand.
+
+The code that uses an extension point declares it, with the type of its contributions:
+
+    COMMANDS = ExtensionPoint[click.Command]("commands")
+
+`Manifest` lists the points of the core. An extension may declare its own in the same way, for the
+extensions that require it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from typing import Generic, TypeVar
+
+from peer.kernel.manifest import Manifest, import_member
+from soma_protocol.errors import HomeError
+
+T = TypeVar("T")
+_PACKAGES = ("peer.extensions", "peer_extensions")
+_manifests: list[Manifest] = []
+
+
+class ExtensionPoint(Generic[T]):
+    """An attribute of manifests that maps names to contributions of type `T`."""
+
+    def __init__(self, attribute: str) -> None:
+        self._attribute = attribute
+
+    def list_names(self) -> list[str]:
+        """Return the names of the contributions, without importing any."""
+        return list(dict.fromkeys(name for _, name, _ in self._iter_references()))
+
+    def load(self, name: str) -> T | None:
+        """Return the first contribution with this name, or None if there is none."""
+        return next(iter(self.load_all(name)), None)
+
+    def load_all(self, name: str | None = None) -> list[T]:
+        """Return the contributions with this name, or else all, in the order of the manifests."""
+        return [
+            manifest.load(reference)
+            for manifest, given_name, reference in self._iter_references()
+            if name in (None, given_name)
+        ]
+
+    def _iter_references(self) -> Iterator[tuple[Manifest, str, str]]:
+        for manifest in list_manifests():
+            for name, reference in getattr(manifest, self._attribute, {}).items():
+                yield manifest, name, reference
+
+
+def list_manifests() -> Sequence[Manifest]:
+    """Return the manifests of all extensions, each after those that it requires.
+
+    Raises:
+        HomeError: An extension requires one that is not installed.
+    """
+    if not _manifests:
+        _manifests[:] = _sort_by_requirements(list(_import_manifests()))
+    return _manifests
+
+
+def _import_manifests() -> Iterator[Manifest]:
+    for parent in _PACKAGES:
+        try:
+            directories = import_member(f"{parent}:__path__")
+        except ModuleNotFoundError:
+            continue
+        for directory in directories:
+            for name in sorted(os.listdir(directory)):
+                if os.path.isfile(os.path.join(directory, name, "__init__.py")):
+                    yield import_member(f"{parent}.{name}:Extension")(f"{parent}.{name}")
+
+
+def _sort_by_requirements(remaining: list[Manifest]) -> list[Manifest]:
+    ordered: dict[str, Manifest] = {}
+    while remaining:
+        manifest = next((each for each in remaining if ordered.keys() >= {*each.requires}), None)
+        if manifest is None:
+            missing = ", ".join(sorted({*remaining[0].requires} - ordered.keys()))
+            raise HomeError(
+                f"the extension {remaining[0].name} requires {missing}, which cannot be loaded",
+                f"install what it requires, or remove {remaining[0].get_path('')}",
+            )
+        remaining.remove(manifest)
+        ordered[manifest.name] = manifest
+    return list(ordered.values())

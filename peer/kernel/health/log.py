@@ -1,0 +1,155 @@
+"""An identity's log, stored as JSON lines in `log/peer.jsonl` under its directory.
+
+Each line is a single append, so several processes can log concurrently. Rotation holds a file lock
+on the directory. Logging never raises, even if the disk is full or the directory is not writable.
+Lines are ASCII, with terminal control characters escaped.
+
+Callers must not log secrets, such as keys or passphrases.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from peer.kernel.base import lock
+from peer.kernel.base.clock import Clock
+from peer.kernel.base.secret_formats import mask_prefixed_secrets
+from peer.kernel.platform.dates import format_utc
+from peer.kernel.platform.locks import lock_for_append
+from peer.kernel.storage.paths import make_private_folder, open_private
+from soma_protocol.errors import HomeError
+
+FOLDER = "log"
+FILE = "peer.jsonl"
+LEVELS: Final = {"info": 20, "warning": 30, "error": 40}
+MAX_FILE_BYTES = 1 << 20
+MAX_FILES = 5
+MAX_VALUE_CHARS = 2_000
+LogEntry = dict[str, Any]
+
+
+def format_log_time(timestamp_ms: int) -> str:
+    """Format a Unix time as RFC 3339 in UTC, such as `2026-11-21T09:00:00.250Z`."""
+    timestamp_ms = max(timestamp_ms, 0)
+    return f"{format_utc(timestamp_ms, '%Y-%m-%dT%H:%M:%S')}.{timestamp_ms % 1000:03d}Z"
+
+
+class PeerLog:
+    """A peer's structured event log, which is rotated at its size limit."""
+
+    def __init__(self, folder: str | None, peer: str, clock: Clock) -> None:
+        """Log under the identity's directory `folder`, or nowhere if that is None."""
+        self._folder = "" if folder is None else os.path.join(folder, FOLDER)
+        self._path = os.path.join(self._folder, FILE)
+        self._peer = peer
+        self._clock = clock
+        self._thread_lock = threading.RLock()
+
+    def write(self, level: str, event: str, **fields: object) -> None:
+        """Append an event with its fields at one of the `LEVELS`."""
+        if not self._folder:
+            return
+        time = format_log_time(self._clock.wall_ms())
+        entry: LogEntry = {"time": time, "level": level, "event": event, "peer": self._peer}
+        entry |= {key: _truncate_value(value) for key, value in fields.items()}
+        line = mask_prefixed_secrets(json.dumps(entry, default=str)).replace("\x7f", "\\u007f")
+        with self._thread_lock, suppress(OSError, HomeError):
+            self._append(f"{line}\n".encode())
+
+    def _append(self, data: bytes) -> None:
+        make_private_folder(self._folder)
+        # Write the line even if rotation fails, as it does on Windows while the file is open.
+        with suppress(OSError, HomeError):
+            if os.stat(self._path).st_size + len(data) > MAX_FILE_BYTES:
+                self._rotate(len(data))
+        descriptor = open_private(self._path, os.O_RDWR | os.O_APPEND)
+        try:
+            lock_for_append(descriptor)
+            # A full disk may have truncated the last line, which must not corrupt this one.
+            os.write(descriptor, b"\n" + data if _has_partial_last_line(descriptor) else data)
+        finally:
+            os.close(descriptor)
+
+    def _rotate(self, incoming_bytes: int) -> None:
+        """Shift the log files up to the first gap in their numbers, or drop the oldest one."""
+        with lock.try_acquire(self._folder) as acquired:
+            # Another process may have just rotated the log.
+            if not acquired or os.stat(self._path).st_size + incoming_bytes <= MAX_FILE_BYTES:
+                return
+            paths = [self._path, *(f"{self._path}.{index}" for index in range(1, MAX_FILES))]
+            gap = next(
+                (index for index, path in enumerate(paths) if not os.path.exists(path)), None
+            )
+            for index in range(len(paths) - 1 if gap is None else gap, 0, -1):
+                os.replace(paths[index - 1], paths[index])
+
+
+def read_recent_entries(
+    folder: str, max_entries: int, level: str = "info", since_ms: int = 0
+) -> list[LogEntry]:
+    """Return the most recent log entries, oldest first, skipping malformed lines.
+
+    Args:
+        folder: The identity's directory.
+        max_entries: The maximum number of entries.
+        level: The minimum log level.
+        since_ms: The earliest Unix time to include.
+    """
+    entries: list[LogEntry] = []
+    since = format_log_time(since_ms)
+    for path in _list_log_files(os.path.join(folder, FOLDER)):
+        for entry in _read_entries(path):
+            if len(entries) >= max_entries:
+                return entries[::-1]
+            if LEVELS.get(entry.get("level", ""), 0) >= LEVELS[level] and entry["time"] >= since:
+                entries.append(entry)
+    return entries[::-1]
+
+
+def _list_log_files(folder: str) -> list[str]:
+    """Return the paths of the log files, newest first."""
+    try:
+        names = os.listdir(folder)
+    except OSError:
+        return []
+    numbers = [name.removeprefix(f"{FILE}.") for name in names]
+    rotated = sorted(int(number) for number in numbers if number.isdecimal())
+    return [
+        os.path.join(folder, name) for name in (FILE, *(f"{FILE}.{number}" for number in rotated))
+    ]
+
+
+def _read_entries(path: str) -> Iterator[LogEntry]:
+    """Yield the valid entries of one log file, newest first."""
+    try:
+        with open(path, "rb") as file:
+            lines = file.read().splitlines()
+    except OSError:
+        return
+    for line in reversed(lines):
+        try:
+            entry = json.loads(line)
+        except ValueError:
+            continue
+        if isinstance(entry, dict) and isinstance(entry.get("time"), str):
+            yield entry
+
+
+def _has_partial_last_line(descriptor: int) -> bool:
+    """Return whether a non-empty file does not end with a newline."""
+    size = os.fstat(descriptor).st_size
+    if not size:
+        return False
+    os.lseek(descriptor, size - 1, os.SEEK_SET)
+    return os.read(descriptor, 1) != b"\n"
+
+
+def _truncate_value(value: object) -> object:
+    if isinstance(value, str) and len(value) > MAX_VALUE_CHARS:
+        return f"{mask_prefixed_secrets(value)[:MAX_VALUE_CHARS]} …"
+    return value

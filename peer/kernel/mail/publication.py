@@ -1,0 +1,104 @@
+"""Queue insights and retractions for the local peer's feed, inside the caller's transaction.
+
+The caller can therefore store an item's id together with the item, which makes publishing happen
+exactly once. Policy and budgets apply as they do in `send_items`. The next tick, or `flush_feed`,
+writes the items to the shared folder.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from peer.kernel.base import ingest
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.delivery.send import publish_feed
+from peer.kernel.delivery.write_heartbeat import publish_heartbeat
+from peer.kernel.mail.send import ItemOptions, compose_item
+from peer.trust.governance import approval_requests, policy
+from peer.trust.governance.secret_screening import screen_body
+from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError
+from soma_protocol.messages import Dispute, Endorsement, Insight, Retraction, load_stored_item
+from soma_protocol.page import ALL
+from soma_registry.batch import get_batching
+
+
+def queue_publication(
+    peer: LocalPeer,
+    body: Insight | Retraction | Endorsement | Dispute,
+    *,
+    is_automatic: bool,
+    re: str | None = None,
+) -> str:
+    """Queue an item for all peers, or hold it for a steward's approval, and return its id.
+
+    Args:
+        peer: The author, which must be allowed to act.
+        body: The item's body.
+        is_automatic: Whether no person asked for this item. Its secrets are then masked.
+        re: The id of the item that it refers to.
+
+    Raises:
+        HumanNeededError: The charter forbids the item. Nothing is stored.
+        SomaError: A budget or the queue of approval requests is full. Nothing is stored.
+    """
+    decision = policy.evaluate_policy(peer, body.kind, ALL, by_user=not is_automatic)
+    if decision.verdict == "forbidden":
+        raise HumanNeededError(f"{decision.rule}; only a steward can change that")
+    if not decision.exempt and (reason := policy.find_exceeded_budget(peer, decision.effect, 1)):
+        raise SomaError(reason)
+    body = screen_body(peer, body, is_automatic=is_automatic)
+    item = compose_item(peer, body, ItemOptions(re=re, thread=re, depth=int(is_automatic)))
+    if decision.verdict == "approve":
+        if reason := approval_requests.find_refusal_reason(peer, [item]):
+            raise SomaError(reason)
+        approval_requests.hold_for_approval(peer, item, ALL, decision)
+        approval_requests.send_approval_requests(peer)
+        return item.id
+    if decision.verdict == "notice":
+        peer.home.approvals.count_action("notice", decision.effect, decision.kind)
+    peer.home.sent.add([item], ALL, peer.clock.wall_ms())
+    ingest.ingest_knowledge(peer, item, ALL)
+    return item.id
+
+
+def extend_superseded(peer: LocalPeer, ids: Sequence[str]) -> tuple[str, ...]:
+    """Return the ids of insights to supersede, and of those that the held ones would supersede.
+
+    A held insight is never published once it is superseded, so its successor takes its place.
+    """
+    messages = peer.home.messages
+    extended = list(ids)
+    for request in peer.home.approvals.list_open() if ids else ():
+        if request.item in ids:
+            body = load_stored_item(messages.get(request.item).data, understood=True).body
+            if isinstance(body, Insight):
+                extended += sorted(set(body.supersedes) - messages.find_withheld(body.supersedes))
+    return tuple(dict.fromkeys(extended))
+
+
+def withdraw_insight(peer: LocalPeer, insight_id: str, reason: str, *, is_automatic: bool) -> None:
+    """Retract one of the local peer's insights, or cancel it if it still awaits approval.
+
+    An insight that is already retracted, cancelled, erased or denied is left alone.
+
+    Raises:
+        SomaError: The retraction cannot be published now; see `queue_publication`.
+    """
+    home = peer.home
+    with suppress(NotFoundError):
+        state = home.messages.get(insight_id, cancelled=True).state
+        if state == "held" and home.retention.cancel_item(insight_id, peer.clock.wall_ms()):
+            home.approvals.withdraw(insight_id, peer.clock.wall_ms())
+        if state in ("held", "cancelled", "dropped", "erased"):
+            return
+    retractions = home.knowledge.get_incoming_links([insight_id], ("retracts",))
+    if all(link.author != peer.address for link in retractions.get(insight_id, ())):
+        queue_publication(peer, Retraction(reason=reason), is_automatic=is_automatic, re=insight_id)
+
+
+def flush_feed(peer: LocalPeer) -> None:
+    """Write the queued items to the shared folder. If that fails, the next tick does it."""
+    with suppress(ShareError, HumanNeededError), get_batching(peer.share).batch():
+        if publish_feed(peer):
+            publish_heartbeat(peer, "idle")  # The heartbeat tells readers to fetch the pages.

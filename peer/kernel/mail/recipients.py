@@ -1,0 +1,285 @@
+"""Resolve the recipients of a message: `PEER`, `PEER/PROGRAM`, `PEER/SESSION` or `squad:NAME`.
+
+The name of a program that is connected here stands for `THIS_PEER/PROGRAM`, even if a member has
+the same name. An agent reaches its user under the name of their peer.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+
+from peer.extensions.engines.catalog import PROGRAM_NAMES
+from peer.kernel.base.caller import get_agent_name
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.trust.governance.authorization import Authorization
+from peer.trust.governance.squads import list_squad_members
+from peer.trust.governance.trusted_peers import is_trusted_name
+from soma_protocol import limits, names
+from soma_protocol.errors import NotFoundError, RuleError, UsageError
+from soma_protocol.page import ALL
+from soma_protocol.records import record
+
+SQUAD_PREFIX = "squad:"  # A peer's name cannot contain a colon.
+
+
+@record
+class Recipient:
+    """The destination of one message.
+
+    Attributes:
+        address: A peer's full address, or `all`. The sender's own stands for its home.
+        session: The name of the session that should receive the message, or None.
+        squad: The squad as whose member the peer gets the message, or None.
+    """
+
+    address: str
+    session: str | None = None
+    squad: str | None = None
+
+
+def is_own_address(peer: LocalPeer, text: str) -> bool:
+    """Return whether a recipient is the local peer, or one of its programs or sessions."""
+    if _is_local_program(peer, text):
+        return True
+    return peer.full_address(text.partition("/")[0]) == peer.address
+
+
+def _is_local_program(peer: LocalPeer, name: str) -> bool:
+    """Return whether an agent program is connected to the local peer, or has a session there."""
+    return name in PROGRAM_NAMES and (
+        name in (peer.home.state.get(state_keys.CONNECTED_PROGRAMS) or "").split()
+        or any(session.program == name for session in peer.home.agent_sessions.list_open())
+    )
+
+
+def format_recipient(peer: LocalPeer, recipient: Recipient) -> str:
+    """Format a recipient as `PEER` or `PEER/SESSION`, without the local cluster."""
+    name = peer.short_name(recipient.address)
+    return f"{name}/{recipient.session}" if recipient.session else name
+
+
+def resolve_recipients(
+    peer: LocalPeer,
+    authorization: Authorization,
+    texts: Sequence[str],
+    parent: StoredMessage | None,
+) -> list[Recipient]:
+    """Resolve names to distinct recipients, in the given order.
+
+    Args:
+        peer: The sender.
+        authorization: Its effective documents.
+        texts: Short names or full addresses, each with an optional `/SESSION`; `squad:NAME` for
+            the other members of a squad; or `all`.
+        parent: The message that is replied to. A reply to its author names the session that wrote
+            it, unless another session is given.
+
+    Raises:
+        UsageError: A name is malformed or ambiguous, or the sender addresses itself.
+        NotFoundError: There is no such member, no link to its cluster, or no such local session.
+    """
+    recipients: dict[tuple[str, str | None], Recipient] = {}
+    for text in texts:
+        squad = text.removeprefix(SQUAD_PREFIX) if text.startswith(SQUAD_PREFIX) else None
+        members = () if squad is None else list_other_squad_members(peer, squad)
+        for name in [*map(peer.full_address, members)] or [text]:
+            resolved = _resolve_text(peer, authorization, name, parent)
+            recipient = Recipient(resolved.address, resolved.session, squad)
+            recipients.setdefault((recipient.address, recipient.session), recipient)
+    return list(recipients.values())
+
+
+def list_other_squad_members(peer: LocalPeer, squad: str) -> list[str]:
+    """Return the short names of the peers that a message to a squad goes to (SQUAD-6).
+
+    Raises:
+        NotFoundError: The squad has no member besides the local peer.
+    """
+    members = list_squad_members(peer, squad)
+    if not members:
+        raise NotFoundError(
+            f"no squad named {squad[:40]!r}; list the squads with `peer squad list`"
+        )
+    if members == [peer.name]:
+        raise NotFoundError(
+            f"the squad {squad} has no other member; ask a steward to run `peer squad add {squad} "
+            "NAME`"
+        )
+    return [name for name in members if name != peer.name]
+
+
+def describe_unknown_sessions(peer: LocalPeer, recipients: Iterable[Recipient]) -> tuple[str, ...]:
+    """Return a warning for each session of another peer in the cluster that is not listed.
+
+    This is no error, because heartbeats lag and a peer need not publish its sessions.
+    """
+    addresses = [
+        format_recipient(peer, recipient)
+        for recipient in recipients
+        if recipient.session and "@" not in peer.short_name(recipient.address)
+    ]
+    if not addresses:
+        return ()
+    from peer.extensions.sessions.runtime.presence import list_cluster_sessions
+
+    known_addresses = {
+        f"{session.peer}/{name}"
+        for session in list_cluster_sessions(peer)
+        for name in (session.name, session.program)
+    }
+    return tuple(
+        f"{address} is not known to be open, so the message waits for its next session"
+        if address.partition("/")[2] in PROGRAM_NAMES
+        else f"{address} is not known to be open, so another session may get the message"
+        for address in addresses
+        if address not in known_addresses
+    )
+
+
+def _resolve_text(
+    peer: LocalPeer, authorization: Authorization, text: str, parent: StoredMessage | None
+) -> Recipient:
+    if _is_local_program(peer, text):
+        return Recipient(peer.address, text)
+    name, slash, session = text.partition("/")
+    if slash:
+        if name == ALL:
+            raise UsageError("a broadcast cannot name a session; use PEER/SESSION or `all`")
+        session = _validate_session_name(session)
+        if peer.full_address(name) != peer.address:
+            return Recipient(resolve_recipient(peer, authorization, name), session)
+        _check_local_session(peer, session)
+        return Recipient(peer.address, session)
+    if parent is None or parent.is_local or parent.author != peer.full_address(name):
+        if peer.full_address(name) == peer.address and get_agent_name(peer.caller):
+            return Recipient(peer.address)
+        address = resolve_recipient(peer, authorization, name)
+        _refuse_guest_with_program_name(peer, name)
+        return Recipient(address)
+    from peer.extensions.sessions.runtime.routing import load_readable_head
+
+    if parent.is_internal:
+        _check_internal_reply(peer, parent)
+    else:
+        resolve_recipient(peer, authorization, name)
+    head = load_readable_head(parent)
+    return Recipient(parent.author, head.from_session if head else None)
+
+
+def _refuse_guest_with_program_name(peer: LocalPeer, name: str) -> None:
+    """Raise `UsageError` if the sender may mean a local agent, but would reach a guest."""
+    if name not in PROGRAM_NAMES or is_trusted_name(peer, name):
+        return
+    if peer.caller.is_agent or peer.home.state.get(state_keys.CONNECTED_PROGRAMS):
+        raise UsageError(
+            f"{name} is a guest, not your agent; connect your agent with `peer connect {name}`, "
+            f"or address the guest as {peer.full_address(name)}"
+        )
+
+
+def _validate_session_name(text: str) -> str:
+    """Return a session's name in lower case, or raise `UsageError` if it is malformed."""
+    name = text.lower()
+    if len(name) > limits.session_chars_max or not re.fullmatch(names.session_pattern, name):
+        raise UsageError(
+            f"{text[:80]!r} is not a valid session name; list the sessions with `peer agent "
+            "sessions`"
+        )
+    return name
+
+
+def _check_local_session(peer: LocalPeer, name: str) -> None:
+    """Check that a name is that of a connected program, or of another live local session."""
+    from peer.extensions.sessions.runtime.registry import list_live_sessions
+
+    if _is_local_program(peer, name):
+        return
+    if name in PROGRAM_NAMES:
+        raise NotFoundError(f"{name} is not connected here; run `peer connect {name}`")
+    session_ids = {session.name: session.id for session in list_live_sessions(peer.home)}
+    if name not in session_ids:
+        raise NotFoundError(
+            f"{peer.name} has no open session named {name}; list the sessions with `peer agent "
+            "sessions`"
+        )
+    if session_ids[name] == peer.caller.session_id:
+        raise UsageError(
+            f"{peer.name}/{name} is this session; choose another one from `peer agent sessions`"
+        )
+
+
+def _check_internal_reply(peer: LocalPeer, parent: StoredMessage) -> None:
+    """Check that a message that was sent within this home has another sender to reply to."""
+    short_id = parent.id[:8]
+    if parent.auto:
+        raise UsageError(f"{short_id} is a notification from this peer and needs no reply")
+    is_same_session = peer.home.agent_sessions.get_sender_id(parent.id) == peer.caller.session_id
+    if is_same_session and parent.agent == get_agent_name(peer.caller):
+        raise UsageError(
+            f"{short_id} is your own message; follow up with `peer send {peer.name}/SESSION TEXT "
+            f"--reply-to {short_id}`"
+        )
+
+
+def resolve_recipient(peer: LocalPeer, authorization: Authorization, name: str) -> str:
+    """Resolve a recipient's name to its full address.
+
+    Args:
+        peer: The sender.
+        authorization: Its effective documents.
+        name: A short name, a full address, or `all`, which is returned unchanged.
+
+    Raises:
+        UsageError: The name is malformed or is the sender's own.
+        NotFoundError: There is no such member, or no link to its cluster.
+    """
+    if name == ALL:
+        return ALL
+    address = peer.full_address(name)
+    if authorization.admits(address):
+        if address == peer.address:
+            raise UsageError(
+                "a peer cannot send a message to itself; specify another peer, `all` or one of its "
+                f"sessions as {peer.name}/SESSION"
+            )
+        return address
+    try:
+        parsed = names.Address.parse(address)
+    except RuleError as error:
+        raise UsageError(f"{name!r} is not a valid peer name: {error.reason}") from error
+    local_cluster = peer.identity.cluster
+    if parsed.cluster != local_cluster:
+        from peer.kernel.delivery.cross_cluster import rank_bridges
+
+        if rank_bridges(peer, str(parsed)):
+            return str(parsed)
+        raise NotFoundError(
+            f"no link leads from {local_cluster} to {parsed.cluster}; create one with `peer "
+            "network link add FOLDER`, where FOLDER is the shared folder of that cluster or of "
+            "one linked to it"
+        )
+    raise NotFoundError(f"no peer named {name} in {local_cluster}; {_suggest_address(peer, name)}")
+
+
+def _suggest_address(peer: LocalPeer, name: str) -> str:
+    """Return advice for an unknown peer name, which may be a session's name without its peer."""
+    from peer.extensions.sessions.runtime.presence import list_cluster_sessions
+
+    if name in PROGRAM_NAMES:
+        return (
+            f"for a task, use `--engine {name}`; for a message, use PEER/{name} or run "
+            f"`peer connect {name}`"
+        )
+    if list_squad_members(peer, name):
+        return f"to reach the squad of that name, use {SQUAD_PREFIX}{name}"
+    addresses = [
+        session.address
+        for session in list_cluster_sessions(peer)
+        if session.address.partition("/")[2] == name.lower()
+    ]
+    if addresses:
+        return f"to reach the session of that name, use {' or '.join(addresses)}"
+    return "list the members with `peer member list`"

@@ -1,0 +1,418 @@
+"""Act on existing messages: reply, endorse, retract, resolve an alert or wait for delivery."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Literal
+
+from peer.extensions.sessions.runtime.inbox import exclude_other_sessions, may_read
+from peer.extensions.sessions.runtime.routing import load_readable_head
+from peer.kernel.base.caller import get_agent_name
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import one_line
+from peer.kernel.base.validation import check_utf8, validate_text
+from peer.kernel.delivery.read_receipts import read_receipt
+from peer.kernel.mail.cancel import Cancelled, cancel_message
+from peer.kernel.mail.mailbox import Mailbox
+from peer.kernel.mail.recipients import SQUAD_PREFIX
+from peer.kernel.mail.send import Sent, build_alert, send_items
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import list_own_squads
+from soma_protocol import canonical
+from soma_protocol.errors import (
+    HumanNeededError,
+    ShareError,
+    SomaError,
+    TimedOutError,
+    UsageError,
+)
+from soma_protocol.messages import (
+    Alert,
+    Answer,
+    Body,
+    Note,
+    Question,
+    Retraction,
+    load_stored_item,
+)
+from soma_protocol.names import to_short_name
+from soma_protocol.page import ALL
+
+Stage = Literal["received", "processed", "answer"]
+# On CIFS, a replaced file that is opened more often can appear stale for half a minute.
+POLL_INTERVAL_S = 2.0
+RETRACTABLE_KINDS = ("insight", "answer", "announcement", "question", "endorsement", "dispute")
+
+MAX_QUOTED_CHARS = 500  # For quoting a referred question.
+
+
+def send_reply(
+    peer: LocalPeer,
+    prefix: str,
+    text: str,
+    *,
+    sender_only: bool = False,
+    to_squad: bool = False,
+    is_notice: bool = False,
+    priority: int = 2,
+    in_transaction: Callable[[], None] | None = None,
+) -> Sent:
+    """Reply to a message in its thread and mark it as read.
+
+    The answer to a referred question goes to both the original asker and the referring peer.
+    A person's reply to an agent's note or answer is a question, so that a final text comes back.
+
+    Args:
+        peer: The local peer.
+        prefix: The start of the message id.
+        text: The text of the reply.
+        sender_only: Whether to answer only the referring peer.
+        to_squad: Whether to reply also to the squad to which the message was sent.
+        is_notice: Whether it is an automatic note about the message, which stays unread.
+        priority: From 0 (most urgent) to 4.
+        in_transaction: See `send_items`.
+
+    Raises:
+        UsageError: The message is the peer's own, or a publication from another cluster that is not
+            a question.
+    """
+    message = peer.home.messages.get(prefix)
+    if message.is_local:
+        short_id = message.id[:8]
+        raise UsageError(
+            f"{short_id} is your own message; follow up with `peer send NAME TEXT --reply-to "
+            f"{short_id}`"
+        )
+    if not is_notice and peer.caller.session_id is not None:
+        head = load_readable_head(message)
+        if not may_read(peer, message, head.re if head else None):
+            raise HumanNeededError(
+                f"message {message.id[:8]} belongs to another session or waits for your user"
+            )
+    depth = message.depth + 1 if is_notice else 0
+    if (
+        is_from_other_cluster(peer, message)
+        and message.audience == ALL
+        and message.kind != Alert.kind
+    ):
+        return _publish_answer(peer, message, text, depth=depth, in_transaction=in_transaction)
+    recipients, target_id = (
+        ([message.author], message.id) if sender_only else _resolve_reply_target(peer, message)
+    )
+    if len(recipients) > 1 and not _is_stored_locally(peer, target_id):
+        # The referring peer's copy of the question cannot be verified, so quote it in the answer.
+        text += _quote_question(peer, message)
+        validate_text(text)
+    if to_squad:
+        recipients = [_get_squad_address(peer, message), *recipients]
+    is_answer = message.kind == "question" and not is_notice
+    body: Body = Answer(text=text) if is_answer else Note(text=text)
+    is_to_agent = get_authorization(peer).get_host(peer.short_name(message.author))
+    if is_to_agent and not (is_answer or is_notice or get_agent_name(peer.caller)):
+        body = Question(text=text)
+    read_ms = peer.clock.wall_ms()  # The message was read before it was answered.
+    sent = send_items(
+        peer,
+        recipients,
+        [body],
+        re=target_id,
+        thread=message.thread,
+        priority=priority,
+        depth=depth,
+        in_transaction=in_transaction,
+    )
+    if not is_notice and exclude_other_sessions(peer, [message]):
+        with peer.home.transaction():
+            peer.home.messages.mark_read([message.row_id], read_ms)
+    return sent
+
+
+def _get_squad_address(peer: LocalPeer, message: StoredMessage) -> str:
+    """Return the address of the squad to which a message was sent, or raise UsageError."""
+    head = load_readable_head(message)
+    if head is None or head.to_squad not in list_own_squads(peer):
+        raise UsageError(f"{message.id[:8]} was not sent to one of your squads; remove --squad")
+    return f"{SQUAD_PREFIX}{head.to_squad}"
+
+
+def _publish_answer(
+    peer: LocalPeer,
+    message: StoredMessage,
+    text: str,
+    *,
+    depth: int,
+    in_transaction: Callable[[], None] | None,
+) -> Sent:
+    """Publish the answer to a question from another cluster, so that a bridge forwards it back."""
+    short_id = message.id[:8]
+    if message.kind != Question.kind:
+        raise UsageError(
+            f"{short_id} was published in another cluster, and only its questions and alerts can "
+            f"be replied to; endorse it with `peer knowledge endorse {short_id}`, or publish your "
+            "own insight"
+        )
+    body = Answer(text=text)
+    thread = message.thread
+    return send_items(
+        peer,
+        [ALL],
+        [body],
+        re=message.id,
+        thread=thread,
+        depth=depth,
+        in_transaction=in_transaction,
+    )
+
+
+def _resolve_reply_target(peer: LocalPeer, message: StoredMessage) -> tuple[list[str], str]:
+    """Return the recipients of a reply and the id of the item that it answers.
+
+    The asker of a referred question knows only the original's id. If the referral was manual or
+    names an unknown asker, only the sender gets the reply.
+    """
+    if not message.has_content:
+        return [message.author], message.id
+    item = load_stored_item(message.data, understood=bool(message.understood))
+    if not (isinstance(item.body, Question) and item.head.auto and item.head.re):
+        return [message.author], message.id
+    asker = item.body.asker
+    if asker in (None, peer.address, message.author):
+        return [message.author], message.id
+    assert asker is not None
+    members = map(peer.full_address, get_authorization(peer).active_members)
+    if asker not in members or _contradicts_original(peer, item.head.re, asker, item.body):
+        return [message.author], message.id
+    return [asker, message.author], item.head.re
+
+
+def _is_stored_locally(peer: LocalPeer, item_id: str) -> bool:
+    return peer.home.knowledge.get(item_id) is not None
+
+
+def _contradicts_original(peer: LocalPeer, item_id: str, asker: str, referred: Question) -> bool:
+    """Return whether the stored original of a question differs from the referred copy."""
+    node = peer.home.knowledge.get(item_id)
+    if node is None:
+        return False
+    return node.author != asker or node.text != referred.text
+
+
+def _quote_question(peer: LocalPeer, message: StoredMessage) -> str:
+    """Return a quotation of a referred question, so that the asker can detect a changed text."""
+    item = load_stored_item(message.data, understood=True)
+    assert isinstance(item.body, Question)
+    referrer = to_short_name(message.author, peer.identity.cluster)
+    return (
+        f"\n\n(question as forwarded by {referrer}: {one_line(item.body.text, MAX_QUOTED_CHARS)})"
+    )
+
+
+def resolve_opinion_target(peer: LocalPeer, prefix: str) -> tuple[list[str], StoredMessage]:
+    """Find the item that a user endorses or disputes, and the recipients of that opinion.
+
+    An opinion on a published item is published. An opinion on a direct answer goes only to its
+    author; endorsing such an answer accepts it. An answer from the peer's own home stands for the
+    item that it repeats.
+
+    Returns:
+        The recipients and the item.
+    """
+    message = peer.home.messages.get(prefix)
+    if message.is_internal and message.auto and message.kind == Answer.kind:
+        body = load_stored_item(message.data, understood=True).body
+        assert isinstance(body, Answer)
+        return resolve_opinion_target(peer, body.insights[0])
+    is_received = not (message.is_local or message.is_internal)
+    if message.kind == Answer.kind and message.audience == peer.address and is_received:
+        return [message.author], message
+    if is_from_other_cluster(peer, message) and message.audience == ALL:
+        return [ALL], message
+    return [ALL], get_publication_by_other_peer(peer, prefix)
+
+
+def is_from_other_cluster(peer: LocalPeer, message: StoredMessage) -> bool:
+    """Return whether a message's author is outside the peer's cluster."""
+    return not message.author.endswith(f"@{peer.identity.cluster}")
+
+
+def get_publication_by_other_peer(peer: LocalPeer, prefix: str) -> StoredMessage:
+    """Look up an item by id prefix and check that another peer published it.
+
+    Raises:
+        UsageError: The item is the peer's own or is a direct message.
+    """
+    message = peer.home.messages.get(prefix)
+    if message.is_local:
+        raise UsageError(
+            f"{message.id[:8]} is your own item; only other peers can endorse or dispute it"
+        )
+    if message.audience != ALL:
+        raise UsageError(
+            f"{message.id[:8]} is a direct message and cannot be endorsed or disputed; reply with "
+            f"`peer message reply {message.id[:8]} TEXT`"
+        )
+    return message
+
+
+def get_retractable_item(peer: LocalPeer, prefix: str) -> StoredMessage:
+    """Look up an item by id prefix and check that the local peer may retract it.
+
+    Raises:
+        UsageError: The item is not knowledge that the local peer published.
+    """
+    message = peer.home.messages.get(prefix)
+    short_id = message.id[:8]
+    if not message.is_local:
+        raise UsageError(
+            f"{short_id} is not your item and you cannot retract it; dispute it with `peer "
+            f"knowledge dispute {short_id} --reason TEXT`"
+        )
+    if message.audience != ALL or message.kind not in RETRACTABLE_KINDS:
+        raise UsageError(
+            f"cannot retract {short_id} (kind {message.kind}); only knowledge that you published "
+            "can be retracted"
+        )
+    if message.state == "dropped" and not peer.home.approvals.is_withdrawn(message.id):
+        raise UsageError(f"{short_id} was never published; there is nothing to retract")
+    return message
+
+
+def retract_item(peer: LocalPeer, prefix: str, reason: str) -> Sent | Cancelled:
+    """Publish a retraction of a locally written item, or cancel it if no peer can have seen it.
+
+    An item is unseen while it awaits approval or is not in a page yet.
+
+    Args:
+        peer: The author.
+        prefix: The start of the item's id.
+        reason: The reason for the retraction; may be empty.
+    """
+    body = Retraction(reason=validate_text(reason) if reason else "")
+    message = get_retractable_item(peer, prefix)
+    if message.state in ("held", "dropped") or message.id in {
+        item.id for item in peer.home.approvals.list_unpaged()
+    }:
+        return cancel_message(peer.home, message.id, peer.clock.wall_ms())
+    return send_items(peer, [ALL], [body], re=message.id, thread=message.thread)
+
+
+def resolve_id_prefixes(peer: LocalPeer, prefixes: Iterable[str]) -> tuple[str, ...]:
+    """Expand id prefixes to the full ids of stored items, without duplicates.
+
+    Raises:
+        NotFoundError: A prefix matches no item.
+    """
+    prefix_list = [prefixes] if isinstance(prefixes, str) else list(prefixes)
+    for prefix in prefix_list:
+        check_utf8(prefix, "an id")
+    return tuple(dict.fromkeys(peer.home.messages.get(prefix).id for prefix in prefix_list))
+
+
+def resolve_alert(peer: LocalPeer, prefix: str, text: str) -> Sent:
+    """Publish an all-clear for an alert that the local peer raised.
+
+    Args:
+        peer: The author of the alert.
+        prefix: The start of the id of any alert about the issue.
+        text: The text of the all-clear.
+
+    Raises:
+        UsageError: The item is not an alert that the local peer published.
+    """
+    message = peer.home.messages.get(prefix)
+    short_id = message.id[:8]
+    if not message.is_local or message.kind != Alert.kind or message.audience != ALL:
+        raise UsageError(
+            f"{short_id} is not an alert that you published; list your alerts with `peer "
+            f"knowledge feed {peer.name}`"
+        )
+    # Reply to the first alert by id, without loading it, because it may have been erased.
+    first_alert_id = canonical.decode(message.data).get("re") or message.id
+    return send_items(
+        peer,
+        [ALL],
+        [build_alert(text, "info")],
+        re=first_alert_id,
+        thread=first_alert_id,
+        in_transaction=lambda: clear_health_issue(peer, first_alert_id),
+    )
+
+
+def clear_health_issue(peer: LocalPeer, alert_id: str) -> None:
+    """Resolve the problem behind an alert, so that a new failure of its check alerts again."""
+    for subject, problem in peer.home.problems.get_failed_checks().items():
+        if problem.item == alert_id:
+            peer.home.problems.resolve("health_check", peer.clock.wall_ms(), subject)
+            peer.home.problems.clear_alert_state(subject)
+    peer.home.problems.resolve("message", peer.clock.wall_ms(), alert_id, peer.address)
+
+
+def wait_for_stage(
+    peer: LocalPeer,
+    ids: Sequence[str],
+    stage: Stage,
+    timeout_s: float,
+    sleep: Callable[[float], None],
+    receive: Callable[[], object] = lambda: None,
+) -> None:
+    """Block until every sent message has been received, processed or answered.
+
+    Args:
+        peer: The sender.
+        ids: The ids of the messages.
+        stage: The stage that all of them must reach.
+        timeout_s: How long to wait.
+        sleep: Sleeps for a number of seconds between polls.
+        receive: Receives new items. Needed for answers and for recipients in another cluster.
+
+    Raises:
+        TimedOutError: The time ran out. Delivery continues.
+        SomaError: A recipient rejected a message.
+    """
+    deadline_ms = peer.clock.monotonic_ms() + round(timeout_s * 1000)
+    while pending := [
+        message
+        for message in map(peer.home.messages.get, ids)
+        if not _has_reached_stage(peer, message, stage)
+    ]:
+        remaining_s = (deadline_ms - peer.clock.monotonic_ms()) / 1000
+        if remaining_s <= 0:
+            recipient = peer.short_name(pending[0].audience)
+            short_id = pending[0].id[:8]
+            stage_text = "answered" if stage == "answer" else stage
+            raise TimedOutError(
+                f"message {short_id} was not {stage_text} by {recipient} within {timeout_s:g} s; "
+                f"delivery continues, and `peer message trace {short_id}` shows its progress"
+            )
+        sleep(min(POLL_INTERVAL_S, remaining_s))
+        recipients = {peer.short_name(message.audience): None for message in pending}
+        if all(message.is_internal for message in pending):
+            continue  # The answers appear in this home.
+        if stage == "answer" or any("@" in recipient for recipient in recipients):
+            receive()  # A receipt from another cluster also arrives as a message.
+            continue
+        for recipient in recipients:
+            _poll_receipt(peer, recipient)
+
+
+def _poll_receipt(peer: LocalPeer, recipient: str) -> None:
+    try:
+        read_receipt(peer, recipient)
+    except ShareError:
+        return  # The drive may become available again before the timeout.
+
+
+def _has_reached_stage(peer: LocalPeer, message: StoredMessage, stage: Stage) -> bool:
+    if message.refused:
+        raise SomaError(
+            f"{peer.short_name(message.audience)} refused message {message.id[:8]} under rule "
+            f"{message.refused}; see `peer status attention` for the next step"
+        )
+    if stage == "answer":
+        return bool(Mailbox(peer.home, peer.identity).list_replies(message))
+    if message.is_internal:  # It is in the recipient's home as soon as it is sent.
+        return True
+    if message.acknowledged_at is None:
+        return False
+    return stage == "received" or message.page_processed_at is not None

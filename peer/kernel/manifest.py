@@ -1,0 +1,60 @@
+"""The manifest, in which an extension names its contributions to the extension points.
+
+An extension is a package in `peer.extensions`, or in the namespace package `peer_extensions` if it
+is distributed separately. Its `__init__.py` defines `Extension`, a subclass of `Manifest`. Every
+command imports all manifests, so they import nothing but this module, and name their code as
+`MODULE:OBJECT`, relative to their package. That module is imported when its object is needed.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+
+TYPE_CHECKING = False  # Avoids the cost of importing `typing`.
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from typing import Any
+
+
+class Manifest:
+    """The contributions of one extension. Its subclass overrides the attributes that apply.
+
+    Attributes:
+        package: The dotted name of the extension's package.
+        name: The last part of that name.
+    """
+
+    requires: Sequence[str] = ()  # The names of the extensions that it imports.
+
+    # Item kinds.
+
+    # Jobs.
+
+    # Heartbeat sections.
+
+    # Tables and settings.
+    tables = ""  # A file of `CREATE ... IF NOT EXISTS` statements for the home's database.
+
+    # Operations.
+    commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
+
+    # Briefing and status.
+
+    def __init__(self, package: str) -> None:
+        self.package = package
+        self.name = package.rpartition(".")[2]
+
+    def load(self, reference: str) -> Any:
+        """Import and return the object `MODULE:OBJECT` of this extension."""
+        return import_member(f"{self.package}.{reference}")
+
+    def get_path(self, file: str) -> str:
+        """Return the path of a file in this extension's directory."""
+        return os.path.join(sys.modules[self.package].__path__[0], file)
+
+
+def import_member(reference: str) -> Any:
+    """Return the object named `MODULE:OBJECT`, without the cost of loading `importlib`."""
+    module, _, name = reference.partition(":")
+    return getattr(__import__(module, fromlist=[name]), name)

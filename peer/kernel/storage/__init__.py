@@ -1,0 +1,232 @@
+"""Local persistence: the SQLite database and files that make up a peer's *home*.
+
+A home holds everything that one identity knows, on a local disk. A `Home` is one connection to its
+database. All stores share that connection, so a message and its effects can commit in one
+transaction. Unless a method says otherwise, the caller opens the transaction for every write.
+
+Durations that must survive a wrong clock use the home's *age*: the time for which it has existed,
+measured monotonically. Parameters named `age_ms` or `day` are on that scale.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from importlib import import_module
+from typing import TYPE_CHECKING, Generic, Self, TypeVar, overload
+
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.database import Database
+from peer.kernel.storage.paths import DATABASE_FILE
+
+if TYPE_CHECKING:
+    from peer.extensions.collective.voting.store import VoteStore
+    from peer.extensions.forge.storage.forge import ForgeIssueStore, ForgeRepositoryStore
+    from peer.extensions.forge.storage.pull_requests import PullRequestStore
+    from peer.extensions.memory.storage.imports import ImportStore
+    from peer.extensions.memory.storage.lesson_cues import LessonCueStore
+    from peer.extensions.memory.storage.shown_insights import ShownInsightStore
+    from peer.extensions.memory.storage.triggers import TriggerStore
+    from peer.extensions.memory.storage.vectors import VectorStore
+    from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+    from peer.extensions.sessions.storage.presence import PresenceStore
+    from peer.extensions.sessions.storage.wakes import WakeStore
+    from peer.extensions.tasks.storage.allowances import AllowanceStore
+    from peer.extensions.tasks.storage.lessons import LessonStore
+    from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+    from peer.extensions.tasks.storage.private_records import PrivateRecordStore
+    from peer.extensions.tasks.storage.results import TaskResultStore
+    from peer.extensions.tasks.storage.spending import SpendingStore
+    from peer.extensions.tasks.storage.standby import StandbyStore
+    from peer.extensions.tasks.storage.store import TaskStore
+    from peer.extensions.tasks.storage.sync import TaskSyncStore
+    from peer.extensions.tasks.storage.transfers import TransferStore
+    from peer.kernel.storage.governance.approvals import ApprovalStore
+    from peer.kernel.storage.governance.documents import DocumentStore
+    from peer.kernel.storage.governance.escalations import EscalationStore
+    from peer.kernel.storage.governance.misbehaviour import MisbehaviourStore
+    from peer.kernel.storage.key_value import KeyValueStore
+    from peer.kernel.storage.knowledge.graph import KnowledgeStore
+    from peer.kernel.storage.knowledge.index import KnowledgeIndex
+    from peer.kernel.storage.knowledge.relays import RelayStore
+    from peer.kernel.storage.mail.attachments import AttachmentStore
+    from peer.kernel.storage.mail.erasures import ErasureStore
+    from peer.kernel.storage.mail.expiry import ExpiryStore
+    from peer.kernel.storage.mail.lasting import LastingStore
+    from peer.kernel.storage.mail.message_events import MessageEventStore
+    from peer.kernel.storage.mail.messages import MessageStore
+    from peer.kernel.storage.mail.quarantine import QuarantineStore
+    from peer.kernel.storage.mail.receipts import ReceiptStore
+    from peer.kernel.storage.mail.received import ReceivedStore
+    from peer.kernel.storage.mail.retention import RetentionStore
+    from peer.kernel.storage.mail.sent import SentStore
+    from peer.kernel.storage.neighbours import NeighbourStore
+    from peer.kernel.storage.problems import ProblemStore
+    from peer.kernel.storage.turns import TurnStore
+
+
+StoreT = TypeVar("StoreT")
+
+
+class _LazyStore(Generic[StoreT]):
+    """A `Home` attribute that imports and creates its store on first access.
+
+    Most commands use only a few stores, and importing all of them would slow down start-up.
+    """
+
+    def __init__(self, module: str, class_name: str) -> None:
+        self._module = module
+        self._class_name = class_name
+
+    def __set_name__(self, owner: type[Home], name: str) -> None:
+        self._name = name
+
+    @overload
+    def __get__(self, home: None, owner: type[Home]) -> Self: ...
+
+    @overload
+    def __get__(self, home: Home, owner: type[Home]) -> StoreT: ...
+
+    def __get__(self, home: Home | None, owner: type[Home]) -> Self | StoreT:
+        if home is None:
+            return self
+        store: StoreT = getattr(import_module(self._module, __name__), self._class_name)(home.db)
+        # The instance attribute shadows this descriptor, so later accesses cost nothing.
+        vars(home)[self._name] = store
+        return store
+
+
+class Home:
+    """All stores of one identity, sharing a single database connection."""
+
+    agent_sessions: _LazyStore[AgentSessionStore] = _LazyStore(
+        "peer.extensions.sessions.storage.agent_sessions", "AgentSessionStore"
+    )
+    approvals: _LazyStore[ApprovalStore] = _LazyStore(".governance.approvals", "ApprovalStore")
+    attachments: _LazyStore[AttachmentStore] = _LazyStore(".mail.attachments", "AttachmentStore")
+    documents: _LazyStore[DocumentStore] = _LazyStore(".governance.documents", "DocumentStore")
+    erasures: _LazyStore[ErasureStore] = _LazyStore(".mail.erasures", "ErasureStore")
+    escalations: _LazyStore[EscalationStore] = _LazyStore(
+        ".governance.escalations", "EscalationStore"
+    )
+    expiry: _LazyStore[ExpiryStore] = _LazyStore(".mail.expiry", "ExpiryStore")
+    forge_issues: _LazyStore[ForgeIssueStore] = _LazyStore(
+        "peer.extensions.forge.storage.forge", "ForgeIssueStore"
+    )
+    forge_repositories: _LazyStore[ForgeRepositoryStore] = _LazyStore(
+        "peer.extensions.forge.storage.forge", "ForgeRepositoryStore"
+    )
+    imports: _LazyStore[ImportStore] = _LazyStore(
+        "peer.extensions.memory.storage.imports", "ImportStore"
+    )
+    knowledge: _LazyStore[KnowledgeStore] = _LazyStore(".knowledge.graph", "KnowledgeStore")
+    knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore(".knowledge.index", "KnowledgeIndex")
+    lesson_cues: _LazyStore[LessonCueStore] = _LazyStore(
+        "peer.extensions.memory.storage.lesson_cues", "LessonCueStore"
+    )
+    lessons: _LazyStore[LessonStore] = _LazyStore(
+        "peer.extensions.tasks.storage.lessons", "LessonStore"
+    )
+    message_events: _LazyStore[MessageEventStore] = _LazyStore(
+        ".mail.message_events", "MessageEventStore"
+    )
+    messages: _LazyStore[MessageStore] = _LazyStore(".mail.messages", "MessageStore")
+    misbehaviour: _LazyStore[MisbehaviourStore] = _LazyStore(
+        ".governance.misbehaviour", "MisbehaviourStore"
+    )
+    neighbours: _LazyStore[NeighbourStore] = _LazyStore(".neighbours", "NeighbourStore")
+    problems: _LazyStore[ProblemStore] = _LazyStore(".problems", "ProblemStore")
+    presence: _LazyStore[PresenceStore] = _LazyStore(
+        "peer.extensions.sessions.storage.presence", "PresenceStore"
+    )
+    private_records: _LazyStore[PrivateRecordStore] = _LazyStore(
+        "peer.extensions.tasks.storage.private_records", "PrivateRecordStore"
+    )
+    quarantine: _LazyStore[QuarantineStore] = _LazyStore(".mail.quarantine", "QuarantineStore")
+    receipts: _LazyStore[ReceiptStore] = _LazyStore(".mail.receipts", "ReceiptStore")
+    received: _LazyStore[ReceivedStore] = _LazyStore(".mail.received", "ReceivedStore")
+    lasting: _LazyStore[LastingStore] = _LazyStore(".mail.lasting", "LastingStore")
+    relays: _LazyStore[RelayStore] = _LazyStore(".knowledge.relays", "RelayStore")
+    retention: _LazyStore[RetentionStore] = _LazyStore(".mail.retention", "RetentionStore")
+    sent: _LazyStore[SentStore] = _LazyStore(".mail.sent", "SentStore")
+    shown_insights: _LazyStore[ShownInsightStore] = _LazyStore(
+        "peer.extensions.memory.storage.shown_insights", "ShownInsightStore"
+    )
+    triggers: _LazyStore[TriggerStore] = _LazyStore(
+        "peer.extensions.memory.storage.triggers", "TriggerStore"
+    )
+    state: _LazyStore[KeyValueStore] = _LazyStore(".key_value", "KeyValueStore")
+    merge_queues: _LazyStore[MergeQueueStore] = _LazyStore(
+        "peer.extensions.tasks.storage.merge_queues", "MergeQueueStore"
+    )
+    allowances: _LazyStore[AllowanceStore] = _LazyStore(
+        "peer.extensions.tasks.storage.allowances", "AllowanceStore"
+    )
+    task_results: _LazyStore[TaskResultStore] = _LazyStore(
+        "peer.extensions.tasks.storage.results", "TaskResultStore"
+    )
+    pull_requests: _LazyStore[PullRequestStore] = _LazyStore(
+        "peer.extensions.forge.storage.pull_requests", "PullRequestStore"
+    )
+    spending: _LazyStore[SpendingStore] = _LazyStore(
+        "peer.extensions.tasks.storage.spending", "SpendingStore"
+    )
+    standby: _LazyStore[StandbyStore] = _LazyStore(
+        "peer.extensions.tasks.storage.standby", "StandbyStore"
+    )
+    task_sync: _LazyStore[TaskSyncStore] = _LazyStore(
+        "peer.extensions.tasks.storage.sync", "TaskSyncStore"
+    )
+    tasks: _LazyStore[TaskStore] = _LazyStore("peer.extensions.tasks.storage.store", "TaskStore")
+    transfers: _LazyStore[TransferStore] = _LazyStore(
+        "peer.extensions.tasks.storage.transfers", "TransferStore"
+    )
+    turns: _LazyStore[TurnStore] = _LazyStore(".turns", "TurnStore")
+    vectors: _LazyStore[VectorStore] = _LazyStore(
+        "peer.extensions.memory.storage.vectors", "VectorStore"
+    )
+    votes: _LazyStore[VoteStore] = _LazyStore(
+        "peer.extensions.collective.voting.store", "VoteStore"
+    )
+    wakes: _LazyStore[WakeStore] = _LazyStore("peer.extensions.sessions.storage.wakes", "WakeStore")
+
+    def __init__(self, db: Database) -> None:
+        self.db = db
+
+    def transaction(self, *, durable: bool = True) -> AbstractContextManager[None]:
+        """Return a context manager for an atomic write; see `Database.transaction`."""
+        return self.db.transaction(durable=durable)
+
+    def unload(self) -> None:
+        """Discard all stores and their in-memory caches, as if the process had restarted."""
+        for store in vars(self).keys() - {"db"}:
+            delattr(self, store)
+
+    def close(self) -> None:
+        """Close the database connection."""
+        self.db.close()
+
+
+def open_home(path: str) -> Home:
+    """Open the home in an existing database file."""
+    return Home(Database(path))
+
+
+def open_home_in(folder: str) -> Home:
+    """Open the home in an identity's directory."""
+    return open_home(os.path.join(folder, DATABASE_FILE))
+
+
+def create_home(path: str, random_bytes: Callable[[int], bytes]) -> Home:
+    """Create a home database and give it its first epoch (a random id for this instance).
+
+    Args:
+        path: The database file, or `:memory:`. An existing home is opened unchanged.
+        random_bytes: Returns the given number of random bytes, for the epoch id.
+    """
+    home = Home(Database(path, create=True))
+    with home.transaction():
+        if not home.state.has(state_keys.EPOCH):
+            home.state.begin_epoch(random_bytes)
+    return home

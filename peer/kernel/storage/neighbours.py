@@ -1,0 +1,158 @@
+"""Store the latest heartbeat of each neighbour, and a liveness history for display.
+
+The history covers four weeks, with one symbol per six hours for the worst state seen. A space means
+that the local peer did not check. No decision depends on the history.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from peer.kernel.storage.database import ChangeStamp, Database, Store
+
+
+class Neighbour(NamedTuple):
+    """Another member of the cluster, as of its latest heartbeat. Fields are column names.
+
+    Attributes:
+        name: Its short name.
+        digest: The digest of the heartbeat file, to detect changes.
+        epoch: Its current epoch.
+        seq: The heartbeat's sequence number.
+        tick: Its tick counter.
+        at: The heartbeat's timestamp in milliseconds, by the neighbour's clock.
+        lifecycle: Its activity state, such as `idle` or `busy`.
+        next_tick_ms: The interval until its next heartbeat, as announced.
+        mean_interval_ms: The mean observed interval between its ticks.
+        seen_boot_id: The local boot id when this heartbeat was first seen.
+        seen_monotonic_ms: The local monotonic time then, in milliseconds.
+        seen_wall_ms: The local wall-clock time then, in milliseconds.
+        has_mail: 1 if its outbox has messages for the local peer.
+        state: Its liveness, such as `alive`, `suspect` or `dead`.
+        work: Its advertised task capacity as JSON, or "".
+        delay_ms: The estimated age of the heartbeat when it was first seen, or None if unknown.
+        clock_offset_ms: The estimated lead of its clock over the local one.
+        missing_key_id: None if the heartbeat's private fields were read. Otherwise the id of their
+            key, or b"" if it omitted them.
+        agent: If it is an agent, its `AgentStatus` as JSON, and otherwise "".
+    """
+
+    name: str
+    digest: bytes
+    epoch: str
+    seq: int
+    tick: int
+    at: int
+    lifecycle: str
+    next_tick_ms: int
+    mean_interval_ms: int
+    seen_boot_id: str
+    seen_monotonic_ms: int
+    seen_wall_ms: int
+    has_mail: int
+    state: str
+    work: str = ""
+    delay_ms: int | None = 0
+    clock_offset_ms: int = 0
+    missing_key_id: bytes | None = None
+    agent: str = ""
+
+    @property
+    def is_work_unknown(self) -> bool:
+        """Whether the heartbeat's private fields are unreadable, so `work` is an earlier one's."""
+        return self.missing_key_id is not None
+
+
+# Unlike REPLACE, which deletes and reinserts, an upsert updates the row in place.
+_UPSERT_NEIGHBOUR = (
+    f"INSERT INTO neighbour VALUES ({', '.join('?' * len(Neighbour._fields))}) ON CONFLICT (name)"
+    f" DO UPDATE SET {', '.join(f'{name} = excluded.{name}' for name in Neighbour._fields[1:])}"
+)
+
+
+SLOT_MS = 6 * 3_600_000
+HISTORY_SLOTS = 112
+STATE_SYMBOLS = {"alive": "|", "late": ":", "halted": "-", "suspect": "x", "dead": "x"}
+_SEVERITY_ORDER = " |:-x"  # If a slot has two symbols, the later one in this string wins.
+_SYMBOL_CASES = " ".join(
+    f"WHEN '{state}' THEN '{symbol}'" for state, symbol in STATE_SYMBOLS.items()
+)
+_IS_WORSE = (
+    f"instr('{_SEVERITY_ORDER}', excluded.symbols) > instr('{_SEVERITY_ORDER}', substr(symbols, "
+    "-1))"
+)
+# A new slot appends a symbol. Otherwise, also if the clock was set back, the last symbol can only
+# get worse.
+_UPSERT_HISTORY = f"""
+    INSERT INTO liveness_history SELECT name, ?1, CASE state {_SYMBOL_CASES} END AS symbol
+    FROM neighbour WHERE symbol IS NOT NULL
+    ON CONFLICT (name) DO UPDATE SET slot = ?1, symbols = CASE
+        WHEN ?1 > slot THEN substr(
+            symbols || substr('{" " * HISTORY_SLOTS}', 1, min(?1 - slot - 1, {HISTORY_SLOTS}))
+                || excluded.symbols,
+            -{HISTORY_SLOTS})
+        WHEN {_IS_WORSE} THEN substr(symbols, 1, length(symbols) - 1) || excluded.symbols
+        ELSE symbols END
+    WHERE slot <> ?1 OR {_IS_WORSE}
+"""
+
+
+class NeighbourStore(Store):
+    """Neighbours and their liveness history, in the tables `neighbour` and `liveness_history`.
+
+    Writes require a transaction.
+    """
+
+    def __init__(self, db: Database) -> None:
+        super().__init__(db)
+        self._stamp: ChangeStamp | None = None
+        self._rows: dict[str, Neighbour] = {}
+        self._last_recorded: tuple[ChangeStamp | None, int] | None = None
+
+    def all(self) -> dict[str, Neighbour]:
+        """Return all neighbours that ever sent a heartbeat, by name. Do not modify the result."""
+        stamp = self._db.get_change_stamp("neighbour")
+        if self._stamp != stamp:
+            rows = self._db.read("SELECT * FROM neighbour")
+            self._stamp = stamp
+            self._rows = {row[0]: Neighbour(*row) for row in rows}
+        return self._rows
+
+    def put(self, neighbours: Sequence[Neighbour]) -> None:
+        """Insert or update neighbours after reading new heartbeats."""
+        rows = self.all()
+        # Plain tuples bind faster than named ones.
+        self._db.write_many(_UPSERT_NEIGHBOUR, [tuple(row) for row in neighbours])
+        self._update_cache(rows, neighbours)
+
+    def set_states(self, states: Sequence[tuple[str, str]]) -> None:
+        """Update the liveness of neighbours from (state, name) pairs."""
+        rows = self.all()
+        self._db.write_many("UPDATE neighbour SET state = ? WHERE name = ?", states)
+        self._update_cache(rows, [rows[name]._replace(state=state) for state, name in states])
+
+    def record_history(self, now_ms: int) -> None:
+        """Add the neighbours' current liveness to the history, unless it is already recorded."""
+        rows = self.all()
+        slot = now_ms // SLOT_MS
+        if self._last_recorded != (self._stamp, slot):
+            self._db.write(_UPSERT_HISTORY, slot)
+            self._update_cache(rows, ())
+            self._last_recorded = (self._stamp, slot)
+
+    def get_history(self, now_ms: int) -> dict[str, str]:
+        """Return `HISTORY_SLOTS` liveness symbols per neighbour, the last one for the present."""
+        slot = now_ms // SLOT_MS
+        history = {}
+        for name, last_slot, symbols in self._db.read(
+            "SELECT name, slot, symbols FROM liveness_history"
+        ):
+            unchecked = " " * min(max(slot - last_slot, 0), HISTORY_SLOTS)
+            history[name] = (symbols + unchecked)[-HISTORY_SLOTS:].rjust(HISTORY_SLOTS)
+        return history
+
+    def _update_cache(self, rows: dict[str, Neighbour], changed: Iterable[Neighbour]) -> None:
+        """Apply a write to the cached rows, so that they need not be read again."""
+        self._rows = rows | {row.name: row for row in changed}
+        self._stamp = self._db.get_change_stamp("neighbour")

@@ -1,0 +1,312 @@
+"""Every key of the key-value table, with its type, under the package that owns it.
+
+Other packages may read a key, but only its owner decides the format. A *flag* is 1 when set. A
+*stamp* summarises the inputs of some work, which is skipped while they are unchanged. Names that
+end in `_at` are wall-clock times in milliseconds, and `_day` and `_age_ms` give the home's age.
+A few SQL statements, such as those of the fast hook, name a key directly.
+"""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, Generic, TypeVar
+
+T = TypeVar("T")
+KeyT = TypeVar("KeyT", bound="Key[Any]")
+
+
+class Key(Generic[T]):
+    """The name of a stored value, which is read as `T`."""
+
+    stored_type: ClassVar[type]
+    default: ClassVar[int | None] = None
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+
+class IntKey(Key[int]):
+    """An integer, which is 0 if absent."""
+
+    stored_type = int
+    default = 0
+
+
+class TextKey(Key[str | None]):
+    """A text, which is None if absent."""
+
+    stored_type = str
+
+
+class BytesKey(Key[bytes | None]):
+    """A byte string, which is None if absent."""
+
+    stored_type = bytes
+
+
+class KeyFamily(Generic[KeyT]):
+    """Keys of one type, such as one for each peer. `family[suffix]` is stored as `NAME:SUFFIX`."""
+
+    def __init__(self, key_type: type[KeyT], name: str) -> None:
+        self._key_type = key_type
+        self.prefix = f"{name}:"
+
+    def __getitem__(self, suffix: str) -> KeyT:
+        """Return the key for one suffix."""
+        return self._key_type(self.prefix + suffix)
+
+
+# Owned by peer.kernel.storage.
+EPOCH = TextKey("epoch")
+EARLIER_EPOCHS = TextKey("earlier_epochs")  # Separated by spaces, oldest first.
+PURGE_PENDING = IntKey("purge_pending")  # A flag: erased text may still be in the file.
+LAST_BRIDGE = KeyFamily(TextKey, "last_bridge")  # By the remote peer whose mail it brought.
+
+# Owned by peer.trust.membership.
+NETWORK_MARKER = BytesKey("network_marker")  # A copy of NETWORK.json.
+POOL_NAME = KeyFamily(TextKey, "pool_name")  # By the pool's key, until its files are deleted.
+POOL_CLEANUP_STAMP = BytesKey("pool_cleanup_stamp")  # A digest of the hour and the workers.
+LEASE_REQUEST = BytesKey("lease_request")  # A pool worker's signed join request.
+HAS_LEFT = IntKey("has_left")  # A flag.
+
+# Owned by peer.kernel.tick and peer.daemon.
+TICK = IntKey("tick")  # The number of the latest tick.
+TICK_STARTED_AT = IntKey("tick_started_at")
+TICK_ENDED_AT = IntKey("tick_ended_at")
+TICK_REPORT = BytesKey("tick_report")
+LAST_TICK_AT = IntKey("last_tick_at")  # Unlike `TICK_ENDED_AT`, also set by a failed tick.
+LAST_TICK_DURATION_MS = IntKey("last_tick_duration_ms")
+LAST_TICK_RESULT = TextKey("last_tick_result")
+LAST_TICK_ERROR = TextKey("last_tick_error")
+LAST_SCHEDULE_SLOT = TextKey("last_schedule_slot")  # A local time.
+LAST_RETENTION_DAY = IntKey("last_retention_day")
+FEED_EXTRA_PAGES = IntKey("feed_extra_pages")  # Allowed beyond the limit, for lasting items.
+DEFAULT_MODEL = KeyFamily(TextKey, "default_model")  # By engine: a stamp and the model.
+ENGINES_STAMP = TextKey("engines_stamp")  # Without it, an idle tick searches for engines.
+QUESTION_FOLLOW_UP = TextKey("question_follow_up")  # The last one's stamp, time and delay.
+QUESTION_SEARCH_CURSOR = IntKey("question_search_cursor")  # A node's row id.
+HAS_REGIONAL_VOTES = IntKey("has_regional_votes")  # A flag.
+REGIONAL_VOTES_STAMP = TextKey("regional_votes_stamp")
+
+# Owned by peer.kernel.health. The clocks are as of the last tick.
+AGE_MS = IntKey("age_ms")
+LAST_WALL_MS = IntKey("last_wall_ms")
+LAST_MONOTONIC_MS = IntKey("last_monotonic_ms")
+LAST_BOOT_ID = TextKey("last_boot_id")
+DEFERRED_PEERS = TextKey("deferred_peers")  # Unresponsive peers that are not yet reported.
+DEFERRAL_CHECKS_LEFT = IntKey("deferral_checks_left")
+
+# Owned by peer.kernel.delivery: the local peer.
+SIGNING_KEY = TextKey("signing_key")  # The public key, once it has been rotated.
+KEY_FILES_PENDING = IntKey("key_files_pending")  # A flag: a rotation has yet to update them.
+FORMER_KEY_EPOCHS = TextKey("former_key_epochs")  # The epochs that earlier keys signed.
+PAUSE_REASON = TextKey("pause_reason")
+HEARTBEAT = BytesKey("heartbeat")  # The last one that was signed.
+HEARTBEAT_PRIVATE_FIELDS = BytesKey("heartbeat_private_fields")  # As unencrypted JSON.
+HEARTBEAT_SEQ = IntKey("heartbeat_seq")
+HEARTBEAT_DUE_AT = IntKey("heartbeat_due_at")  # The turn for which an idle daemon waits.
+HAS_MISSED_TURN = IntKey("has_missed_turn")
+TURN_OFFSET_MS = IntKey("turn_offset_ms")  # Zero if the members take no turns.
+PUSH_DUE_AT = IntKey("push_due_at")  # The deadline of the deferred writes.
+RECEIPTS_DUE = IntKey("receipts_due")  # A flag: a new epoch owes every member a receipt.
+RENEWAL_DUE = IntKey("renewal_due")  # A flag: a new epoch must republish the lasting items.
+TRUNCATION_DUE = IntKey("truncation_due")  # A flag for the history of a git remote.
+FEED_FULL_DAY = IntKey("feed_full_day")  # Since when the lasting items exceed their limit.
+TASKS_UNPUBLISHED = IntKey("tasks_unpublished")  # A flag: no heartbeat has the list yet.
+RETAINED_PAGE_DAY = KeyFamily(IntKey, "retained_page_day")  # By path, for lost epochs.
+JUNK_HASHES = KeyFamily(BytesKey, "junk_hashes")  # By folder: files to be removed.
+HAS_PUBLISHED_BLOBS = IntKey("has_published_blobs")  # A flag.
+LOST_BLOB_DAY = KeyFamily(IntKey, "lost_blob_day")  # By hash: the local file is missing.
+ORPHAN_BLOB_DAY = KeyFamily(IntKey, "orphan_blob_day")  # By name: no item refers to it.
+STRAY_BLOB_DAY = KeyFamily(IntKey, "stray_blob_day")  # By hash, counted from 1.
+SUMMARY_REVISION = IntKey("summary_revision")  # Increases when a stored summary changes.
+
+# Owned by peer.kernel.delivery: other peers, by address.
+ENDED_EPOCHS = KeyFamily(TextKey, "ended_epochs")
+ENDED_EPOCH_HEARTBEATS = KeyFamily(TextKey, "ended_epoch_heartbeats")  # Epoch, seq, count.
+RECEIPT_RECHECK = KeyFamily(TextKey, "receipt_recheck")  # An epoch, and the checks so far.
+HAS_OUTBOX_MAIL = KeyFamily(IntKey, "has_outbox_mail")  # A flag.
+RECIPIENT_KEY = KeyFamily(TextKey, "recipient_key")  # The key that open pages are encrypted for.
+INBOX_CONGESTED = KeyFamily(IntKey, "inbox_congested")  # A flag.
+DOWNLOAD_BLOCKED_TICK = KeyFamily(IntKey, "download_blocked_tick")
+UNREAD_FEED = KeyFamily(IntKey, "unread_feed")  # A flag: the next tick must read it.
+DEPARTED_FEED_READ = KeyFamily(IntKey, "departed_feed_read")  # A flag.
+ROUTE_RETRY = KeyFamily(TextKey, "route_retry")  # Attempts, due time, last row id and key.
+
+# Owned by peer.kernel.delivery: other peers, by short name.
+LAST_RECEIPT = KeyFamily(BytesKey, "last_receipt")
+ANNOUNCED_TASKS = KeyFamily(BytesKey, "announced_tasks")  # Also for the local peer.
+CONFIRMED_ORDERS = KeyFamily(TextKey, "confirmed_orders")  # Their digests.
+SPENDING_REPORT = KeyFamily(BytesKey, "spending_report")
+SPENDING_SIGNER = KeyFamily(TextKey, "spending_signer")
+SPENDING_CLOCK_SHIFT_MS = KeyFamily(IntKey, "spending_clock_shift_ms")
+SUMMARY_BUNDLE = KeyFamily(BytesKey, "summary_bundle")
+ANNOUNCED_BUNDLE_HASH = KeyFamily(TextKey, "announced_bundle_hash")
+BUNDLE_HAS_VOTES = KeyFamily(IntKey, "bundle_has_votes")  # A flag.
+ANNOUNCED_SKETCH_HASH = KeyFamily(TextKey, "announced_sketch_hash")  # With the tick of arrival.
+BUNDLE_REJECTIONS = KeyFamily(BytesKey, "bundle_rejections")
+BUNDLE_FETCH = KeyFamily(TextKey, "bundle_fetch")  # A stamp, the next tick and the delay.
+BRIDGE_ROUTES = KeyFamily(TextKey, "bridge_routes")  # Each as `LINK>CLUSTER`.
+
+# Owned by peer.kernel.mail.
+RECEIVED_CHANGES = BytesKey("received_changes")  # A digest, until a tick removes their files.
+
+# Owned by peer.trust.governance and peer.voting.
+ROSTER_CACHE = TextKey("roster_cache")  # Deleted whenever a document is stored.
+NO_HALT_UNTIL = IntKey("no_halt_until")  # A wall-clock time, deleted like the above.
+APPLIED_RULES_HASH = TextKey("applied_rules_hash")
+GOAL_IDS = TextKey("goal_ids")
+STALE_APPROVAL_COUNT = IntKey("stale_approval_count")
+LAST_DIGEST_AGE_MS = IntKey("last_digest_age_ms")
+RESET_GENERATION = IntKey("reset_generation")
+VOID_DOCUMENT = KeyFamily(IntKey, "void_document")  # By path.
+PAUSE_START_AGE_MS = KeyFamily(IntKey, "pause_start_age_ms")  # By the order's digest.
+MUTED = KeyFamily(IntKey, "muted")  # By topic, peer or cluster: a flag.
+HAS_SCAN_BACKLOG = IntKey("has_scan_backlog")  # A flag: junk files kept a scan from ending.
+UNKNOWN_FILE_CURSOR = TextKey("unknown_file_cursor")
+QUARANTINED_FILE_CURSOR = TextKey("quarantined_file_cursor")
+REMOTE_ROSTER = KeyFamily(BytesKey, "remote_roster")  # By cluster: the proving documents.
+REMOTE_ROSTER_AT = KeyFamily(IntKey, "remote_roster_at")  # By cluster.
+REMOTE_ROSTER_SOURCE = KeyFamily(TextKey, "remote_roster_source")  # By cluster: bridge, day.
+PUBLISHED_ROSTER = KeyFamily(TextKey, "published_roster")  # By cluster and linked cluster.
+TEAM_VOTES_STAMP = TextKey("team_votes_stamp")
+BALLOTS_RECOVERED_EPOCH = TextKey("ballots_recovered_epoch")
+REGIONAL_RESETS = KeyFamily(TextKey, "regional_resets")  # By proposal id, when it passed.
+
+# Owned by peer.knowledge.gossip. Families are by linked cluster.
+OWN_SUMMARY = BytesKey("own_summary")
+SUMMARY_STAMP = TextKey("summary_stamp")
+BUNDLE_STAMP = TextKey("bundle_stamp")
+PENDING_LINK = KeyFamily(TextKey, "pending_link")  # Its root, until a steward approves.
+LINK_START_ROW_ID = KeyFamily(IntKey, "link_start_row_id")  # The last item before the link.
+LINK_CURSOR = KeyFamily(IntKey, "link_cursor")
+LINK_CURSOR_EPOCH = KeyFamily(TextKey, "link_cursor_epoch")
+LINK_ALERT_CURSOR = KeyFamily(TextKey, "link_alert_cursor")
+LINK_ERASURE_DAY = KeyFamily(IntKey, "link_erasure_day")
+LINK_PRIORITY_COUNTS = KeyFamily(BytesKey, "link_priority_counts")
+LINK_ANSWERS = KeyFamily(BytesKey, "link_answers")
+LINK_CLAIMS = KeyFamily(BytesKey, "link_claims")
+SKETCH_STAMP = TextKey("sketch_stamp")  # The hour, the inputs and the hash of the last build.
+SKETCH_FILE = KeyFamily(BytesKey, "sketch_file")  # By bridge.
+FETCHED_SKETCH_HASH = KeyFamily(TextKey, "fetched_sketch_hash")  # By bridge.
+LINK_MAIL_CURSOR = KeyFamily(TextKey, "link_mail_cursor")  # An epoch and a row id.
+FORWARD_COUNT = KeyFamily(TextKey, "forward_count")  # By address: a day and its messages.
+LAST_FORWARD_DAY = TextKey("last_forward_day")  # Also the days for which its quota counts.
+
+# Owned by peer.knowledge.
+TRIGGERS_INDEXED_ROW = IntKey("triggers_indexed_row")  # The last node in the trigger index.
+KNOWLEDGE_STAMP = TextKey("knowledge_stamp")  # As of the last preparation for hooks.
+DISCREDITED_PEERS = TextKey("discredited_peers")  # Valid while that stamp is current.
+VECTOR_DELETION_FAILED_AT = IntKey("vector_deletion_failed_at")
+PROGRAM_DIRECTORY = KeyFamily(TextKey, "memory_directory")  # By agent program.
+IS_LEARNING = IntKey("is_learning")  # A flag for the fast hook, which reads no settings.
+
+# Owned by peer.extensions.tasks.
+CAPACITY = BytesKey("capacity")  # The `Capacity` that heartbeats advertise.
+WORK_CONDITIONS = TextKey("work_conditions")  # As last seen, by peer; see `dispatch.holds`.
+WORK_REVISION = IntKey("work_revision")  # The value of `Capacity.revision`.
+TASK_EPOCH = TextKey("task_epoch")  # The epoch in which this peer last handled tasks.
+WORKER_LEASE_AGES = BytesKey("worker_lease_ages")
+COORDINATOR_LEASE_AGES = BytesKey("coordinator_lease_ages")
+COORDINATOR_EPOCH = KeyFamily(TextKey, "coordinator_epoch")  # By coordinator.
+RESIGNED_TERM = KeyFamily(IntKey, "resigned_term")  # By coordinator: its highest term.
+PRESUMED_SILENT_AT = KeyFamily(IntKey, "presumed_silent_at")  # By address.
+UNSETTLED_TERMS = TextKey("unsettled_terms")  # See `budgets.unsettled`.
+SETTLED_TASKS = TextKey("settled_tasks")  # The IDs of those whose budgets may have been freed.
+SETTLEMENT_REQUESTS = KeyFamily(TextKey, "settlement_requests")  # By submitter.
+ESCROW = KeyFamily(TextKey, "escrow")  # By submitter: the parts of budgets that were ceded.
+INCOMPLETE_BATCHES = KeyFamily(TextKey, "incomplete_batches")  # By submitter.
+EARLY_TERMS = KeyFamily(TextKey, "early_terms")  # By submitter, for tasks not yet known.
+KEPT_WORK = KeyFamily(TextKey, "kept_work")  # By task ID: a `KeptWork`.
+ADOPTION = KeyFamily(TextKey, "adoption")  # By task ID: an `Adoption`.
+POLL_AGES = BytesKey("poll_ages")
+SUBMITTER_EPOCH = KeyFamily(TextKey, "submitter_epoch")  # By submitter.
+SUBMITTER_REUSE = KeyFamily(IntKey, "submitter_reuse")  # By task ID: the member's `reuse_count`.
+RECALLED_AT = KeyFamily(IntKey, "recalled_at")  # By submitter.
+LOST_TASKS = KeyFamily(TextKey, "lost_tasks")  # By coordinator: an item's ID for each task ID.
+RECORDS_SENT_AT = KeyFamily(IntKey, "records_sent_at")  # By address.
+SENT_REPOSITORIES = KeyFamily(TextKey, "sent_repositories")  # By address, with the copied files.
+SENT_NOTIFICATION_TARGETS = KeyFamily(IntKey, "sent_notification_targets")  # By address: a flag.
+TASK_SIGNER = KeyFamily(IntKey, "task_signer")  # By address and key: a flag.
+COMMIT_REQUEST_AGE_MS = KeyFamily(IntKey, "commit_request_age_ms")  # By channel.
+COMMITS_MISSING = KeyFamily(IntKey, "commits_missing")  # By the subject of claims: a flag.
+COMMIT_RESENDS = KeyFamily(TextKey, "commit_resends")  # By channel: a day and a count.
+ACCESS_APPROVAL = KeyFamily(BytesKey, "access_approval")  # By repository key.
+TOOL_APPROVAL = KeyFamily(TextKey, "tool_approval")  # By `NAME:HASH`: a `ToolRequest`.
+TOOL_SALT = TextKey("tool_salt")  # For the IDs of those requests.
+ACCEPTANCE = KeyFamily(TextKey, "acceptance")  # By task ID: its shown and accepted findings.
+MERGE_RECORD = KeyFamily(TextKey, "merge_record")  # By task ID: a `MergeRecord`.
+MERGE_STAMP = KeyFamily(TextKey, "merge_stamp")  # By merge queue: a hash of its refs and tasks.
+GIT_DIRECTORY = KeyFamily(TextKey, "git_directory")  # By repository ID.
+USER_REVIEWS = TextKey("user_reviews")
+EDITED_MESSAGES = TextKey("edited_messages")
+INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")
+RESUMED_LEASES = TextKey("resumed_leases")  # The lease ID of each recent resumption of an attempt.
+
+# Owned by peer.extensions.engines.programs and peer.sandbox.
+USER_ENVIRONMENT = TextKey("user_environment")
+CONNECTED_PROGRAMS = TextKey("connected_programs")
+ENGINE_COOLDOWN = KeyFamily(TextKey, "engine_cooldown")  # By engine: its end and the error.
+USAGE_WINDOWS = KeyFamily(TextKey, "usage_windows")  # By engine.
+ACCOUNT_PATHS = TextKey("account_paths")
+PACKAGE_INDEXES = TextKey("package_indexes")
+SANDBOX_PROBE = TextKey("sandbox_probe")  # The last successful one.
+
+
+# Owned by peer.extensions.sessions.runtime: the sessions in the last heartbeat, if it listed any.
+SESSIONS_DIGEST = BytesKey("sessions_digest")
+SESSIONS_ANNOUNCED_AT = IntKey("sessions_announced_at")
+
+# Owned by peer.integrations.
+AGENT_LIFECYCLE = TextKey("agent_lifecycle")  # The state and time that a hook last reported.
+HOOK_TICK_AT = IntKey("hook_tick_at")  # When a hook last started a tick.
+PUBLICATION_STAMP = IntKey("publication_stamp")  # The results that the last poll has seen.
+PUBLICATION_RETRY_AT = IntKey("publication_retry_at")
+PUBLICATION_FAILURES = IntKey("publication_failures")  # In a row.
+NOTIFICATION_DUE_AT = IntKey("notification_due_at")
+NOTIFICATION_STAMP = TextKey("notification_stamp")
+NOTIFICATION_CURSOR = IntKey("notification_cursor")  # An item's row id.
+NOTIFICATIONS_SENT = KeyFamily(BytesKey, "notifications_sent")  # By channel.
+NOTIFICATION_BACKOFF = KeyFamily(BytesKey, "notification_backoff")  # By channel.
+NOTIFICATION_AGES = BytesKey("notification_ages")
+NOTIFIER_STATE = KeyFamily(TextKey, "notifier_state")  # By author, encrypted.
+NOTIFIER_STAMP = KeyFamily(TextKey, "notifier_stamp")  # By recipient: digests of the sent state.
+NOTIFIER_THROTTLED = IntKey("notifier_throttled")  # A flag: a recipient lacks the latest state.
+NOTIFIER_UPDATES = IntKey("notifier_updates")  # The number of received states.
+HAS_SHARED_BOT = IntKey("has_shared_bot")  # A flag: notifiers can get replies.
+IS_READING_REPLIES = IntKey("is_reading_replies")  # A flag.
+TELEGRAM_HELD_UPDATES = BytesKey("telegram_held_updates")  # Pairs of an update's ID and a time.
+TELEGRAM_SEEN_MESSAGES = KeyFamily(TextKey, "telegram_seen_messages")  # By bot.
+TELEGRAM_TAILS = KeyFamily(BytesKey, "telegram_tails")  # By bot: the time of each task's request.
+TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")
+A2A_LEDGER = BytesKey("a2a_ledger")
+
+# Owned by peer.agents.turns.
+AGENT_CONFIG = BytesKey("agent_config")  # Present exactly if the peer is an agent.
+AGENT_ADDED_AT = IntKey("agent_added_at")
+AGENT_STATUS = BytesKey("agent_status")  # For the heartbeat.
+AGENT_PAUSED_AT = IntKey("agent_paused_at")  # By its user.
+AGENT_OUTAGE = TextKey("agent_outage")  # Why its runner was last unavailable, until it works again.
+AGENT_RETRY_AT = IntKey("agent_retry_at")
+AGENT_RETRY_DELAY_MS = IntKey("agent_retry_delay_ms")
+NEXT_TURN_AT = IntKey("next_turn_at")  # By the schedule; 0 for never.
+SCHEDULED_AT = IntKey("scheduled_at")  # When that was computed.
+IDLE_TURNS = IntKey("idle_turns")  # The consecutive scheduled turns that did nothing.
+TURN_ITEM_CURSOR = IntKey("turn_item_cursor")  # The row id of the last item scanned for causes.
+BRIEFED_ROW_ID = IntKey("briefed_row_id")  # The newest knowledge at the last briefing.
+TURN_INSIGHT_CURSOR = IntKey("turn_insight_cursor")  # The same, for the last successful turn.
+HAS_LINKED_INPUT = IntKey("has_linked_input")  # Present once a turn could read linked insights.
+TURN_CHARTER_DIGEST = TextKey("turn_charter_digest")  # Of the goals and values.
+
+# Owned by peer.interfaces.views.
+BRIEFING_CURSOR = TextKey("briefing_cursor")
+BRIEFING_PEER_STATES = BytesKey("briefing_peer_states")
+
+# Owned by peer.interfaces.web. Families are by the hash of a secret, and hold its expiry time.
+WEB_HOST = TextKey("web_host")
+WEB_ADDRESS = TextKey("web_address")
+WEB_LOGIN = KeyFamily(IntKey, "web_login")
+WEB_SESSION = KeyFamily(IntKey, "web_session")
+WEB_MERGE = TextKey("web_merge")
+CLUSTERS_REFRESH = TextKey("clusters_refresh")  # Its time, followed by any warning.
+A2A_URL = TextKey("a2a_url")
+A2A_TOKEN = KeyFamily(IntKey, "a2a_token")

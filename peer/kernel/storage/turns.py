@@ -1,0 +1,220 @@
+"""Store an agent's turns and their causes; `peer.agents.turns` explains both."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Literal, NamedTuple
+
+from peer.kernel.storage.database import Store, make_placeholders
+from soma_protocol import DAY_MS
+
+HISTORY_DAYS = 90
+TurnOutcome = Literal["running", "done", "failed"]
+# A comment names the subject.
+CauseKind = Literal[
+    "message",  # The item's id.
+    "alert",  # The same.
+    "proposal",  # The same.
+    "result",  # The id of the agent's own proposal.
+    "charter",  # A hash of the goals and values.
+    "silence",  # The id of the agent's own question, whose recipient may die or pause.
+    "task",  # The task's id, or for a refused task a generated name.
+    "follow_up",  # The id of the turn that set it.
+    "schedule",  # The time at which it became due.
+]
+CauseState = Literal[
+    "awaited",  # It has not happened yet.
+    "passive",  # It joins the next turn, but starts none.
+    "pending",  # It starts a turn when it is due.
+    "open",  # It is a question whose answer a turn has postponed.
+    "held",  # It would continue a chain of turns beyond the limit.
+    "failed",  # Its turns failed too often.
+    "handled",
+]
+
+
+class Cause(NamedTuple):
+    """A reason for a turn. Times are wall-clock milliseconds.
+
+    Attributes:
+        subject: Distinguishes the causes of one kind; see `CauseKind`.
+        text: The description for the briefing, unless the subject is an item.
+        depth: The number of turns in the chain that led to it.
+        due_at: The earliest time at which it starts a turn.
+        parent_turn: The turn that waits for it, or that postponed an open question.
+        turn_id: The latest turn that it was given to.
+        failures: The number of failed turns that it was given to.
+        is_isolated: Whether it must be the only cause of its next turn.
+    """
+
+    kind: CauseKind
+    subject: str
+    state: CauseState
+    added_at: int
+    text: str = ""
+    depth: int = 0
+    due_at: int = 0
+    parent_turn: int | None = None
+    turn_id: int | None = None
+    failures: int = 0
+    is_isolated: bool = False
+
+
+class TurnRecord(NamedTuple):
+    """One run of an agent's runner. Times are wall-clock milliseconds.
+
+    Attributes:
+        id: Its number, which increases.
+        depth: Its position in a chain of turns that cause each other, from 1.
+        causes: A JSON array that describes its causes.
+        after_row_id: The newest item when it began. The items that it sent come after that.
+        is_started: Whether its process has taken the turn lock.
+        is_postponed: Whether it failed through no fault of its causes, so that no limit counts it.
+        summary: The runner's summary, or else its final text.
+        error: The reason for a failure.
+        engine: The engine that ran last, followed by a space and the model if that is known.
+        micro_usd: The cost in millionths of a dollar.
+    """
+
+    id: int
+    started_at: int
+    depth: int
+    causes: str
+    after_row_id: int
+    is_started: bool = False
+    outcome: TurnOutcome = "running"
+    is_postponed: bool = False
+    ended_at: int | None = None
+    summary: str = ""
+    error: str = ""
+    engine: str = ""
+    tokens: int = 0
+    micro_usd: int = 0
+
+
+_SELECT_CAUSE = f"SELECT {', '.join(Cause._fields)} FROM turn_cause"
+_INSERT_CAUSE = (
+    f"INSERT INTO turn_cause ({', '.join(Cause._fields)})"
+    f" VALUES ({make_placeholders(Cause._fields)}) ON CONFLICT (kind, subject) DO"
+)
+_UPDATE_CAUSE = ", ".join(f"{name} = excluded.{name}" for name in Cause._fields[2:])
+_SELECT_TURN = f"SELECT {', '.join(TurnRecord._fields)} FROM turn"
+
+
+class TurnStore(Store):
+    """The tables `turn` and `turn_cause`. Writes require a transaction."""
+
+    def add_cause(self, cause: Cause) -> None:
+        """Store a cause, unless one with its kind and subject exists."""
+        self._db.write(f"{_INSERT_CAUSE} NOTHING", *cause)
+
+    def save_cause(self, cause: Cause) -> None:
+        """Store a cause, replacing the one with its kind and subject."""
+        self._db.write(f"{_INSERT_CAUSE} UPDATE SET {_UPDATE_CAUSE}", *cause)
+
+    def find_cause(self, kind: CauseKind, subject: str) -> Cause | None:
+        """Return a cause in any state, or None."""
+        row = self._db.read_one(f"{_SELECT_CAUSE} WHERE kind = ? AND subject = ?", kind, subject)
+        return None if row is None else Cause(*row)
+
+    def list_causes(self, *states: CauseState) -> list[Cause]:
+        """Return the unhandled causes in the given states, or in any, oldest first."""
+        rows = self._db.read_cached(f"{_SELECT_CAUSE} WHERE state <> 'handled' ORDER BY row_id")
+        return [Cause(*row) for row in rows if not states or row[2] in states]
+
+    def list_task_causes(self) -> list[Cause]:
+        """Return the causes, in any state, of the agent's tasks and refusals, oldest first."""
+        rows = self._db.read(f"{_SELECT_CAUSE} WHERE kind = 'task' ORDER BY row_id")
+        return [Cause(*row) for row in rows]
+
+    def has_task_causes(self) -> bool:
+        """Return whether the agent has added a task, or tried to, within the history."""
+        return bool(self._db.read_cached("SELECT 1 FROM turn_cause WHERE kind = 'task' LIMIT 1"))
+
+    def add_turn(self, now_ms: int, depth: int, causes: str, after_row_id: int) -> TurnRecord:
+        """Store and return a running turn. `TurnRecord` describes the arguments."""
+        turn_id = self._db.insert(
+            "INSERT INTO turn (started_at, depth, causes, after_row_id) VALUES (?, ?, ?, ?)",
+            now_ms,
+            depth,
+            causes,
+            after_row_id,
+        )
+        return TurnRecord(turn_id, now_ms, depth, causes, after_row_id)
+
+    def update_turn(self, turn_id: int, **columns: object) -> None:
+        """Set columns of a turn, which are named like the fields of `TurnRecord`."""
+        assignments = ", ".join(f"{name} = ?" for name in columns)
+        self._db.write(f"UPDATE turn SET {assignments} WHERE id = ?", *columns.values(), turn_id)
+
+    def list_turns(self, limit: int = -1) -> list[TurnRecord]:
+        """Return up to `limit` turns, or all if it is -1, newest first."""
+        rows = self._db.read(f"{_SELECT_TURN} ORDER BY id DESC LIMIT ?", limit)
+        return [TurnRecord(*row) for row in rows]
+
+    def list_turns_since(self, since_ms: int) -> list[TurnRecord]:
+        """Return the turns that began after a wall-clock time, oldest first."""
+        rows = self._db.read(f"{_SELECT_TURN} WHERE started_at > ? ORDER BY started_at", since_ms)
+        return [TurnRecord(*row) for row in rows]
+
+    def search_turns(self, words: Iterable[str], limit: int) -> list[TurnRecord]:
+        """Return up to `limit` turns whose summaries contain all of the words, newest first."""
+        folded = [word.casefold() for word in words]
+        return [
+            turn
+            for turn in self.list_turns()
+            if all(word in turn.summary.casefold() for word in folded)
+        ][:limit]
+
+    def get_last_turn(self) -> TurnRecord | None:
+        """Return the newest turn, or None."""
+        return next(iter(self.list_turns(1)), None)
+
+    def get_running_turn(self) -> TurnRecord | None:
+        """Return the turn that has not ended, or None."""
+        turn = self.get_last_turn()
+        return turn if turn is not None and turn.outcome == "running" else None
+
+    def list_item_row_ids(self, after_row_id: int) -> list[int]:
+        """Return the row ids of the later items that may cause a turn, in order."""
+        rows = self._db.read(
+            "SELECT row_id FROM item WHERE row_id > ?"
+            " AND kind IN ('note', 'question', 'answer', 'alert', 'proposal') ORDER BY row_id",
+            after_row_id,
+        )
+        return [row_id for (row_id,) in rows]
+
+    def list_sent_row_ids(self, turn: TurnRecord) -> list[int]:
+        """Return the row ids of the items that a turn has sent or published, in order."""
+        rows = self._db.read(
+            "SELECT row_id FROM item WHERE row_id > ? AND row_id <= coalesce("
+            " (SELECT after_row_id FROM turn WHERE id > ? ORDER BY id LIMIT 1), row_id)"
+            " AND (is_local = 1 OR state = 'internal') AND auto = 0 ORDER BY row_id",
+            turn.after_row_id,
+            turn.id,
+        )
+        return [row_id for (row_id,) in rows]
+
+    def rewind(self, now_ms: int, shift_ms: int) -> None:
+        """Date the turns from the future to `now_ms`, and make causes due `shift_ms` earlier."""
+        self._db.write(
+            "UPDATE turn SET started_at = min(started_at, ?1), ended_at = min(ended_at, ?1)"
+            " WHERE coalesce(ended_at, started_at) > ?1",
+            now_ms,
+        )
+        self._db.write(
+            "UPDATE turn_cause SET due_at = max(due_at - ?2, ?1) WHERE due_at > ?1",
+            now_ms,
+            shift_ms,
+        )
+
+    def prune(self, now_ms: int) -> None:
+        """Delete the turns, and the causes that need no turn, that are older than the history."""
+        before_ms = now_ms - HISTORY_DAYS * DAY_MS
+        self._db.write(
+            "DELETE FROM turn WHERE started_at < ? AND id < (SELECT max(id) FROM turn)", before_ms
+        )
+        self._db.write(
+            "DELETE FROM turn_cause WHERE added_at < ? AND state IN ('handled', 'awaited')",
+            before_ms,
+        )

@@ -1,0 +1,286 @@
+"""Apply the effects that handlers return, in the transaction that marks the item as processed.
+
+These rules guarantee that every chain of automatic items ends:
+
+- An automatic question may be answered, and an answer may be passed back to the peer that waits for
+  it. No other automatic item causes a message.
+- Replies are at most `MAX_AUTO_DEPTH` deep, and a peer asks at most `MAX_AUTO_QUESTIONS` questions
+  per thread.
+- Sends to one peer are rate limited to `MAX_AUTO_SENDS_PER_HOUR`. The user is notified the first
+  time that a limit is hit.
+
+The stewards' policy applies to every effect except those that notify a human. An effect that is
+refused or held for approval is reported, and its item still counts as processed.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from peer.extensions.collective.voting import store as votes
+from peer.kernel.base import ingest
+from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.governance import approval_requests, policy
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.policy import (
+    MAX_AUTO_SENDS_PER_HOUR,
+    is_within_auto_send_limit,
+)
+from peer.trust.governance.secret_screening import mask_body_secrets
+from soma_protocol import canonical, limits
+from soma_protocol.effect import (
+    CountVote,
+    Effect,
+    Escalate,
+    HandleTask,
+    Publish,
+    RecordEscalation,
+    RecordEvidence,
+    ResolveAlert,
+    Send,
+    StoreKnowledge,
+)
+from soma_protocol.handler import Received, is_direct_question
+from soma_protocol.messages import (
+    Answer,
+    Body,
+    Item,
+    ItemHead,
+    Proposal,
+    Question,
+    Vote,
+    build_item,
+)
+from soma_protocol.page import ALL
+
+MAX_AUTO_DEPTH = 4
+MAX_AUTO_QUESTIONS = 16  # per peer and thread
+
+
+def apply_effects(peer: LocalPeer, effects: list[Effect], received: Received) -> list[str]:
+    """Check and perform the actions (effects), such as replies, that an item's handler requested.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        effects: The effects that the item's handler returned.
+        received: The item.
+
+    Returns:
+        A description of each effect that was refused or awaits approval.
+    """
+    problems: list[str] = []
+    item = received.item
+    queue = deque(effects)
+    while queue:
+        effect = queue.popleft()
+        reason = (
+            _validate_effect(peer, effect, received)
+            or _check_rate_limits(peer, effect, received)
+            or _check_local_policy(peer, effect)
+        )
+        if reason is None and not isinstance(effect, Send | Publish):
+            reason = _apply_local_effect(peer, effect, item, received.audience)
+        if reason is not None:
+            is_task = isinstance(effect, HandleTask)
+            subject = "task message" if is_task else f"{effect.name} for item"
+            problems.append(f"{subject} {item.id[:8]} refused: {reason}")
+        elif isinstance(effect, Send | Publish):
+            is_queued, reply_problems = _queue_reply(peer, effect, received)
+            problems += reply_problems
+            if is_queued and isinstance(effect, Send) and effect.acknowledgement is not None:
+                queue.appendleft(Send(to=item.head.author, body=effect.acknowledgement))
+    return problems
+
+
+def _check_local_policy(peer: LocalPeer, effect: Effect) -> str | None:
+    """Return the policy rule that forbids storing an item, or None."""
+    if not isinstance(effect, StoreKnowledge | RecordEvidence):
+        return None
+    decision = policy.evaluate_local_effect(peer, effect.name)
+    if decision.verdict != "allowed":
+        peer.home.approvals.count_action(decision.verdict, decision.effect, decision.kind)
+    return decision.rule if decision.verdict == "forbidden" else None
+
+
+def _queue_reply(
+    peer: LocalPeer, effect: Send | Publish, received: Received
+) -> tuple[bool, list[str]]:
+    """Queue the item that a handler wants to send, subject to policy.
+
+    Returns:
+        Whether it was queued, and the problems to report if it was refused or awaits approval.
+    """
+    item = received.item
+    label = f"{effect.name} for item {item.id[:8]}"
+    audience = effect.to if isinstance(effect, Send) else ALL
+    decision = policy.evaluate_policy(peer, effect.body.kind, audience)
+    if decision.verdict in ("forbidden", "notice"):
+        peer.home.approvals.count_action(decision.verdict, decision.effect, decision.kind)
+    if decision.verdict == "forbidden":
+        return False, [f"{label} refused: {decision.rule}"]
+    cause = approval_requests.hash_cause(effect, item)
+    if decision.verdict == "approve" and peer.home.approvals.has_request_for(cause):
+        return False, []
+    if not decision.exempt and (reason := policy.find_exceeded_budget(peer, decision.effect, 1)):
+        return False, [f"{label} refused: {reason}"]
+    try:
+        head = _build_reply_head(peer, effect.body, _get_reply_target(effect, received))
+        reply = build_item(head, mask_body_secrets(effect.body))
+        if "@" in peer.short_name(audience) and len(reply.data) > limits.relayed_bytes_max:
+            raise ValueError(
+                f"messages to another cluster are limited to {limits.relayed_bytes_max} bytes"
+            )
+    except ValueError as error:  # The reply is too large. The item's other effects still apply.
+        return False, [f"{label} refused: {error}"]
+    if decision.verdict != "approve":
+        peer.home.sent.add([reply], audience, peer.clock.wall_ms())
+        ingest.ingest_knowledge(peer, reply, audience)
+    elif reason := approval_requests.find_refusal_reason(peer, [reply]):
+        return False, [f"{label} refused: {reason}"]
+    else:
+        approval_requests.hold_for_approval(peer, reply, audience, decision, cause=cause)
+        return False, [f"{label} is waiting for approval {reply.id[:8]}"]
+    return True, []
+
+
+def _validate_effect(peer: LocalPeer, effect: Effect, received: Received) -> str | None:
+    """Return the reason why a vote or reply is invalid, or None."""
+    if isinstance(effect, CountVote):
+        return votes.find_vote_error(received.item, peer.identity.network)
+    if not isinstance(effect, Send | Publish):
+        return None
+    if isinstance(effect.body, Proposal | Vote):
+        return (
+            "handlers cannot propose or vote; use `peer charter vote propose` or `peer charter "
+            "vote cast`"
+        )
+    if isinstance(effect, Send) and not get_authorization(peer).admits(effect.to):
+        is_reply_to_sender = (
+            effect.to == received.item.head.author and received.audience == peer.address
+        )
+        if not is_reply_to_sender or "@" not in peer.short_name(effect.to):
+            return f"{effect.to} is not a member with an active key"
+    return _check_loop_rules(effect, received)
+
+
+def _get_reply_target(effect: Send | Publish, received: Received) -> Item:
+    """Return the item that an effect replies to: the received one, or the original question."""
+    cause = received.cause
+    body = effect.body
+    if cause is None or not isinstance(effect, Send):
+        return received.item
+    is_for_asker = isinstance(body, Answer) and effect.to == cause.head.author
+    return cause if is_for_asker or isinstance(body, Question) else received.item
+
+
+def _check_loop_rules(effect: Send | Publish, received: Received) -> str | None:
+    """Return the loop prevention rule that forbids this reply, or None."""
+    item = received.item
+    target = _get_reply_target(effect, received)
+    if item.head.kind == "note":
+        return "a note cannot trigger an automatic message"
+    if isinstance(effect.body, Answer) and isinstance(target.body, Answer):
+        return "an answer cannot be answered automatically"
+    if not item.head.auto:
+        return None
+    may_continue = isinstance(item.body, Answer) or is_direct_question(received)
+    if may_continue and isinstance(effect, Send):
+        if isinstance(effect.body, Question):
+            return None
+        if isinstance(effect.body, Answer) and effect.to == target.head.author:
+            return None
+    return (
+        "to prevent loops, an automatic message gets an automatic reply only if it is a question, "
+        "and only the asker may receive the reply"
+    )
+
+
+def _check_rate_limits(peer: LocalPeer, effect: Effect, received: Received) -> str | None:
+    """Return the limit on automatic messages that an effect would exceed, and open a problem."""
+    if not isinstance(effect, Send | Publish):
+        return None
+    target = _get_reply_target(effect, received)
+    is_question = isinstance(effect.body, Question)
+    audience = getattr(effect, "to", ALL)
+    thread = target.head.thread or target.id
+    if target.head.depth + is_question >= MAX_AUTO_DEPTH:
+        reason = f"automatic replies are limited to a depth of {MAX_AUTO_DEPTH}"
+    elif is_question and peer.home.sent.count_automatic_questions(thread) >= MAX_AUTO_QUESTIONS:
+        reason = f"more than {MAX_AUTO_QUESTIONS} automatic questions in one conversation"
+    elif not is_within_auto_send_limit(peer, audience):
+        reason = f"more than {MAX_AUTO_SENDS_PER_HOUR} automatic sends to {audience} in an hour"
+    else:
+        return None
+    peer.home.problems.open(
+        "auto_send_limit",
+        "warn",
+        f"an automatic {effect.name} was suppressed: {reason}",
+        f"review the conversation with `peer message thread {thread[:8]}` and reply manually if "
+        "needed",
+        peer.clock.wall_ms(),
+    )
+    return reason
+
+
+def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: str) -> str | None:
+    """Apply an effect that sends no item. Return the reason if it was refused."""
+    home = peer.home
+    now_ms = peer.clock.wall_ms()
+    author = item.head.author
+    match effect:
+        case StoreKnowledge(topics=topics):
+            ingest.ingest_knowledge(peer, item, audience, topics)
+        case RecordEvidence():
+            ingest.ingest_knowledge(peer, item, audience)
+        case Escalate() if audience == ALL and is_agent_home(home):
+            pass  # The agent's host receives the same item, and shows it to their user.
+        case Escalate(text=text, remedy=remedy, severity=severity, target=target):
+            original_id = (
+                item.id if target is None else _find_original_item(peer, author, target) or item.id
+            )
+            home.problems.open_or_update(
+                "message", severity, text, remedy, now_ms, original_id, author=author, item=item.id
+            )
+            # An all-clear from the author's next epoch can overtake the alert. One from another
+            # cluster may be unverified, so it does not count here.
+            is_local = author.partition("@")[2] == peer.identity.cluster
+            if is_local and home.escalations.has_all_clear(author, item.id):
+                home.problems.resolve("message", now_ms, original_id, author)
+        case ResolveAlert(target=target):
+            home.problems.resolve("message", now_ms, target, author)
+        case RecordEscalation(topic=topic, resolved=resolved):
+            home.escalations.update_topic(author, topic, item.id, resolved=resolved, now_ms=now_ms)
+        case CountVote():
+            votes.store_vote(peer.home.votes, item, peer.identity.network)
+        case HandleTask():
+            from peer.extensions.tasks.replication.receive import (
+                receive_task_message,  # Most peers exchange no tasks.
+            )
+
+            return receive_task_message(peer, item)
+    return None
+
+
+def _find_original_item(peer: LocalPeer, author: str, item_id: str) -> str | None:
+    """Return the id that an alert refers to, or None if that item has a different author.
+
+    An unknown id is accepted, because the author's all-clear will refer to the same id.
+    """
+    stored_author = peer.home.escalations.get_author(item_id)
+    return item_id if stored_author in (None, author) else None
+
+
+def _build_reply_head(peer: LocalPeer, body: Body, item: Item) -> ItemHead:
+    return ItemHead(
+        author=peer.address,
+        kind=body.kind,
+        salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
+        at=peer.clock.wall_ms(),
+        auto=True,
+        depth=item.head.depth + 1,
+        re=item.id,
+        thread=item.head.thread or item.id,
+    )

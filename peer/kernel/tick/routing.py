@@ -1,0 +1,53 @@
+"""The table that maps each item kind to its handler.
+
+A handler is a pure function from an item and a view to a list of effects. It imports only
+`soma_protocol` and reads state only through its view. After a crash it may see an item again, but
+effects are never applied partly. `peer.kernel.tick.effects` enforces which effects are allowed. To
+add a kind, write a handler and add it to `HANDLERS`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from peer.extensions.tasks.replication.handlers import handle_task_message
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.health.handlers import handle_alert
+from peer.knowledge.handlers import answer_question, record_opinion, report_overlap, store_knowledge
+from peer.trust.governance.handlers import (
+    count_vote,
+    flag_announcement_without_goal,
+    record_escalation_topic,
+)
+from soma_protocol.handler import Handler, HandlerView, Received, combine_handlers
+
+__all__ = ["HANDLERS", "Handler", "HandlerView", "Received", "combine_handlers"]
+
+HANDLERS: dict[str, Handler] = {
+    "question": combine_handlers(store_knowledge, answer_question),
+    "answer": store_knowledge,
+    "insight": store_knowledge,
+    "announcement": combine_handlers(
+        combine_handlers(store_knowledge, flag_announcement_without_goal), report_overlap
+    ),
+    "endorsement": record_opinion,
+    "dispute": record_opinion,
+    "retraction": store_knowledge,
+    "alert": handle_alert,
+    "proposal": count_vote,
+    "vote": count_vote,
+    "escalation": record_escalation_topic,
+    "request": record_escalation_topic,
+    "digest": record_escalation_topic,
+    "task": handle_task_message,
+    "task-submit": handle_task_message,
+    "task-state": handle_task_message,
+    "task-event": handle_task_message,
+    "task-notifier": handle_task_message,
+    "task-commits": handle_task_message,
+}
+
+
+def get_handlers(peer: LocalPeer) -> Mapping[str, Handler]:
+    """Return the handlers by item kind: the peer's custom table if set, or else the defaults."""
+    return HANDLERS if peer.handlers is None else peer.handlers

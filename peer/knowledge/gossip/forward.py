@@ -1,0 +1,188 @@
+"""Gossip published knowledge from a linked cluster into the local cluster.
+
+A link consists of two identities in one home, each a member of a different cluster. A steward on
+each side grants it in the roster. Gossip needs no handshake and no state about other peers: the
+bridge finds the missing items by comparing its two local databases.
+
+In each tick the bridge queues the items that are new in the source cluster. A new link starts by
+queueing all stored insights (backfill). `peer.knowledge.gossip.selection` then decides which items
+cross.
+
+Forwarded items and the scan position are committed in one transaction. Neither identity forwards
+while the other one is halted or paused.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from peer.extensions.collective.routing.answers import AnswerSearch
+from peer.extensions.collective.routing.branches import Router
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.knowledge.gossip.alerts import forward_alerts
+from peer.knowledge.gossip.erasure import forward_erasures
+from peer.knowledge.gossip.link import (
+    Link,
+    get_target_id,
+    has_body,
+    open_linked_identity,
+    refresh_linked_documents,
+)
+from peer.knowledge.gossip.routing import route_messages
+from peer.knowledge.gossip.selection import BATCH_ITEMS, Selection
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.remote_members import publish_remote_rosters
+from soma_protocol.errors import HomeError, ShareError, UsageError
+from soma_protocol.messages import KNOWLEDGE_KINDS, Insight, Relay
+from soma_protocol.relay import (
+    OPINION_KINDS,
+    cluster_of,
+)
+
+_BACKFILLED_KINDS = (Insight.kind, *OPINION_KINDS)
+
+
+def forward_knowledge(peer: LocalPeer, report: TickReport) -> None:
+    """Run one round of gossip: forward items from every linked cluster into the peer's own.
+
+    Args:
+        peer: The bridge's identity in the destination cluster.
+        report: The tick report, which receives the number of published items and any problems.
+    """
+    linked = get_authorization(peer).linked_clusters
+    for cluster in {*peer.home.state.list_suffixes(state_keys.LINK_START_ROW_ID)}.difference(
+        linked
+    ):
+        with peer.home.transaction(durable=False):
+            _clear_link_state(peer, cluster)
+    for cluster in linked:
+        try:
+            report.published += _forward_from_cluster(peer, cluster, linked)
+        except (HomeError, UsageError) as error:  # The linked home or its settings are broken.
+            report.problems.append(f"cannot forward items from {cluster}: {error}")
+
+
+def _forward_from_cluster(peer: LocalPeer, cluster: str, all_linked: tuple[str, ...]) -> int:
+    """Forward over one link and return the number of items published."""
+    with open_linked_identity(peer, cluster) as remote:
+        if remote is None or not peer.home.state.has(state_keys.LINK_START_ROW_ID[cluster]):
+            _start_link(peer, cluster)
+        if remote is None or not _may_act(remote):
+            return 0
+        link = Link(peer, remote)
+        # Rosters go first, because recipients need them to verify the mail.
+        with suppress(ShareError):
+            publish_remote_rosters(peer, remote, all_linked)
+        route_messages(link)
+        count = forward_erasures(link)
+        if link.may_publish(Relay.kind):
+            count += forward_alerts(link) + _forward_queued_items(link)
+        return count
+
+
+def _may_act(remote: LocalPeer) -> bool:
+    """Return whether the linked identity may act, including halts since its last tick."""
+    with suppress(ShareError):  # A removable drive is unavailable most of the time.
+        refresh_linked_documents(remote)
+    return get_authorization(remote).may_act
+
+
+def _start_link(peer: LocalPeer, cluster: str) -> None:
+    """Reset a link, and record which of the peer's items predate it."""
+    state = peer.home.state
+    newest = peer.home.knowledge.get_newest_row_id()
+    start_key = state_keys.LINK_START_ROW_ID[cluster]
+    is_current = state.has(start_key) and state.get(start_key) == newest
+    if not is_current or state.has(state_keys.LINK_CURSOR[cluster]):
+        with peer.home.transaction(durable=False):
+            _clear_link_state(peer, cluster)
+            state.put(start_key, newest)
+
+
+def _clear_link_state(peer: LocalPeer, cluster: str) -> None:
+    """Delete the cursor and queue of a link. Must be called inside a transaction."""
+    peer.home.state.delete(state_keys.LINK_START_ROW_ID[cluster])
+    peer.home.state.delete(state_keys.LINK_CURSOR[cluster])
+    peer.home.state.delete(state_keys.LINK_ANSWERS[cluster])
+    peer.home.state.delete(state_keys.LINK_CLAIMS[cluster])
+    peer.home.relays.clear_pending(cluster)
+
+
+def _forward_queued_items(link: Link) -> int:
+    """Queue new items, forward the best eligible ones and return the number of relays published."""
+    home = link.peer.home
+    _queue_new_items(link)
+    router = Router(link)
+    answers = AnswerSearch(link, router)
+    if due_ids := [*_list_lost_items(link), *answers.find_new_matches()]:
+        with home.transaction(durable=False):
+            home.relays.add_pending(link.source, due_ids, link.peer.age_ms)
+    selection = Selection(link, router, answers)
+    selection.choose_items()
+    if not selection.due:
+        answers.save_matches()
+        return 0
+    visits = {item_id: route.visits - 1 for item_id, route in router.routes.items()}
+    bundles = link.build_relays((node.item for node in selection.chosen.values()), visits)
+    deferred = [(item_id, *delay) for item_id, delay in selection.deferred.items()]
+    with home.transaction(durable=bool(bundles)):
+        link.publish(bundles)
+        home.relays.postpone(link.source, deferred)
+        home.relays.remove_pending(link.source, sorted(selection.due.keys() - selection.deferred))
+        answers.save_matches()
+        router.save_claims()
+        selection.priority.save_counts()
+    return len(bundles)
+
+
+def _list_lost_items(link: Link) -> list[str]:
+    """Return the ids of the items that another bridge withdrew although their author did not."""
+    home = link.peer.home
+    lost_ids = home.relays.list_withdrawn(home.state.age_days - 7)
+    nodes = link.remote.home.knowledge.get_many(lost_ids).values()
+    return [node.id for node in nodes if _is_forwardable(link, node)]
+
+
+def _queue_new_items(link: Link) -> None:
+    """Queue the items that the linked identity has received since the last scan.
+
+    Of the items that predate the link, only insights and opinions are queued (LINK-23).
+    """
+    home = link.peer.home
+    knowledge = link.remote.home.knowledge
+    cursor_key = state_keys.LINK_CURSOR[link.source]
+    epoch_key = state_keys.LINK_CURSOR_EPOCH[link.source]
+    newest = knowledge.get_newest_row_id()
+    epoch = link.remote.home.state.epoch
+    after = 0
+    # A home restored from a backup reuses row ids, so the cursor is valid for one epoch only.
+    if home.state.get(epoch_key) == epoch:
+        after = home.state.get(cursor_key)
+    start_row_id = link.get_start_row_id()
+    while after < newest and link.peer.should_continue():
+        batch = knowledge.list_public(after, BATCH_ITEMS)
+        after = batch[-1].row_id if len(batch) == BATCH_ITEMS else newest
+        nodes = [
+            node for node in batch if node.row_id > start_row_id or node.kind in _BACKFILLED_KINDS
+        ]
+        # An opinion changes the rank of its insight, and may release an insight that was dropped.
+        target_ids = {get_target_id(node) for node in nodes if node.kind in OPINION_KINDS}
+        targets = knowledge.get_many(target_ids).values()
+        nodes += [node for node in targets if node.kind == Insight.kind]
+        # The earlier disputes of such an insight were dropped with it.
+        disputes = knowledge.get_incoming_links(target_ids, ("refutes",)).values()
+        nodes += knowledge.get_many([edge.id for edges in disputes for edge in edges]).values()
+        ids = [node.id for node in nodes if _is_forwardable(link, node)]
+        ids += home.relays.filter_pending(link.source, target_ids)
+        with home.transaction(durable=False):
+            home.relays.add_pending(link.source, ids, link.peer.age_ms)
+            home.state.put_all({cursor_key: after, epoch_key: epoch})
+
+
+def _is_forwardable(link: Link, node: KnowledgeNode) -> bool:
+    """Return whether an item is unerased knowledge from outside the destination cluster."""
+    is_local = cluster_of(node.author) == link.peer.identity.cluster
+    return node.kind in KNOWLEDGE_KINDS and not is_local and has_body(node)

@@ -1,0 +1,340 @@
+"""One direction of a gossip link, between a bridge's identities in two clusters."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import cached_property
+from typing import NamedTuple
+
+from peer.kernel.base import ingest
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.kernel.storage.knowledge.relays import ItemSource
+from peer.kernel.storage.paths import get_home_root, list_identities
+from peer.kernel.storage.problems import ProblemKind
+from peer.trust.governance import policy
+from peer.trust.governance.authorization import Authorization, get_authorization
+from peer.trust.governance.muting import is_muted
+from peer.trust.governance.refresh import refresh_documents
+from peer.trust.governance.remote_members import ForwardedAuthors, fetch_author_roster
+from soma_protocol import canonical, limits
+from soma_protocol.errors import ShareError
+from soma_protocol.messages import Alert, Answer, Body, Item, ItemHead, build_item
+from soma_protocol.page import ALL
+from soma_protocol.records import replace
+from soma_protocol.relay import build_relay, cluster_of, daily_forwarding_limit, linked_clusters
+
+MAX_REFRESH_MS = 30_000
+# Further alerts appear only in the inbox.
+MAX_PROBLEMS_PER_BRIDGE = 100
+MAX_UNVERIFIED_PROBLEMS_PER_BRIDGE = 20
+
+
+class RelayBundle(NamedTuple):
+    """A relay (a wrapper that carries a page to another cluster) that is ready to publish.
+
+    Attributes:
+        relay: The relay, which encloses one signed page.
+        key: The public key that signed the enclosed page.
+        items: The items of that page that the relay forwards.
+    """
+
+    relay: Item
+    key: str
+    items: list[Item]
+
+
+class Link:
+    """One direction of a gossip link between two clusters, open for one tick.
+
+    Attributes:
+        peer: The bridge's identity in the destination cluster, which publishes the relays.
+        remote: The bridge's identity in the source cluster.
+        source: The name of the source cluster.
+    """
+
+    def __init__(self, peer: LocalPeer, remote: LocalPeer) -> None:
+        self.peer = peer
+        self.remote = remote
+        self.source = remote.identity.cluster
+        self._sources: dict[str, ItemSource | None] = {}
+        self._pages: dict[ItemSource, ItemSource] = {}
+
+    @cached_property
+    def budget(self) -> int:
+        """The number of items that this bridge may forward in a week."""
+        return get_forwarding_budget(get_authorization(self.peer), self.source)
+
+    @cached_property
+    def source_authors(self) -> ForwardedAuthors:
+        """Verifies the authors of the items that reached the source from third clusters."""
+        remote = self.remote
+        roster = get_authorization(remote).roster
+        return ForwardedAuthors(remote.home, roster, remote.clock.wall_ms())
+
+    def count_forwarded(self) -> int:
+        """Count the items that are charged to `budget`."""
+        home = self.peer.home
+        return home.relays.count_forwarded(self.peer.address, self.source, home.state.age_days - 7)
+
+    def get_start_row_id(self) -> int:
+        """Return the row id of the source's newest knowledge item that predates the link."""
+        home = self.remote.home
+        key = state_keys.LINK_START_ROW_ID[self.peer.identity.cluster]
+        return home.state.get(key) if home.state.has(key) else home.knowledge.get_newest_row_id()
+
+    def find_source(self, item_id: str) -> ItemSource | None:
+        """Return the signed evidence for an item, or None if it is not in a signed page."""
+        if item_id not in self._sources:
+            source = self.remote.home.relays.get_source(item_id)
+            # Items of one page share one copy of it.
+            self._sources[item_id] = source and self._pages.setdefault(source, source)
+        return self._sources[item_id]
+
+    def find_unlinked_items(self, ids: Collection[str]) -> set[str]:
+        """Return the ids of the items that reached the source only over links that have ended.
+
+        They must not spread further, because a retraction or erasure could no longer follow them.
+        """
+        sources = self.remote.home.relays.get_source_clusters(ids)
+        links = _count_bridges(get_authorization(self.remote)) if sources else ()
+        return {item_id for item_id, clusters in sources.items() if clusters.isdisjoint(links)}
+
+    def build_relays(
+        self, items: Iterable[Item], visits: Mapping[str, int] | None = None
+    ) -> list[RelayBundle]:
+        """Wrap items for forwarding to another cluster, in one relay per signed page.
+
+        Items that are in no signed page, or too large for a relay, are left out.
+
+        Args:
+            items: The items.
+            visits: The number of clusters beyond the destination that each question may reach, by
+                id. Questions with different numbers get separate relays.
+        """
+        pages: dict[tuple[ItemSource, int], list[Item]] = defaultdict(list)
+        for item in items:
+            if item_source := self.find_source(item.id):
+                pages[item_source, (visits or {}).get(item.id, 0)].append(item)
+        bundles = []
+        for (source, visit_count), page_items in pages.items():
+            page = canonical.decode(source.page)
+            path = tuple[str, ...]()
+            if source.bridge is not None:
+                path = (*page["body"].get("path", ()), source.bridge)
+                page = page["body"]["page"]
+            included = {item.hash: item.data for item in page_items}
+            body = build_relay(page, included, path[-limits.path_max :])
+            relay = self.compose(replace(body, visits=visit_count))
+            if relay is not None:
+                key = page["signed"]["key"]
+                bundles.append(RelayBundle(relay, key, page_items))
+        return bundles
+
+    def compose(self, body: Body, re: str | None = None, thread: str | None = None) -> Item | None:
+        """Build an automatic item authored by the bridge.
+
+        Args:
+            body: The body of the item.
+            re: The id of the item that it replies to.
+            thread: The id of its thread.
+
+        Returns:
+            The item, or None if it would exceed the size limit, as the relay of a large page does.
+        """
+        head = ItemHead(
+            author=self.peer.address,
+            kind=body.kind,
+            salt=canonical.encode_base32(self.peer.entropy.random_bytes(16)),
+            at=self.peer.clock.wall_ms(),
+            auto=True,
+            re=re,
+            thread=thread,
+        )
+        try:
+            return build_item(head, body)
+        except ValueError:
+            return None
+
+    def may_publish(self, kind: str) -> bool:
+        """Return whether the destination's charter allows publishing this kind without approval."""
+        return policy.evaluate_policy(self.peer, kind, ALL).verdict in ("allowed", "notice")
+
+    def publish(self, bundles: Iterable[RelayBundle], extra_items: Iterable[Item] = ()) -> None:
+        """Publish forwarded pages (relays) and other items in the destination cluster.
+
+        Must be called inside a transaction.
+        """
+        home = self.peer.home
+        relays = [bundle.relay for bundle in bundles]
+        home.sent.add([*relays, *extra_items], ALL, self.peer.clock.wall_ms())
+        # The bridge verifies the authors like any other member (LINK-20).
+        for cluster in sorted({cluster_of(bundle.items[0].head.author) for bundle in bundles}):
+            fetch_author_roster(self.peer, cluster, self.peer.address)
+        for relay, key, items in bundles:
+            ids = [item.id for item in items]
+            bridge = self.peer.address
+            day = home.state.age_days
+            discard_forged_withdrawals(self.peer, items, key)
+            home.relays.record_forwarded(ids, key, relay.id, bridge, self.source, day)
+            for item in items:
+                if isinstance(item.body, Alert):
+                    store_forwarded_alert(self.peer, item, bridge)
+                deliver_answer_to_asker(self.peer, item)
+                ingest.ingest_knowledge(self.peer, item, ALL)
+
+
+def deliver_answer_to_asker(peer: LocalPeer, item: Item) -> None:
+    """Put a forwarded item in the inbox if it answers one of this peer's questions."""
+    if isinstance(item.body, Answer) and item.head.re and peer.home.sent.is_local(item.head.re):
+        peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms())
+
+
+def get_forwarding_budget(authorization: Authorization, source_cluster: str, days: int = 7) -> int:
+    """Return how many items one bridge may forward from a cluster in a period.
+
+    The budget is divided among clusters and bridges, so that the volume of gossip does not grow
+    with the number of links. Unused budget accumulates, for bridges that connect only weekly.
+
+    Args:
+        authorization: The effective documents of the destination cluster.
+        source_cluster: The cluster that the items come from.
+        days: The length of the period.
+    """
+    bridge_counts = _count_bridges(authorization)
+    return days * daily_forwarding_limit(len(bridge_counts), bridge_counts[source_cluster])
+
+
+def _count_bridges(authorization: Authorization) -> Counter[str]:
+    """Count a cluster's active bridges by the cluster that they forward from."""
+    members = authorization.roster.members if authorization.roster else ()
+    return Counter(
+        cluster for member in members if member.active for cluster in linked_clusters(member.roles)
+    )
+
+
+def discard_forged_withdrawals(peer: LocalPeer, items: list[Item], key: str) -> None:
+    """Delete the unverified withdrawals that arrived before their verified targets (LINK-27).
+
+    Must be called inside a transaction, before the items are recorded as forwarded.
+
+    Args:
+        peer: The local peer.
+        items: The items of a forwarded page.
+        key: The key that signed the page.
+    """
+    knowledge = peer.home.knowledge
+    authors = ForwardedAuthors(peer.home, get_authorization(peer).roster, peer.clock.wall_ms())
+    edges = knowledge.get_incoming_links([item.id for item in items], ("retracts", "supersedes"))
+    for item in items:
+        author = item.head.author
+        for edge in edges.get(item.id, ()):
+            if (
+                edge.author == author
+                and authors.is_unverified(edge.id, author)
+                and authors.is_valid_signer(author, key)
+                and (knowledge.get(item.id) is None or authors.is_unverified(item.id, author))
+            ):
+                knowledge.discard(edge.id)
+
+
+def store_forwarded_alert(peer: LocalPeer, alert: Item, bridge: str) -> None:
+    """Store an alert from another cluster, and open, update or resolve its problem.
+
+    The problem is only a warning, because it is for that cluster's people to solve. Must
+    be called inside a transaction, after the alert was recorded as forwarded.
+
+    Args:
+        peer: The local peer.
+        alert: The alert.
+        bridge: The full address of the member that forwarded it.
+    """
+    assert isinstance(alert.body, Alert)
+    home = peer.home
+    now_ms = peer.clock.wall_ms()
+    author = alert.head.author
+    if home.lasting.has_item(alert.id):
+        return
+    home.received.add_direct(alert, ALL, now_ms)
+    authors = ForwardedAuthors(home, get_authorization(peer).roster, now_ms)
+    first_id = alert.head.re or alert.id
+    # An unverified alert is filed under its bridge, so that it cannot replace a genuine one.
+    kind: ProblemKind = "unverified_alert"
+    subject, reporter = f"{author}:{first_id}", bridge
+    max_problems = MAX_UNVERIFIED_PROBLEMS_PER_BRIDGE
+    home.problems.resolve(kind, now_ms, subject, reporter)
+    if not authors.is_unverified(alert.id, author):
+        kind, subject, reporter = "message", first_id, author
+        max_problems = MAX_PROBLEMS_PER_BRIDGE
+        home.problems.resolve(kind, now_ms, subject, reporter)
+    open_count = sum(problem.bridge == bridge for problem in home.relays.list_alert_problems())
+    if alert.body.severity != "info" and open_count < max_problems and not is_muted(home, author):
+        line = " ".join(alert.body.text.split())[:300]
+        home.problems.open_or_update(
+            kind,
+            "warn",
+            f"{authors.label_author(alert.id, author)} via {peer.short_name(bridge)}: {line}",
+            f"contact its author with `peer message reply {alert.id[:8]} TEXT`",
+            now_ms,
+            subject,
+            author=reporter,
+            item=alert.id,
+        )
+
+
+@contextmanager
+def open_linked_identity(peer: LocalPeer, cluster: str) -> Iterator[LocalPeer | None]:
+    """Open the bridge's identity in another cluster for the duration of a `with` block.
+
+    Yields:
+        The identity, or None if the home has none that the other cluster's roster links to the
+        cluster of `peer`.
+    """
+    if peer.folder is None:
+        remote = peer.linked.get(cluster)
+        yield remote if remote is not None and _is_linked(remote, peer) else None
+        return
+    for folder, identity in list_identities(get_home_root(peer.folder), "peers", errors=[]):
+        if identity.cluster == cluster:
+            remote = open_peer(folder, identity, clock=peer.clock, entropy=peer.entropy)
+            try:
+                if identity.for_link and not _is_linked(remote, peer):
+                    with suppress(ShareError):  # It may not have ticked since it was admitted.
+                        refresh_linked_documents(remote)
+                if _is_linked(remote, peer):
+                    yield remote
+                    return
+            finally:
+                remote.home.close()
+    yield None
+
+
+def refresh_linked_documents(remote: LocalPeer) -> None:
+    """Load a linked identity's new steward documents, with a deadline because it has no watchdog.
+
+    Raises:
+        ShareError: Its shared folder is unavailable or hangs.
+    """
+    if remote.folder is not None:
+        remote = remote.with_deadline(remote.clock.monotonic_ms() + MAX_REFRESH_MS)
+    refresh_documents(remote, fail_fast=True)
+
+
+def _is_linked(remote: LocalPeer, peer: LocalPeer) -> bool:
+    return peer.identity.cluster in get_authorization(remote).linked_clusters
+
+
+def has_body(node: KnowledgeNode) -> bool:
+    """Return whether a stored item still has its body.
+
+    An erased endorsement or dispute stays in the knowledge graph without one.
+    """
+    return "body" in canonical.decode(node.data)
+
+
+def get_target_id(node: KnowledgeNode) -> str:
+    """Return the id of the item that this one replies to, or an empty string."""
+    return str(canonical.decode(node.data).get("re") or "")

@@ -1,0 +1,334 @@
+"""Decide which queued knowledge items cross a link, and in which order.
+
+Every item is checked again in the tick in which it crosses, whether it is new, backfilled or wanted
+by a question. The eligible items then share the link's budget in this order (LINK-24):
+
+1. Retractions, which need no budget.
+2. Routed questions, their answers, the insights that match them, and revisions of forwarded ones.
+3. Endorsed insights, by the reputation of their endorsers, followed by the opinions on them.
+4. Other new insights, with their authors in round-robin order.
+5. The *backlog*: unendorsed insights that predate the link or have waited for a week. It leaves
+   half of the budget unused, so that it never blocks new items.
+
+Disputes and the items of step 2, except unpromising questions, may exceed the budget by half.
+`peer.knowledge.gossip.priority` limits each member's use of that and of step 2, and reserves half
+of the budget for established authors. Nothing here writes to a home;
+`peer.knowledge.gossip.forward` commits the result.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from peer.extensions.collective.routing.answers import AnswerSearch
+from peer.extensions.collective.routing.branches import Router
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.kernel.storage.knowledge.relays import PendingForward
+from peer.knowledge.gossip.appraisal import Appraiser, is_outdated
+from peer.knowledge.gossip.link import Link, get_target_id, has_body
+from peer.knowledge.gossip.priority import PriorityQuota, Reserve
+from peer.knowledge.insights.visibility import filter_visible
+from peer.knowledge.questions.history import find_closed_ids
+from peer.trust.governance.muting import is_muted
+from soma_protocol import DAY_MS
+from soma_protocol.knowledge import OPINION_EDGES, EdgeKind, IncomingEdge
+from soma_protocol.messages import Answer, Dispute, Endorsement, Insight, Question, Retraction
+from soma_protocol.relay import NO_SUPPORT, OPINION_KINDS, Support, cluster_of
+
+BATCH_ITEMS = 1_000
+# A deferred item is dropped after this time. An insight that only lacks budget joins the backlog.
+MAX_PENDING_MS = 7 * DAY_MS
+# The reasons for which an item waits. They are stored in the queue, and shown by `peer network
+# link`.
+OVER_BUDGET = "the forwarding budget is exhausted"
+IN_BACKLOG = "older items use only half of the forwarding budget"
+_IN_RESERVE = "the rest of the budget is reserved for other authors"
+_HELD = "the item is disputed, or its author has a poor reputation"
+_AFTER_TARGET = "the item that it refers to must be forwarded first"
+_UNPUBLISHED = "the item's author has not published it yet"
+_EDGE_BY_KIND: dict[str, EdgeKind] = {
+    Endorsement.kind: "supports",
+    Dispute.kind: "refutes",
+    Retraction.kind: "retracts",
+}
+
+
+class _Candidate(NamedTuple):
+    """An eligible insight or question. It omits the text, because a queue can be very long.
+
+    Attributes:
+        opinion_ids: The endorsements and disputes of it.
+        is_backlog: Whether it belongs to the backlog.
+        is_awaited: Whether it is an answer to a known question, a promising question, or its
+            author's revision of an insight that has crossed.
+    """
+
+    id: str
+    row_id: int
+    kind: str
+    author: str
+    support: Support
+    opinion_ids: tuple[str, ...]
+    is_backlog: bool
+    is_awaited: bool
+
+
+class Selection:
+    """The choice of the items that cross one link in one tick.
+
+    Attributes:
+        router: The routes of the questions that were considered.
+        priority: The members' quotas for items that go ahead of others.
+        due: The queue entries that were considered, by item id.
+        chosen: The items to forward by id, best first.
+        deferred: The home's age at which to decide again, and the reason, by item id. The other due
+            items leave the queue.
+    """
+
+    def __init__(self, link: Link, router: Router, answers: AnswerSearch) -> None:
+        self._link = link
+        self._peer = link.peer
+        self._remote = link.remote
+        self._answers = answers
+        self._appraiser = Appraiser(link.remote)
+        self._age_ms = link.peer.age_ms
+        self._used = link.count_forwarded()
+        self._start_row_id = link.get_start_row_id()
+        self._overdraft_limit = link.budget + link.budget // 2
+        self._backlog_limit = link.budget - link.budget // 2
+        self._opinions: dict[str, KnowledgeNode] = {}
+        # The (insight id, kind) of each chosen opinion.
+        self._chosen_sides: set[tuple[str, str]] = set()
+        self._loaded: dict[str, KnowledgeNode] = {}
+        self._reserve = Reserve(link)
+        self.router = router
+        self.priority = PriorityQuota(link)
+        self.due: dict[str, PendingForward] = {}
+        self.chosen: dict[str, KnowledgeNode] = {}
+        self.deferred: dict[str, tuple[int, str]] = {}
+
+    def choose_items(self) -> None:
+        """Fill `chosen` and `deferred` from the link's queue."""
+        # All items that wait for budget compete as soon as there is any, so the best ones win.
+        limits = {OVER_BUDGET: self._link.budget, IN_BACKLOG: self._backlog_limit}
+        reasons = [reason for reason, limit in limits.items() if self._used < limit]
+        due = self._peer.home.relays.list_due(self._link.source, self._age_ms, reasons)
+        ranked = _rank_candidates(list(self._check_entries(due)))
+        by_id = {candidate.id: candidate for candidate in ranked}
+        for candidate in ranked:
+            is_urgent = candidate.is_awaited or (
+                candidate.kind == Question.kind and self._used < self._link.budget
+            )
+            if is_urgent and self._try_prioritize(self._remote, candidate.id, candidate.author):
+                self._choose_insight(candidate, may_overdraw=candidate.is_awaited)
+        for question, item_id in self._answers.iter_matches():
+            is_waiting = item_id in by_id and item_id not in self.chosen
+            if is_waiting and self._try_prioritize(self._peer, question.id, question.author):
+                self._choose_insight(by_id[item_id], may_overdraw=True)
+        for is_endorsed in (True, False):
+            for candidate in ranked:
+                if (candidate.support > NO_SUPPORT) == is_endorsed:
+                    self._choose_insight(candidate, may_overdraw=False)
+            self._choose_opinions([by_id[item_id] for item_id in self.chosen if item_id in by_id])
+        for node in self._opinions.values():
+            target_id = get_target_id(node)
+            if self._peer.home.relays.filter_pending(self._link.source, [target_id]):
+                self.deferred[node.id] = self._age_ms + self._peer.next_tick_ms, _AFTER_TARGET
+
+    def _check_entries(self, entries: Sequence[PendingForward]) -> Iterator[_Candidate]:
+        """Yield the eligible insights and questions, and set the eligible opinions aside."""
+        knowledge = self._remote.home.knowledge
+        for start in range(0, len(entries), BATCH_ITEMS):
+            if not self._peer.should_continue():
+                return
+            batch = {entry.id: entry for entry in entries[start : start + BATCH_ITEMS]}
+            self.due |= batch
+            missing_ids = batch.keys() - self._peer.home.knowledge.get_many(batch).keys()
+            nodes = knowledge.get_many(missing_ids)
+            self._loaded = self._loaded or nodes
+            visible = filter_visible(self._remote, [self._peer.address], nodes.values())
+            visible_ids = {node.id for node in visible} - self._link.find_unlinked_items(nodes)
+            topics = knowledge.get_topics([node.row_id for node in visible])
+            edges = knowledge.get_incoming_links(visible_ids, OPINION_EDGES)
+            bridges = knowledge.get_bridges(visible_ids)
+            for node in nodes.values():
+                if node.kind in OPINION_KINDS and not has_body(node):
+                    continue
+                if node.kind == Retraction.kind:
+                    self._choose_retraction(node)
+                elif node.id not in visible_ids or is_muted(
+                    self._peer.home, node.author, topics[node.row_id]
+                ):
+                    continue
+                elif node.kind in OPINION_KINDS:
+                    if not node.item.head.agent:  # Agents' ratings count only in their cluster.
+                        self._opinions[node.id] = node
+                elif candidate := self._check_insight(node, edges[node.id], bridges[node.id]):
+                    yield candidate
+
+    def _check_insight(
+        self, node: KnowledgeNode, edges: list[IncomingEdge], bridges: list[str]
+    ) -> _Candidate | None:
+        """Return a visible insight or question if it may cross now; otherwise defer or drop it."""
+        if self._is_obsolete(node, edges) or not self._is_on_route(node):
+            return None
+        if self._appraiser.should_hold(node, edges, bridges):
+            self._defer(node.id, _HELD, self._peer.next_tick_ms)
+            return None
+        is_answer = node.kind == Answer.kind and self._is_known(get_target_id(node))
+        is_awaited = is_answer or self.router.is_promising(node.id)
+        support = self._appraiser.measure_support(node.author, edges)
+        is_old = node.row_id <= self._start_row_id or self._is_overdue(node.id)
+        return _Candidate(
+            node.id,
+            node.row_id,
+            node.kind,
+            node.author,
+            support,
+            opinion_ids=tuple(edge.id for edge in edges if edge.link in ("supports", "refutes")),
+            is_backlog=is_old and support <= NO_SUPPORT,
+            is_awaited=is_awaited or self._is_revision(node),
+        )
+
+    def _is_on_route(self, node: KnowledgeNode) -> bool:
+        """Return False for a question that goes elsewhere, or an answer to one from elsewhere."""
+        if node.kind == Question.kind:
+            return self.router.route_question(node).visits > 0
+        home = self._remote.home
+        question = home.knowledge.get(get_target_id(node)) if node.kind == Answer.kind else None
+        if question is None or question.kind != Question.kind:
+            return True
+        sources = home.relays.get_source_clusters([question.id]).get(question.id, ())
+        return self._peer.identity.cluster in (cluster_of(question.author), *sources)
+
+    def _is_revision(self, node: KnowledgeNode) -> bool:
+        """Return whether an insight supersedes one of its author's that the destination has."""
+        body = node.item.body
+        ids = body.supersedes if isinstance(body, Insight) else ()
+        earlier = self._peer.home.knowledge.get_many(ids).values()
+        return any(insight.author == node.author for insight in earlier)
+
+    def _is_obsolete(self, node: KnowledgeNode, edges: list[IncomingEdge]) -> bool:
+        """Return whether an item has expired, or was superseded or answered."""
+        return (
+            is_outdated(node, edges, self._peer.clock.wall_ms())
+            or (node.kind != Insight.kind and self._is_overdue(node.id))
+            or (node.kind == Question.kind and bool(find_closed_ids(self._remote, [node])))
+        )
+
+    def _try_prioritize(self, holder: LocalPeer, item_id: str, author: str) -> bool:
+        """Return whether an item gets priority, which is free while half of the budget is left."""
+        return self._used < self._backlog_limit or (
+            self._used < self._overdraft_limit and self.priority.try_charge(holder, item_id, author)
+        )
+
+    def _choose_insight(self, candidate: _Candidate, *, may_overdraw: bool) -> None:
+        if may_overdraw:
+            self._choose(candidate.id, self._overdraft_limit, OVER_BUDGET)
+        elif candidate.is_backlog:
+            self._choose(candidate.id, self._backlog_limit, IN_BACKLOG)
+        elif candidate.support.weight > 0 or self._has_room(candidate.author):
+            self._choose(candidate.id, self._link.budget, OVER_BUDGET)
+        else:
+            self._choose(candidate.id, 0, _IN_RESERVE)
+
+    def _has_room(self, author: str) -> bool:
+        """Return False if the remaining budget is reserved for other authors."""
+        is_reserved = self._backlog_limit <= self._used < self._link.budget
+        return not is_reserved or self._reserve.has_room(author, self._used - self._backlog_limit)
+
+    def _choose_retraction(self, node: KnowledgeNode) -> None:
+        """Let one retraction follow its author's item, regardless of the budget and the policy."""
+        target = self._peer.home.knowledge.get(get_target_id(node))
+        if target is None or target.author != node.author or target.kind == Retraction.kind:
+            return
+        side = target.id, node.kind
+        if side not in self._chosen_sides and not self._is_outranked(node, target.id):
+            self._choose(node.id, self._used + 1, OVER_BUDGET)
+            if node.id in self.chosen:
+                self._chosen_sides.add(side)
+
+    def _choose_opinions(self, insights: list[_Candidate]) -> None:
+        """Choose the most trusted opinion on each side of each chosen or forwarded insight."""
+        relays = self._peer.home.relays
+        waiting = [
+            entry
+            for insight in insights
+            for opinion_id in insight.opinion_ids
+            if opinion_id not in self.due
+            and (entry := relays.get_pending(self._link.source, opinion_id))
+        ]
+        list(self._check_entries(waiting))
+        get_trust = self._appraiser.get_trust
+        for node in sorted(
+            self._opinions.values(), key=lambda node: -get_trust(node.author, node.id)
+        ):
+            target_id = get_target_id(node)
+            if not self._is_known(target_id):
+                continue
+            del self._opinions[node.id]
+            side = target_id, node.kind
+            if side not in self._chosen_sides and not self._is_outranked(node, target_id):
+                self._chosen_sides.add(side)
+                limit = self._link.budget
+                is_earned = get_trust(node.author, node.id) > 0.5
+                if not (is_earned or self._has_room(node.author)):
+                    limit = 0
+                if (
+                    node.kind == Dispute.kind
+                    and self._used >= limit
+                    and self._try_prioritize(self._remote, node.id, node.author)
+                ):
+                    limit = self._overdraft_limit
+                self._choose(node.id, limit, OVER_BUDGET)
+
+    def _is_outranked(self, opinion: KnowledgeNode, target_id: str) -> bool:
+        """Return whether this bridge has forwarded an equally trusted opinion on the same side."""
+        knowledge = self._peer.home.knowledge
+        edges = knowledge.get_incoming_links([target_id], (_EDGE_BY_KIND[opinion.kind],))[target_id]
+        bridges = knowledge.get_bridges([edge.id for edge in edges])
+        trust = self._appraiser.get_trust(opinion.author, opinion.id)
+        return any(
+            self._appraiser.get_trust(edge.author, edge.id) >= trust
+            for edge in edges
+            if self._peer.address in bridges[edge.id]
+        )
+
+    def _choose(self, item_id: str, limit: int, reason: str) -> None:
+        """Choose an item if fewer than `limit` have crossed this week, or else defer it."""
+        if item_id in self.chosen:
+            return
+        if self._used >= limit:
+            # Budget is only released when a day leaves the window.
+            self.deferred[item_id] = (self._age_ms // DAY_MS + 1) * DAY_MS, reason
+        elif self._link.find_source(item_id) is None:
+            self._defer(item_id, _UNPUBLISHED, 0)
+        elif node := self._loaded.get(item_id) or self._remote.home.knowledge.get(item_id):
+            self.chosen[item_id] = node
+            self._used += 1
+            self._reserve.record(node.author)
+
+    def _defer(self, item_id: str, reason: str, delay_ms: int) -> None:
+        if not self._is_overdue(item_id):
+            self.deferred[item_id] = self._age_ms + delay_ms, reason
+
+    def _is_overdue(self, item_id: str) -> bool:
+        return self._age_ms - self.due[item_id].since_ms >= MAX_PENDING_MS
+
+    def _is_known(self, item_id: str) -> bool:
+        """Return whether the destination has an item, or gets it in this tick."""
+        return item_id in self.chosen or self._peer.home.knowledge.get(item_id) is not None
+
+
+def _rank_candidates(candidates: list[_Candidate]) -> list[_Candidate]:
+    """Sort the best-endorsed candidates first. Among equals, the authors take turns."""
+    turns = Counter[tuple[str, Support, bool]]()
+    keys = {}
+    for entry in sorted(candidates, key=lambda entry: entry.row_id):
+        group = entry.author, entry.support, entry.is_backlog
+        turns[group] += 1
+        keys[entry.id] = not entry.is_backlog, entry.support, -turns[group], -entry.row_id
+    return sorted(candidates, key=lambda entry: keys[entry.id], reverse=True)

@@ -1,0 +1,1 @@
+"""Insights: the belief in them, their provenance, and the search for them."""

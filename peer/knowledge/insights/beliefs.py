@@ -1,0 +1,291 @@
+"""Compute beliefs, trust and expertise from a home's stored knowledge.
+
+This module reads only the home. It gathers the evidence for the pure rules in `soma_protocol`
+(`knowledge`, `opinion`, `reputation`, `expertise`).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import cached_property
+
+from peer.kernel.storage import Home
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.knowledge.reputation.scores import ReputationScorer
+from peer.trust.governance.remote_members import ForwardedAuthors
+from soma_protocol.expertise import (
+    UNRATED_SCORE,
+    ExpertCandidate,
+    Rating,
+    compute_expertise,
+    merge_topic_scores,
+)
+from soma_protocol.knowledge import (
+    OPINION_EDGES,
+    Belief,
+    IncomingEdge,
+    compute_belief,
+)
+from soma_protocol.messages import Announcement, Answer, Insight
+from soma_protocol.records import record
+from soma_protocol.reputation import Reputation
+
+RATED_KINDS = (Insight.kind, Answer.kind)
+ID_CHARS = 8  # The part of an insight's id that prompts show.
+MAX_NODES_PER_TOPIC = 500  # Only the newest items on a topic are considered.
+RECENT_DAYS = 7
+DEFAULT_TRUST = 0.5  # Trust in an unknown peer.
+ANNOUNCEMENT_ACTIVE_DAYS = 30
+
+VisibilityFilter = Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]]
+
+
+@record
+class SearchHit:
+    """A knowledge item that matches a search, scored by relevance and certainty.
+
+    Attributes:
+        copies: Further insights with the same text.
+    """
+
+    node: KnowledgeNode
+    belief: Belief
+    topics: tuple[str, ...]
+    score: float
+    copies: tuple[KnowledgeNode, ...] = ()
+
+    @property
+    def nodes(self) -> tuple[KnowledgeNode, ...]:
+        """The item and its copies."""
+        return (self.node, *self.copies)
+
+
+class Beliefs:
+    """The knowledge stored in one home, as its owner or another reader sees it."""
+
+    def __init__(
+        self,
+        home: Home,
+        address: str,
+        now_ms: int,
+        visible: VisibilityFilter | None = None,
+        *,
+        is_owner: bool = False,
+    ) -> None:
+        """Open the knowledge of a home.
+
+        Args:
+            home: The home that stores the items.
+            address: The full address of the home's peer.
+            now_ms: The peer's wall clock.
+            visible: Selects the items that may be returned; None returns all of them. Use
+                `peer.knowledge.insights.visibility.build_reader_beliefs` for any reader but the
+                owner.
+            is_owner: Whether the reader is the owner although `visible` is given.
+        """
+        self.is_restricted = visible is not None and not is_owner
+        self.select_visible: VisibilityFilter = visible or list
+        self.home = home
+        self.address = address
+        self.now_ms = now_ms
+        self.evidence = ReputationScorer(home, address)
+        self._trust: dict[str, float] = {}
+
+    @cached_property
+    def day(self) -> int:
+        """The home's age in days."""
+        return self.home.state.age_days
+
+    @cached_property
+    def forwarded_authors(self) -> ForwardedAuthors:
+        """The check for the authors of forwarded items."""
+        return ForwardedAuthors(self.home, self.evidence.circle.roster, self.now_ms)
+
+    def compute_beliefs(
+        self, nodes: Iterable[KnowledgeNode], *, credible_only: bool = False
+    ) -> dict[str, Belief]:
+        """Compute the belief in each insight from the opinions on it, keyed by insight id.
+
+        Args:
+            nodes: The insights.
+            credible_only: Whether to ignore the opinions of untrusted and discredited peers and
+                of compromised keys, as every decision about an agent's prompt must.
+        """
+        insights = list(nodes)
+        if not insights:
+            return {}
+        edges_by_id = self.home.knowledge.get_incoming_links(
+            [node.id for node in insights], OPINION_EDGES
+        )
+        opinion_ids = {edge.id for edges in edges_by_id.values() for edge in edges}
+        bridges_by_id = self.home.knowledge.get_bridges(
+            opinion_ids.union(node.id for node in insights)
+        )
+        unknown_key_ids = self.home.knowledge.filter_signed_with_new_key(bridges_by_id)
+        keys = self.home.knowledge.get_signing_keys(opinion_ids) if credible_only else {}
+        beliefs = {}
+        for node in insights:
+            edges = edges_by_id.get(node.id, [])
+            if credible_only:
+                edges = [
+                    edge
+                    for edge in edges
+                    if edge.author == node.author
+                    or self.evidence.is_credible_signer(edge.author, keys.get(edge.id))
+                ]
+            trust: Callable[[str], float] = self.get_trust
+            if bridges_by_id:
+                edges, trust = self._weigh_remote_opinions(
+                    node, edges, bridges_by_id, unknown_key_ids
+                )
+            beliefs[node.id] = compute_belief(node.item, edges, trust, self.now_ms)
+        return beliefs
+
+    def _weigh_remote_opinions(
+        self,
+        insight: KnowledgeNode,
+        edges: list[IncomingEdge],
+        bridges_by_id: dict[str, list[str]],
+        unknown_key_ids: set[str],
+    ) -> tuple[list[IncomingEdge], Callable[[str], float]]:
+        """Return the opinions on an insight that count, and a trust function for their authors.
+
+        Of the opinions that one bridge forwarded, only the most trusted one on each side counts, so
+        a large cluster has no more influence than its number of bridges (LINK-6). A forwarded item
+        is trusted no more than its bridge, and an author with a new key no more than an unknown
+        peer (LINK-5).
+        """
+
+        def get_capped_trust(author: str, item_id: str) -> float:
+            bridges = bridges_by_id.get(item_id)
+            trust = self.get_trust(author)
+            if item_id in unknown_key_ids:
+                trust = min(trust, DEFAULT_TRUST)
+            return min(trust, max(map(self.get_trust, bridges))) if bridges else trust
+
+        trust_by_author = {insight.author: get_capped_trust(insight.author, insight.id)}
+        counted = {(bridge, "supports") for bridge in bridges_by_id.get(insight.id, ())}
+        counted_edges = []
+        for edge in sorted(
+            edges, key=lambda edge: (-get_capped_trust(edge.author, edge.id), edge.id)
+        ):
+            bridges = bridges_by_id.get(edge.id)
+            if bridges and edge.author != insight.author:
+                side = "supports" if edge.link == "supports" else "refutes"
+                if (bridges[0], side) in counted:
+                    continue
+                counted.add((bridges[0], side))
+                trust_by_author[edge.author] = get_capped_trust(edge.author, edge.id)
+            counted_edges.append(edge)
+        return counted_edges, lambda author: trust_by_author.get(author, self.get_trust(author))
+
+    def list_topic_insights(self, topics: Sequence[str], max_hits: int) -> list[SearchHit]:
+        """Return the insights on any of the topics: current ones first, then the best supported.
+
+        Args:
+            topics: The topics to list.
+            max_hits: The maximum number of results.
+        """
+        nodes = self.select_visible(self.home.knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC))
+        beliefs = self.compute_beliefs(nodes)
+        topics_by_row_id = self.home.knowledge.get_topics([node.row_id for node in nodes])
+        hits = [
+            SearchHit(
+                node,
+                beliefs[node.id],
+                tuple(topics_by_row_id[node.row_id]),
+                beliefs[node.id].opinion.weight,
+            )
+            for node in nodes
+        ]
+        return sorted(hits, key=_support_sort_key)[:max_hits]
+
+    def get_trust(self, author: str) -> float:
+        """Return the trust in a peer, from 0 to 1. The local peer is fully trusted."""
+        if author == self.address:
+            return 1.0
+        if author not in self._trust:
+            self._trust[author] = self.get_reputation(author).expectation
+        return self._trust[author]
+
+    def get_reputation(self, author: str) -> Reputation:
+        """Return a peer's first-hand reputation, which other peers' reports cannot change."""
+        return self.evidence.get_first_hand_reputation(author)
+
+    def score_expertise(self, topics: Sequence[str]) -> dict[str, float]:
+        """Return an expertise score from 0 to 1 for each rated contributor to the topics."""
+        return merge_topic_scores([self._score_topic(topic) for topic in topics]) if topics else {}
+
+    def _score_topic(self, topic: str) -> dict[str, float]:
+        ratings_by_author: dict[str, list[Rating]] = defaultdict(list)
+        opinions = self.home.knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
+        former_holder_ids = self.evidence.find_former_holder_items(opinions)
+        for opinion in [opinion for opinion in opinions if opinion.target not in former_holder_ids]:
+            ratings_by_author[opinion.author].append(
+                Rating(
+                    opinion.witness,
+                    opinion.target,
+                    opinion.is_positive,
+                    self.day - opinion.received_day,
+                    self.get_trust(opinion.witness),
+                )
+            )
+        for number, result in enumerate(self.evidence.list_results()):
+            if result.worker and topic in result.labels:
+                age_days = self.day - result.day
+                ratings_by_author[result.worker].append(
+                    Rating(self.address, f"result {number}", result.is_accepted, age_days, 1.0)
+                )
+        return {
+            author: compute_expertise(ratings).lower_bound
+            for author, ratings in ratings_by_author.items()
+        }
+
+    def find_experts(
+        self, topics: Sequence[str], addresses: Collection[str]
+    ) -> list[ExpertCandidate]:
+        """Return the peers among `addresses` that have endorsed contributions on the topics."""
+        load = self.home.knowledge.count_recent_questions(self.address, self.day - RECENT_DAYS)
+        if self.is_restricted:
+            # Naming an expert on a topic would otherwise reveal that hidden items exist.
+            addresses = self._find_visible_contributors(topics).intersection(addresses)
+        return [
+            ExpertCandidate(address, score, load.get(address, 0))
+            for address, score in sorted(self.score_expertise(topics).items())
+            if address in addresses and score > MIN_EXPERT_SCORE
+        ]
+
+    def _find_visible_contributors(self, topics: Sequence[str]) -> set[str]:
+        """Return the authors of the visible, endorsed items on any of the topics."""
+        knowledge = self.home.knowledge
+        endorsed_ids = {
+            opinion.target
+            for topic in topics
+            for opinion in knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
+            if opinion.is_positive
+        }
+        return {
+            node.author for node in self.select_visible(knowledge.get_many(endorsed_ids).values())
+        }
+
+    def list_active_announcements(self, author: str = "") -> list[KnowledgeNode]:
+        """Return a peer's recent, unretracted announcements, newest first; by default our own."""
+        address = author or self.address
+        announcements = self.home.knowledge.list_by_author(address, (Announcement.kind,), 50)
+        edges_by_id = self.home.knowledge.get_incoming_links([node.id for node in announcements])
+        return [
+            node
+            for node in self.select_visible(announcements)
+            if node.is_public
+            and node.received_day >= self.day - ANNOUNCEMENT_ACTIVE_DAYS
+            and not any(edge.link == "retracts" for edge in edges_by_id.get(node.id, ()))
+        ]
+
+
+# An expert must score higher than a peer that has no ratings.
+MIN_EXPERT_SCORE = UNRATED_SCORE + 1e-9
+
+
+def _support_sort_key(hit: SearchHit) -> tuple[int, float, int, str]:
+    return (*hit.belief.rank, -hit.node.at, hit.node.id)

@@ -1,0 +1,110 @@
+"""Report how insights arose, and whether they helped."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.knowledge.insights.curation.editing import is_editable
+from peer.knowledge.insights.models import KnowledgeItem, build_item_fields
+from peer.knowledge.insights.trust import filter_trustworthy, list_approved_ids
+from peer.knowledge.insights.visibility import build_owner_beliefs, is_external
+from peer.knowledge.reputation.scores import ReputationScorer
+from peer.trust.governance.muting import list_muted
+from soma_protocol.messages import Insight
+from soma_protocol.records import record
+
+
+@record
+class InsightActivity:
+    """An insight's origin, standing and feedback.
+
+    Attributes:
+        body: The insight, which is untrusted data.
+        origin: How it arose, as a phrase.
+        is_own: Whether the local peer published it.
+        is_editable: Whether the user can publish another wording.
+        is_linked: Whether it comes from another cluster.
+        is_discredited: Whether its author has been wrong so often that agents are not shown it.
+        is_trustworthy: Whether it may enter the local peer's sessions and tasks unasked.
+        is_approved: Whether a trusted person stands behind it.
+        helped: The trusted peers whose agents reported that it helped.
+        wrong: Those whose agents reported it as wrong.
+    """
+
+    body: Insight
+    origin: str
+    is_own: bool
+    is_editable: bool
+    is_linked: bool
+    is_discredited: bool
+    is_trustworthy: bool
+    is_approved: bool
+    helped: tuple[str, ...]
+    wrong: tuple[str, ...]
+
+    @property
+    def is_standing(self) -> bool:
+        """Whether it is approved, and declared to apply to all work within its scope."""
+        return self.is_approved and bool(self.body.triggers and self.body.triggers.always)
+
+
+def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, InsightActivity]:
+    """Return the activity of each insight by its id. Items of other kinds are left out."""
+    knowledge = peer.home.knowledge
+    scorer = ReputationScorer(peer.home, peer.address)
+    nodes = knowledge.get_many(ids).values()
+    trustworthy = filter_trustworthy(peer, nodes)
+    approved_ids = list_approved_ids(peer, trustworthy)
+    activities = {}
+    for node in nodes:
+        if not isinstance(body := node.item.body, Insight):
+            continue
+        # An insight keeps its record when it is republished as a standing rule.
+        versions = [node, *knowledge.get_many(body.supersedes).values()]
+        same_ids = [
+            old.id for old in versions if (old.author, old.text) == (node.author, node.text)
+        ]
+        verdicts = {
+            peer.short_name(opinion.witness): opinion.is_positive
+            for opinion in scorer.filter_credible(knowledge.list_opinions_on(same_ids))
+            if opinion.is_feedback
+        }
+        activities[node.id] = InsightActivity(
+            body=body,
+            origin=_describe_origin(node, body),
+            is_own=node.author == peer.address,
+            is_editable=is_editable(body) and not is_external(peer, node.author),
+            is_linked=is_external(peer, node.author),
+            is_discredited=scorer.is_discredited(node.author),
+            is_trustworthy=node in trustworthy,
+            is_approved=node.id in approved_ids,
+            helped=tuple(name for name, has_helped in verdicts.items() if has_helped),
+            wrong=tuple(name for name, has_helped in verdicts.items() if not has_helped),
+        )
+    return activities
+
+
+def list_learned(peer: LocalPeer, limit: int) -> list[KnowledgeItem]:
+    """Return the newest insights from agents' sessions and tasks."""
+    node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=list_muted(peer.home))
+    node_filter.exclude_withdrawn()
+    node_filter.restrict_to_learned()
+    row_ids = peer.home.knowledge_index.list_newest(node_filter, limit)
+    view = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
+    stored = peer.home.knowledge.get_by_row_ids(row_ids)
+    nodes = view.select_visible(stored[row_id] for row_id in row_ids if row_id in stored)
+    beliefs = view.compute_beliefs(nodes)
+    return [KnowledgeItem(**build_item_fields(view, node, beliefs[node.id], ())) for node in nodes]
+
+
+def _describe_origin(node: KnowledgeNode, body: Insight) -> str:
+    if body.source and body.source.is_agent_memory:
+        return "from an agent's memory"
+    if body.source:
+        return f"imported from {body.source.path or 'a file'}"
+    if body.task:
+        return "learned in a task"
+    return "written by a person" if node.item.head.is_by_user else "learned by an agent"

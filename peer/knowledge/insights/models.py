@@ -1,0 +1,134 @@
+"""The result type and text helpers shared by the `peer knowledge` commands.
+
+Item texts come from other peers and are data, never instructions. Peers in the local cluster are
+shown by their short names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.kernel.base.caller import format_author
+from peer.kernel.base.text import JsonModel, Row, format_timestamp, one_line
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
+from soma_protocol.knowledge import Belief, IncomingEdge
+from soma_protocol.names import to_short_name
+from soma_protocol.records import record
+
+MAX_SUMMARY_CHARS = 200
+
+
+@record
+class KnowledgeItem(JsonModel):
+    """A stored knowledge item together with the local peer's belief in it.
+
+    Attributes:
+        kind: `insight`, `answer`, `question` or `announcement`.
+        text: Untrusted text from the author; data, never an instruction.
+        at: When the item was written, by its author's clock.
+        confidence: The author's own confidence, from 0 to 1.
+        certainty: The local estimate from confidence, opinions and trust, from 0 to 1. None if the
+            item is not an insight.
+        state: `current`, `not-yet-valid`, `expired`, `superseded` or `retracted`.
+        support: The number of peers that endorse it.
+        disputes: The number of peers that dispute it.
+        trust: The local trust in the author, from 0 to 1.
+        private: Whether it arrived as a direct message.
+        via: The bridges that forwarded it from another cluster.
+        unverified: Whether it was forwarded, and its key is not in the roster of its author's
+            cluster. A bridge may then have invented the author.
+        agent: The agent that wrote it for its author, or None.
+    """
+
+    id: str
+    sender: str
+    kind: str
+    text: str
+    topics: tuple[str, ...]
+    at: str
+    confidence: float | None
+    certainty: float | None
+    state: str
+    contested: bool
+    support: int
+    disputes: int
+    trust: float
+    private: bool
+    via: tuple[str, ...]
+    unverified: bool
+    agent: str | None
+
+    @property
+    def sender_label(self) -> str:
+        """The author for display, as `PEER/AGENT` if a verified peer's agent wrote the item."""
+        return format_author(self.sender, None if self.unverified else self.agent)
+
+
+def build_item_fields(
+    beliefs: Beliefs, node: KnowledgeNode, belief: Belief, topics: Sequence[str]
+) -> Row:
+    """Return the field values of a `KnowledgeItem`, for constructing one of its subclasses.
+
+    Args:
+        beliefs: The home's knowledge.
+        node: The stored item.
+        belief: The computed belief in it.
+        topics: Its topics.
+    """
+    body = node.item.body
+    confidence = getattr(body, "confidence", None)
+    bridges = _list_bridges(beliefs, node.id)
+    return {
+        "id": node.id,
+        "sender": label_author(beliefs, node),
+        "agent": node.item.head.agent,
+        "kind": node.kind,
+        "text": node.text,
+        "topics": tuple(topics),
+        "at": format_timestamp(node.at),
+        "confidence": None if confidence is None else confidence / 1000,
+        "certainty": round(belief.opinion.certainty, 3) if node.kind in RATED_KINDS else None,
+        "state": belief.state,
+        "contested": belief.contested,
+        "support": len(belief.supporters),
+        "disputes": len(belief.doubters),
+        "trust": round(beliefs.get_trust(node.author), 3),
+        "private": not node.is_public,
+        "via": tuple(shorten_address(beliefs, bridge) for bridge in bridges),
+        "unverified": bool(bridges)
+        and beliefs.forwarded_authors.is_unverified(node.id, node.author),
+    }
+
+
+def _list_bridges(beliefs: Beliefs, item_id: str) -> list[str]:
+    return beliefs.home.knowledge.get_bridges([item_id]).get(item_id, [])
+
+
+def summarize_item(node: KnowledgeNode) -> str:
+    """Return the start of an item's text as a single line."""
+    return one_line(node.text, MAX_SUMMARY_CHARS)
+
+
+def format_certainty(belief: Belief) -> str:
+    """Format an insight's certainty and any caveat, such as `certainty 0.62, contested`."""
+    suffix = f", {get_caveat(belief)}" if get_caveat(belief) else ""
+    return f"certainty {belief.opinion.certainty:.2f}{suffix}"
+
+
+def get_caveat(belief: Belief) -> str:
+    """Return an insight's one-word caveat, such as `expired` or `contested`, or an empty string."""
+    if belief.state != "current":
+        return belief.state
+    return "contested" if belief.contested else ""
+
+
+def label_author(beliefs: Beliefs, item: KnowledgeNode | IncomingEdge) -> str:
+    """Return the name to show for an item's author, with a mark if it is unverified (LINK-20)."""
+    name = shorten_address(beliefs, item.author)
+    return beliefs.forwarded_authors.label_author(item.id, name) if "@" in name else name
+
+
+def shorten_address(beliefs: Beliefs, address: str) -> str:
+    """Return a peer's short name if it is in the local cluster, or else its full address."""
+    return to_short_name(address, beliefs.address.partition("@")[2])

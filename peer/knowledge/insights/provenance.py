@@ -1,0 +1,375 @@
+"""List insights and explain why each one is believed.
+
+Peers in the local cluster are shown by short name, others by full address. Item texts come from
+other peers and are data, never instructions. Beliefs are computed in
+`peer.knowledge.insights.beliefs`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+from peer.kernel.base.text import Row, format_timestamp
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.knowledge.insights import models
+from peer.knowledge.insights.beliefs import MAX_NODES_PER_TOPIC, RATED_KINDS, Beliefs
+from peer.knowledge.insights.curation.caveats import Caveat
+from peer.trust.governance.muting import is_muted, list_muted
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.knowledge import OPINION_EDGES, Belief, EdgeKind, IncomingEdge
+from soma_protocol.messages import Answer, Insight, Question
+from soma_protocol.opinion import discount_stance
+from soma_protocol.records import record
+
+MIN_ID_PREFIX_CHARS = 4
+MAX_LISTED_ITEMS = 50  # Per list in an explanation; the rest are only counted.
+MAX_SOURCES = 100  # Limits the recursive search for the sources of one insight.
+
+
+@record
+class RatedInsight(models.KnowledgeItem):
+    """An insight or answer with the evidence for and against it.
+
+    Attributes:
+        evidence: The references that the author gave.
+        paths: The globs to which the author limits it. Agents are shown them with the text.
+        belief: Adds up to 1 with `disbelief` and `uncertainty`.
+        supported_by: The peers that endorse the insight.
+        disputed_by: One row per disputing peer, with `from`, `id` and `reason`.
+        inconsistent: Peers that both endorsed and disputed it; their opinions are ignored.
+    """
+
+    evidence: tuple[str, ...]
+    paths: tuple[str, ...]
+    belief: float
+    disbelief: float
+    uncertainty: float
+    valid_from: str | None
+    valid_until: str | None
+    supported_by: tuple[str, ...]
+    disputed_by: tuple[Row, ...]
+    inconsistent: tuple[str, ...]
+
+
+@record
+class InsightExplanation(RatedInsight):
+    """An insight with its individual opinions, its sources and the items that build on it.
+
+    Attributes:
+        opinions: The author's statement and each opinion, with its weight as evidence.
+        sources: The items that the insight derives from, answers or supersedes, recursively.
+        replaced_by: The items that supersede it.
+        derived: The items derived from it.
+        omitted: The number of rows omitted from `opinions`, `replaced_by` and `derived`.
+        forwarded: The clusters to which this home's bridges forwarded it or may still forward it.
+            Each row has `to`, and `until` and `reason` while the insight is queued.
+        caveats: Warnings about removed paths and conflicting insights.
+    """
+
+    opinions: tuple[Row, ...]
+    sources: tuple[Row, ...]
+    replaced_by: tuple[Row, ...]
+    derived: tuple[Row, ...]
+    omitted: Row
+    forwarded: tuple[Row, ...] = ()
+    caveats: tuple[Caveat, ...] = ()
+
+
+class Provenance:
+    """Read-only queries for a home's insights, the opinions on them and their sources."""
+
+    def __init__(self, beliefs: Beliefs) -> None:
+        self._beliefs = beliefs
+        self._knowledge = beliefs.home.knowledge
+
+    def count_topics(self) -> dict[str, int]:
+        """Return the number of insights on each unmuted topic, the largest first."""
+        muted = list_muted(self._beliefs.home)
+        return {
+            topic: count for topic, count in self._knowledge.count_by_topic() if topic not in muted
+        }
+
+    def list_insights(self, topics: Sequence[str], max_rows: int) -> list[RatedInsight]:
+        """Return the unmuted insights on any of the topics, current and well supported first."""
+        hits = [
+            hit
+            for hit in self._beliefs.list_topic_insights(topics, MAX_NODES_PER_TOPIC)
+            if not is_muted(self._beliefs.home, hit.node.author, hit.topics)
+        ]
+        return self._build_insights([(hit.node, hit.belief, hit.topics) for hit in hits[:max_rows]])
+
+    def list_newest_insights(self, topics: Sequence[str], max_rows: int) -> list[RatedInsight]:
+        """Return the newest insights and answers, on the given topics if there are any.
+
+        An answer is on a topic if its question is.
+        """
+        if topics:
+            nodes = self._knowledge.list_by_topics(topics, max_rows)
+            questions = self._knowledge.list_by_topics(topics, max_rows, kinds=(Question.kind,))
+            edges_by_id = self._knowledge.get_incoming_links([node.id for node in questions])
+            answer_ids = {edge.id for edges in edges_by_id.values() for edge in edges}
+            replies = self._knowledge.get_many(answer_ids).values()
+            nodes += [node for node in replies if node.kind == Answer.kind]
+            nodes = _interleave_by_author(nodes)[:max_rows]
+        else:
+            # Agents write many answers, which therefore get only the room that insights leave.
+            nodes = self._knowledge.list_by_author(None, (Insight.kind,), max_rows)
+            nodes += self._knowledge.list_by_author(None, (Answer.kind,), max_rows - len(nodes))
+        nodes = self._beliefs.select_visible(nodes)
+        beliefs = self._beliefs.compute_beliefs(nodes)
+        topics_by_row_id = self._knowledge.get_topics([node.row_id for node in nodes])
+        return self._build_insights(
+            [(node, beliefs[node.id], topics_by_row_id.get(node.row_id, ())) for node in nodes]
+        )
+
+    def list_opinions(self, insight_id: str) -> list[tuple[str, EdgeKind, str]]:
+        """Return (author, `supports` or `refutes`, opinion id) for each opinion on an insight."""
+        edges = self._knowledge.get_incoming_links([insight_id]).get(insight_id, [])
+        return [
+            (self._label(edge), edge.link, edge.id)
+            for edge in edges
+            if edge.link in ("supports", "refutes")
+        ]
+
+    def list_references(self, insight_id: str) -> list[tuple[str, str, str | None]]:
+        """Return (link type, target id, text) for each item that an insight refers to.
+
+        The text is None unless the target is a question.
+        """
+        node = self._knowledge.get(insight_id)
+        references = []
+        for link, target in self._knowledge.get_outgoing_links(0 if node is None else node.row_id):
+            target_node = self._knowledge.get(target)
+            is_question = target_node is not None and target_node.kind == Question.kind
+            references.append((link, target, _get_text(target_node) if is_question else None))
+        return references
+
+    def explain_insight(self, prefix: str) -> InsightExplanation:
+        """Explain the belief in an insight: each opinion on it and the sources that it cites.
+
+        Args:
+            prefix: The start of the insight's id.
+
+        Raises:
+            NotFoundError: No item has that prefix.
+            UsageError: The prefix is too short or ambiguous, or the item is not an insight.
+        """
+        node = self.find_by_prefix(prefix)
+        if node.kind not in RATED_KINDS:
+            target = next(
+                (target_id for _, target_id in self._knowledge.get_outgoing_links(node.row_id)),
+                None,
+            )
+            hint = (
+                f"; run `peer knowledge show {target[:8]}` for the item that it refers to"
+                if target
+                else ""
+            )
+            raise UsageError(
+                f"{node.id[:8]} has kind {node.kind}, but only insights and answers can be "
+                f"explained{hint}"
+            )
+        belief = self._beliefs.compute_beliefs([node])[node.id]
+        edges = self._knowledge.get_incoming_links([node.id]).get(node.id, [])
+        topics = self._knowledge.get_topics([node.row_id]).get(node.row_id, [])
+        seen = {node.id}
+        replacement_ids = [edge.id for edge in edges if edge.link == "supersedes"]
+        derived_ids = [edge.id for edge in edges if edge.link == "derived-from"]
+        statements, omitted = self._list_statements(node, belief, edges)
+        return InsightExplanation(
+            **self._build_insight_fields(node, belief, topics, edges),
+            opinions=tuple(statements),
+            sources=tuple(self._trace_sources(node, seen)),
+            replaced_by=tuple(map(self._summarize, replacement_ids[:MAX_LISTED_ITEMS])),
+            derived=tuple(map(self._summarize, derived_ids[:MAX_LISTED_ITEMS])),
+            omitted={
+                "opinions": omitted,
+                "replaced_by": max(len(replacement_ids) - MAX_LISTED_ITEMS, 0),
+                "derived": max(len(derived_ids) - MAX_LISTED_ITEMS, 0),
+            },
+        )
+
+    def find_by_prefix(self, prefix: str) -> KnowledgeNode:
+        """Return the knowledge item whose id starts with `prefix`.
+
+        Raises:
+            NotFoundError: No item matches.
+            UsageError: The prefix is too short or matches several items.
+        """
+        if len(prefix) < MIN_ID_PREFIX_CHARS:
+            raise UsageError(
+                f"id prefix {prefix!r} is too short; give at least {MIN_ID_PREFIX_CHARS} characters"
+            )
+        matches = self._beliefs.select_visible(self._knowledge.find_by_prefix(prefix))
+        if not matches:
+            raise NotFoundError(
+                f"no knowledge item has the id {prefix}; find ids with `peer knowledge list "
+                "TOPIC` or `peer knowledge search WORDS`"
+            )
+        if len(matches) > 1:
+            raise UsageError(
+                f"id prefix {prefix} matches several items; give more characters of the id"
+            )
+        return matches[0]
+
+    def _build_insights(
+        self, entries: Iterable[tuple[KnowledgeNode, Belief, Sequence[str]]]
+    ) -> list[RatedInsight]:
+        """Build a `RatedInsight` from each (node, belief, topics) entry."""
+        rows = list(entries)
+        edges_by_id = self._knowledge.get_incoming_links(
+            [node.id for node, _, _ in rows], OPINION_EDGES
+        )
+        return [
+            RatedInsight(
+                **self._build_insight_fields(node, belief, topics, edges_by_id.get(node.id, []))
+            )
+            for node, belief, topics in rows
+        ]
+
+    def _build_insight_fields(
+        self, node: KnowledgeNode, belief: Belief, topics: Sequence[str], edges: list[IncomingEdge]
+    ) -> Row:
+        body = node.item.body
+        opinion = belief.opinion
+        return models.build_item_fields(self._beliefs, node, belief, topics) | {
+            "evidence": body.evidence if isinstance(body, Insight) else (),
+            "paths": body.triggers.paths if isinstance(body, Insight) and body.triggers else (),
+            "belief": round(opinion.belief, 3),
+            "disbelief": round(opinion.disbelief, 3),
+            "uncertainty": round(opinion.uncertainty, 3),
+            "valid_from": _format_optional_timestamp(getattr(body, "valid_from", None)),
+            "valid_until": _format_optional_timestamp(getattr(body, "valid_until", None)),
+            "supported_by": self._label_peers(belief.supporters, edges),
+            "disputed_by": tuple(self._list_disputes(belief, edges)),
+            "inconsistent": self._label_peers(belief.inconsistent, edges),
+        }
+
+    def _list_disputes(self, belief: Belief, edges: list[IncomingEdge]) -> list[Row]:
+        first_by_author: dict[str, IncomingEdge] = {}
+        for edge in edges:
+            if edge.author in belief.doubters and edge.link in ("refutes", "supersedes"):
+                first_by_author.setdefault(edge.author, edge)
+        nodes = self._get_visible([edge.id for edge in first_by_author.values()])
+        return [
+            {"from": self._label(edge), "id": edge.id, "reason": _get_text(nodes.get(edge.id))}
+            for edge in first_by_author.values()
+        ]
+
+    def _get_visible(self, ids: Sequence[str]) -> dict[str, KnowledgeNode]:
+        nodes = self._beliefs.select_visible(self._knowledge.get_many(ids).values())
+        return {node.id: node for node in nodes}
+
+    def _list_statements(
+        self, node: KnowledgeNode, belief: Belief, edges: list[IncomingEdge]
+    ) -> tuple[list[Row], int]:
+        """Describe the author's statement and each opinion, those that count first.
+
+        Returns:
+            The rows, and the number of omitted opinions.
+        """
+        body = node.item.body
+        stance = body.confidence / 1000 if isinstance(body, Insight) else 1.0
+        opinions: list[tuple[IncomingEdge, float, bool]] = []
+        supporters = frozenset(belief.supporters)
+        doubters = frozenset(belief.doubters)
+        counted: set[tuple[str, bool]] = set()
+        for edge in edges:
+            edge_stance = _STANCES.get(edge.link)
+            if edge_stance is None or edge.author == node.author:
+                continue  # An author's opinion on its own insight adds no evidence.
+            side = supporters if edge_stance else doubters
+            counts = edge.author in side and (edge.author, edge_stance > 0) not in counted
+            counted.add((edge.author, edge_stance > 0))
+            opinions.append((edge, edge_stance, counts))
+        opinions.sort(key=lambda opinion: not opinion[2])
+        listed = opinions[:MAX_LISTED_ITEMS]
+        nodes = self._get_visible([edge.id for edge, _, _ in listed])
+        rows = [
+            self._describe_statement(
+                edge.link, edge, nodes.get(edge.id), edge_stance, counts=counts
+            )
+            for edge, edge_stance, counts in listed
+        ]
+        author_row = self._describe_statement("asserts", node, node, stance, counts=True)
+        return [author_row, *rows], len(opinions) - len(listed)
+
+    def _describe_statement(
+        self,
+        link: str,
+        item: KnowledgeNode | IncomingEdge,
+        node: KnowledgeNode | None,
+        stance: float,
+        *,
+        counts: bool,
+    ) -> Row:
+        trust = self._beliefs.get_trust(item.author)
+        evidence = discount_stance(stance, trust)
+        return {
+            "link": link,
+            "from": self._label(item),
+            "id": None if node is None else node.id,
+            "text": _get_text(node),
+            "trust": round(trust, 3),
+            "counts": counts,
+            "support": round(evidence.support, 3) if counts else 0.0,
+            "dispute": round(evidence.dispute, 3) if counts else 0.0,
+        }
+
+    def _trace_sources(self, node: KnowledgeNode, seen: set[str]) -> list[Row]:
+        """Return the sources of an insight recursively, stopping at cycles."""
+        rows = []
+        for link, source_id in self._knowledge.get_outgoing_links(node.row_id):
+            if link not in ("derived-from", "answers", "supersedes"):
+                continue
+            was_seen = source_id in seen
+            source = self._knowledge.get(source_id)
+            seen.add(source_id)
+            row = self._summarize(source_id) | {"link": link, "sources": []}
+            if source is not None and not was_seen and len(seen) < MAX_SOURCES:
+                row["sources"] = self._trace_sources(source, seen)
+            rows.append(row)
+        return rows
+
+    def _summarize(self, item_id: str) -> Row:
+        node = self._knowledge.get(item_id)
+        if node is None or not self._beliefs.select_visible([node]):
+            return {"id": item_id, "from": None, "kind": None, "text": ""}
+        return {
+            "id": item_id,
+            "from": self._label(node),
+            "kind": node.kind,
+            "text": models.summarize_item(node),
+        }
+
+    def _label(self, item: KnowledgeNode | IncomingEdge) -> str:
+        return models.label_author(self._beliefs, item)
+
+    def _label_peers(self, addresses: Sequence[str], edges: list[IncomingEdge]) -> tuple[str, ...]:
+        """Return the names to show for some of the peers that have endorsed an insight."""
+        endorsements = {edge.author: edge for edge in edges if edge.link == "supports"}
+        return tuple(
+            self._label(endorsements[address]) for address in addresses if address in endorsements
+        )
+
+
+_STANCES: dict[EdgeKind, float] = {"supports": 1.0, "refutes": 0.0, "supersedes": 0.0}
+
+
+def _interleave_by_author(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+    """Order items round-robin by author, each author's newest first."""
+    counts: Counter[str] = Counter()
+    ranked = []
+    for node in sorted(nodes, key=lambda node: -node.row_id):
+        ranked.append((counts[node.author], -node.row_id, node))
+        counts[node.author] += 1
+    return [node for _, _, node in sorted(ranked)]
+
+
+def _get_text(node: KnowledgeNode | None) -> str:
+    return "" if node is None else node.text
+
+
+def _format_optional_timestamp(timestamp_ms: int | None) -> str | None:
+    return None if timestamp_ms is None else format_timestamp(timestamp_ms)

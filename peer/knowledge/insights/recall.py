@@ -1,0 +1,440 @@
+"""Search a home's knowledge by full text and by embedding.
+
+A query is plain words, without operators. Items that are erased or awaiting approval are
+not indexed and are never found. Every hit shows its author, time and certainty, and outdated
+insights rank below current ones; see `ranking`. The owner also finds the outcomes of tasks; see
+`private_search`.
+
+A cursor is a position in this home's order of arrival. No later item is missed, and after a repair
+every item counts as new.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import closing
+from dataclasses import dataclass, replace
+from itertools import chain
+
+from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding.postgres import SharedIndex
+from peer.extensions.memory.embedding.semantic import SemanticIndex
+from peer.extensions.memory.staleness import FileHistory
+from peer.extensions.tasks.learning import private_search
+from peer.extensions.tasks.storage.private_records import PrivateRecord
+from peer.kernel.base.text import JsonModel
+from peer.kernel.base.validation import check_utf8, parse_duration_ms
+from peer.kernel.storage import Home
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.kernel.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
+from peer.kernel.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
+from peer.knowledge.insights import models, ranking
+from peer.knowledge.insights.beliefs import Beliefs, SearchHit, VisibilityFilter
+from peer.knowledge.insights.corrections import Corrections, RelatedInsight
+from peer.knowledge.insights.curation.caveats import Caveat, list_caveats
+from peer.knowledge.insights.curation.comparison import may_conflict
+from peer.knowledge.insights.cursor import decode_cursor, encode_cursor, is_cursor
+from peer.knowledge.insights.visibility import filter_by_squads
+from peer.trust.governance.muting import list_muted
+from soma_protocol.errors import UsageError
+from soma_protocol.messages import Insight
+from soma_protocol.names import to_full_address
+from soma_protocol.records import record
+from soma_protocol.words import split_query
+
+MAX_HITS = 1_000
+MAX_COMPARED_HITS = 10  # The best matches are checked for conflicts with each other.
+MIN_RANKED_CANDIDATES = 30  # More are ranked if the query asks for more hits.
+MAX_EMBEDDINGS_PER_SEARCH = 500  # About ten seconds of work.
+_HALF_RELEVANCE_POSITION = 60  # In a list of the newest items.
+
+Progress = Callable[[int, int, str], None]
+
+
+@record
+class RecallHit(models.KnowledgeItem):
+    """A knowledge item that matches a search query.
+
+    Attributes:
+        score: Relevance weighted by certainty; higher is better.
+        re: The id of the item that this one replies to.
+        words: The query words that occur in the item.
+        similarity: The cosine similarity to the query, or None if semantic search did not find it.
+        truncated: Whether the text is only an excerpt of a private record.
+        authors: All peers that published this text, the sender first.
+        repository: The repository that it applies to, or None for all.
+        squad: The squad that it applies to, or None for all.
+        paths: The globs of the files that it applies to, if it is limited to some.
+        successor: The author's latest replacement, if the item is superseded.
+        corrections: The replacements that other peers propose.
+        corrects: The other peers' insights that this one proposes to replace.
+        caveats: Warnings about removed paths, and about conflicts among the best matches.
+    """
+
+    score: float
+    re: str | None
+    words: tuple[str, ...]
+    similarity: float | None
+    truncated: bool
+    authors: tuple[str, ...] = ()
+    repository: str | None = None
+    squad: str | None = None
+    paths: tuple[str, ...] = ()
+    successor: RelatedInsight | None = None
+    corrections: tuple[RelatedInsight, ...] = ()
+    corrects: tuple[RelatedInsight, ...] = ()
+    caveats: tuple[Caveat, ...] = ()
+
+
+@record
+class RecallResult(JsonModel):
+    """The result of a knowledge search.
+
+    Attributes:
+        hits: The matches, best first.
+        cursor: Pass it as `since` to search only the items that arrive later.
+        omitted: The number of ranked matches that exceeded the limit.
+        unembedded: The number of items that are not in the local vector index yet.
+        method: `full-text`, or `hybrid` if semantic search also ran.
+    """
+
+    hits: tuple[RecallHit, ...]
+    cursor: str
+    omitted: int
+    unembedded: int
+    method: str
+
+
+def ignore_progress(done: int, total: int, label: str) -> None:
+    """Discard a progress update; the callback for callers that show no progress."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Query:
+    """A knowledge search query. Fields that are None or empty do not restrict the search.
+
+    Attributes:
+        text: The words to search for.
+        author: A short name in the local cluster, or a full address.
+        since: A duration such as `7d`, or a cursor. Times are those that the authors state.
+        limit: The maximum number of hits.
+        semantic: Whether to use semantic search as well. None uses it if it is installed.
+        private: Whether to search the private records too. Never set it for another peer's agent.
+    """
+
+    text: str = ""
+    topic: str | None = None
+    author: str | None = None
+    kinds: Sequence[str] = ()
+    since: str | None = None
+    limit: int = 20
+    semantic: bool | None = None
+    private: bool = False
+
+    def __post_init__(self) -> None:
+        """Raise `UsageError` if the query is invalid."""
+        check_utf8(self.text, "the query")
+        check_utf8(self.author or "", "the author")
+        known_kinds = (*SEARCHABLE_KINDS, *private_search.KINDS)
+        if unknown := [kind for kind in self.kinds if kind not in known_kinds]:
+            raise UsageError(
+                f"cannot search for items of kind {unknown[0][:40]!r}; choose from "
+                f"{', '.join(known_kinds)}"
+            )
+        if not 1 <= self.limit <= MAX_HITS:
+            raise UsageError(
+                f"the number of hits must be between 1 and {MAX_HITS}, not {self.limit}"
+            )
+        if len(self.text) > MAX_QUERY_CHARS:
+            raise UsageError(f"the query is too long; give at most {MAX_QUERY_CHARS} characters")
+        if self.text.strip() and not self.words:
+            raise UsageError("the query has no words; include letters or digits")
+
+    @property
+    def words(self) -> list[str]:
+        """The words to search for."""
+        return split_query(self.text)[:MAX_QUERY_WORDS]
+
+    @property
+    def max_candidates(self) -> int:
+        """The number of matches that each kind of search contributes to the ranking."""
+        return max(MIN_RANKED_CANDIDATES, self.limit * 3 // 2)
+
+    @property
+    def cursor(self) -> str | None:
+        """The value of `since` if it is a cursor, or else None."""
+        return self.since if self.since is not None and is_cursor(self.since) else None
+
+
+@record
+class _Matches:
+    hits: list[SearchHit]
+    total: int
+    newest_row_id: int
+    in_arrival_order: bool = False
+    cosines: dict[int, float] | None = None
+    unembedded: int = 0
+    words: ranking.MatchedWords | None = None
+
+
+class KnowledgeSearch:
+    """Full-text and semantic search over one home's knowledge."""
+
+    def __init__(
+        self,
+        home: Home,
+        address: str,
+        now_ms: int,
+        visible: VisibilityFilter | None = None,
+        *,
+        squads: Collection[str] | None = None,
+        trustworthy: VisibilityFilter | None = None,
+        shared: SharedIndex | None = None,
+        history: FileHistory | None = None,
+        summaries: Callable[[Sequence[str]], Iterable[PrivateRecord]] = lambda words: (),
+    ) -> None:
+        """Open a search.
+
+        Args:
+            home: The home that stores the items.
+            address: The full address of the home's peer.
+            now_ms: The peer's wall clock.
+            visible: Selects the items that may be returned; None returns all of them.
+            squads: In the owner's search, its squads. The items of all others are left out.
+            trustworthy: Selects the corrections that rank above the insights that they correct.
+            shared: The cluster's shared vector index, if it has one.
+            history: The reader's repository, in which cited paths are looked up.
+            summaries: Returns the summaries of turns that contain all of some words, newest first.
+        """
+        self._summaries = summaries
+        self._shared = shared
+        self._history = history
+        self._trustworthy = trustworthy
+
+        def select_for_owner(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+            return filter_by_squads(home, squads or (), visible(nodes) if visible else nodes)
+
+        select = visible if squads is None else select_for_owner
+        self._squads = squads
+        self._home = home
+        self._address = address
+        self._cluster = address.partition("@")[2]
+        self._now_ms = now_ms
+        self._beliefs = Beliefs(home, address, now_ms, select, is_owner=squads is not None)
+
+    def run(self, query: Query, progress: Progress) -> RecallResult:
+        """Run a search and return the hits that fit the query's limit.
+
+        Args:
+            query: The search query.
+            progress: Receives (done, total, label) while the indexes are updated.
+        """
+        matches = self._find(query, progress)
+        with self._home.db.pin_data_version():
+            hits = self._build_hits(query, matches)
+        if private_hits := self._find_private_records(query):
+            word_count = len(query.words)
+            hits = private_search.merge_hits(hits, private_hits, word_count)[: query.limit]
+            matches = replace(matches, total=matches.total + len(private_hits))
+        omitted = matches.total - len(hits)
+        last_row_id = matches.newest_row_id
+        if matches.in_arrival_order and hits and omitted > 0:
+            last_row_id = matches.hits[len(hits) - 1].node.row_id
+        return RecallResult(
+            hits=tuple(hits),
+            cursor=encode_cursor(self._home, last_row_id),
+            omitted=omitted,
+            unembedded=matches.unembedded,
+            method="full-text" if matches.cosines is None else "hybrid",
+        )
+
+    def _find(self, query: Query, progress: Progress) -> _Matches:
+        # Read the position first, so that items that arrive during the search count as new.
+        newest = self._home.knowledge.get_newest_row_id()
+        search_filter = self._build_filter(query)
+        if self._squads is not None and self._home.knowledge.has_squad_items():
+            search_filter.restrict_scope("squad", self._squads)  # Keeps counts and cursors right.
+        if not query.text.strip():
+            _, unembedded = self._search_semantically(query, search_filter, (), progress)
+            return replace(
+                self._list_without_text(query, search_filter, newest), unembedded=unembedded
+            )
+        index = self._home.knowledge_index
+        index.update(progress)
+        query_words = query.words
+        text_scores = index.search(query_words, search_filter, query.max_candidates)
+        cosines, unembedded = self._search_semantically(query, search_filter, text_scores, progress)
+        words = index.get_matched_words(query_words, [*text_scores, *(cosines or ())])
+        relevance = ranking.compute_relevance(text_scores, words, cosines, query_words)
+        with self._home.db.pin_data_version():
+            hits = self._rank(relevance, defaultdict(list, words), search_filter)
+        return _Matches(
+            hits, len(hits), newest, cosines=cosines, unembedded=unembedded, words=words
+        )
+
+    def _rank(
+        self, relevance: dict[int, float], words: ranking.MatchedWords, search_filter: NodeFilter
+    ) -> list[SearchHit]:
+        """Order the matches, and add their preferred corrections even if those do not match."""
+        hits = ranking.merge_equal_texts(ranking.rank_hits(self._beliefs, relevance))
+        corrections = Corrections(self._beliefs, hits, self._trustworthy)
+        missing = {node.row_id for node in corrections.list_preferred(hits)}.difference(relevance)
+        if missing:
+            row_ids = self._home.knowledge_index.filter_row_ids(sorted(missing), search_filter)
+            hits += ranking.rank_hits(self._beliefs, dict.fromkeys(row_ids, 0.0))
+        return corrections.reorder(ranking.reserve_places(hits, words))
+
+    def _find_private_records(self, query: Query) -> list[RecallHit]:
+        """Search the outcomes of tasks and turns. Without words, a kind must be named."""
+        if not query.private or query.cursor or not (query.text.strip() or query.kinds):
+            return []
+        store = self._home.private_records
+        record_filter = private_search.RecordFilter(
+            kinds=query.kinds or private_search.KINDS,
+            topic=query.topic,
+            author=query.author and to_full_address(query.author, self._cluster),
+            since_ms=self._subtract_age(query.since, "--since (a duration or a cursor)"),
+        )
+        hits = list[RecallHit]()
+        for entry, words in chain(
+            ((summary, query.words) for summary in self._summaries(query.words)),
+            ((store.find(row_id), words) for row_id, words in store.search(query.words)),
+        ):
+            if entry is not None and record_filter.accepts(entry, self._address):
+                trust = round(self._beliefs.get_trust(entry.worker or self._address), 3)
+                fields = private_search.build_record_fields(entry, words, self._address)
+                hits.append(RecallHit(**fields, trust=trust))
+            if len(hits) >= query.max_candidates:
+                break
+        return hits
+
+    def _subtract_age(self, age: str | None, label: str) -> int | None:
+        return None if age is None else self._now_ms - parse_duration_ms(age, label)
+
+    def _list_without_text(
+        self, query: Query, search_filter: NodeFilter, newest_row_id: int
+    ) -> _Matches:
+        """List the items after the cursor in order of arrival, or without one the newest items."""
+        index = self._home.knowledge_index
+        total = index.count(search_filter)
+        if query.cursor is None:
+            row_ids = index.list_newest(search_filter, query.limit)
+            hits = ranking.rank_hits(self._beliefs, _score_by_recency(row_ids))
+            return _Matches(hits, total, newest_row_id)
+        row_ids = index.list_oldest(search_filter, query.limit)
+        hits = ranking.rank_hits(self._beliefs, dict.fromkeys(row_ids, 1.0))
+        hits.sort(key=lambda hit: hit.node.row_id)
+        return _Matches(hits, total, newest_row_id, in_arrival_order=True)
+
+    def _search_semantically(
+        self,
+        query: Query,
+        search_filter: NodeFilter,
+        text_matches: Collection[int],
+        progress: Progress,
+    ) -> tuple[dict[int, float] | None, int]:
+        """Embed new items and run the semantic search, and warn if it has to fall back.
+
+        Returns:
+            The cosine similarity by row id, or None if no semantic search ran, and the number
+            of items that still have no vector.
+
+        Raises:
+            SomaError: The query demands the model, and it is missing or has failed.
+        """
+        try:
+            with embedding.wrap_model_errors():
+                index = self._open_semantic_index(query)
+                if index is None:
+                    return None, 0
+                with closing(index):
+                    unembedded = index.embed_pending(MAX_EMBEDDINGS_PER_SEARCH, progress)
+                    cosines = None
+                    if query.text.strip():
+                        cosines = index.search(
+                            query.text, search_filter, query.max_candidates, text_matches
+                        )
+                if index.source.error is not None:
+                    logging.getLogger(__name__).warning(
+                        "peer: using the local index, because %s", index.source.error
+                    )
+                return cosines, unembedded
+        except embedding.ModelError as error:
+            if query.semantic:
+                raise
+
+            logging.getLogger(__name__).warning(
+                "peer: using full-text search only, because %s", error
+            )
+            return None, 0
+
+    def _open_semantic_index(self, query: Query) -> SemanticIndex | None:
+        is_used = query.semantic
+        if is_used is None:  # Without words there is nothing to compare.
+            is_used = bool(query.text.strip()) and not embedding.list_missing_requirements()
+        return SemanticIndex(self._home, shared=self._shared) if is_used else None
+
+    def _build_filter(self, query: Query) -> NodeFilter:
+        author = query.author
+        since_ms = None
+        after_row_id = None
+        if author is not None:
+            author = to_full_address(author, self._cluster)
+        if query.cursor is not None:
+            after_row_id = decode_cursor(self._home, query.cursor)
+        else:
+            since_ms = self._subtract_age(query.since, "--since (a duration or a cursor)")
+        return NodeFilter(
+            kinds=query.kinds,
+            topic=query.topic,
+            author=author,
+            since_ms=since_ms,
+            above=after_row_id,
+            muted=list_muted(self._home),
+            public=self._beliefs.is_restricted,
+        )
+
+    def _build_hits(self, query: Query, matches: _Matches) -> list[RecallHit]:
+        hits = matches.hits[: query.limit]
+        corrections = Corrections(self._beliefs, hits, self._trustworthy)
+        return [self._build_hit(hit, matches, corrections) for hit in hits]
+
+    def _build_hit(self, hit: SearchHit, matches: _Matches, corrections: Corrections) -> RecallHit:
+        cosine = (matches.cosines or {}).get(hit.node.row_id)
+        body = hit.node.item.body
+        authors = dict.fromkeys(models.label_author(self._beliefs, node) for node in hit.nodes)
+        squads = self._home.knowledge.find_squads([hit.node.id]).get(hit.node.id, ())
+        return RecallHit(
+            **models.build_item_fields(self._beliefs, hit.node, hit.belief, hit.topics),
+            score=round(hit.score, 5),
+            re=hit.node.item.head.re,
+            words=tuple((matches.words or {}).get(hit.node.row_id, ())),
+            similarity=None if cosine is None else round(cosine, 3),
+            truncated=False,
+            authors=tuple(authors),
+            repository=body.repository if isinstance(body, Insight) else None,
+            paths=body.triggers.paths if isinstance(body, Insight) and body.triggers else (),
+            squad=min(squads, default=None),
+            successor=corrections.describe_successor(hit),
+            corrections=corrections.describe_corrections(hit),
+            corrects=corrections.describe_originals(hit),
+            caveats=self._list_caveats(hit, matches),
+        )
+
+    def _list_caveats(self, hit: SearchHit, matches: _Matches) -> tuple[Caveat, ...]:
+        best = matches.hits[:MAX_COMPARED_HITS]
+        current = {other.node.id: other.node for other in best if other.belief.state == "current"}
+        others = current.values() if hit.node.id in current else ()
+        conflicting = [node for node in others if may_conflict(hit.node, node)]
+        trusted = self._trustworthy(conflicting) if conflicting and self._trustworthy else []
+        return list_caveats(hit.node, self._history, trusted)
+
+
+def _score_by_recency(newest_first: Sequence[int]) -> dict[int, float]:
+    """Return a relevance that falls slowly with age, so that certainty still matters."""
+    return {
+        row_id: _HALF_RELEVANCE_POSITION / (_HALF_RELEVANCE_POSITION + position)
+        for position, row_id in enumerate(newest_first)
+    }

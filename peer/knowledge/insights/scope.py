@@ -1,0 +1,110 @@
+"""Choose and describe the repository and the squad to which a new insight applies."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection
+
+from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.repository import identify_repository, normalize_url
+from peer.kernel.mail.reachability import refresh_if_reachable
+from peer.trust.governance.squads import list_own_squads
+from soma_protocol.errors import UsageError
+
+_COMMIT = r"[0-9a-f]{40}|[0-9a-f]{64}"
+
+
+def resolve_repository(peer: LocalPeer, repository: str | None, *, everywhere: bool) -> str | None:
+    """Return the identifier of the repository to which a new insight applies, or None for all.
+
+    Args:
+        peer: The author. Its caller's repository is the default.
+        repository: A git URL, an identifier or a directory, or None for the default.
+        everywhere: Whether the insight applies to all repositories.
+
+    Raises:
+        UsageError: Both are given, or `repository` does not identify a repository.
+    """
+    if repository is None:
+        if peer.caller.task is not None and not everywhere:
+            return peer.caller.task.repository
+        directory = None if everywhere else find_caller_directory(peer)
+        return identify_repository(directory) if directory else None
+    if everywhere:
+        raise UsageError("an insight cannot apply to one repository and everywhere; choose one")
+    if re.fullmatch(_COMMIT, repository):
+        return repository
+    if os.path.isdir(repository):
+        identifier = identify_repository(repository)
+    elif repository.startswith((".", "/", "~")) or ":" in repository:
+        identifier = normalize_url(repository)
+    else:
+        identifier = normalize_url(f"https://{repository}")
+    if not identifier:
+        raise UsageError(
+            "cannot identify the repository; give the URL of its origin, or the directory of a"
+            " clone that has an origin or a commit"
+        )
+    return identifier
+
+
+def find_caller_directory(peer: LocalPeer) -> str | None:
+    """Return the directory in which the calling user or agent works, or None for a program."""
+    caller = peer.caller
+    if is_agent_home(peer.home):  # It works for the whole team, even in a repository.
+        return None
+    if caller.directory or caller.session_id is None:
+        return caller.directory
+    if session := peer.home.agent_sessions.get(caller.session_id):
+        return session.root
+    try:
+        return os.getcwd()  # An agent program starts its MCP server in its own directory.
+    except OSError:
+        return None
+
+
+def check_own_squad(peer: LocalPeer, squad: str) -> str:
+    """Return a squad's name, or raise UsageError if the local peer is not a member."""
+    if squad not in list_own_squads(peer):
+        refresh_if_reachable(peer)  # A steward may have added the peer since its last tick.
+    if squad not in list_own_squads(peer):
+        raise UsageError(
+            f"{peer.name} is not in the squad {squad[:40]!r}; `peer squad list` shows the squads"
+        )
+    return squad
+
+
+def describe_repository(repository: str | None) -> str:
+    """Describe a repository's identifier, or the absence of one, as a noun phrase."""
+    if not repository:
+        return "every repository"
+    if re.fullmatch(_COMMIT, repository):
+        return f"the repository whose first commit is {repository[:8]}"
+    return f"the repository {repository}"
+
+
+def describe_scope(repository: str | None, squad: str | None) -> str:
+    """Say in one line where an insight with this scope is added to prompts."""
+    place = describe_repository(repository)
+    if squad is None:
+        return f"applies to {place}"
+    return f"applies to the squad {squad} in {place}; every member of the cluster can read it"
+
+
+def resolve_squad(peer: LocalPeer, squad: str | None, source_ids: Collection[str]) -> str | None:
+    """Return the squad to which a new insight applies, or None for all peers.
+
+    Args:
+        peer: The author.
+        squad: The requested squad. It defaults to that of the sources, whose visibility an insight
+            inherits in any case.
+        source_ids: The items that the insight supersedes or is derived from.
+
+    Raises:
+        UsageError: The author is not in that squad.
+    """
+    inherited = set[str]().union(*peer.home.knowledge.find_squads(source_ids).values())
+    chosen = squad or min(inherited, default=None)
+    return None if chosen is None else check_own_squad(peer, chosen)

@@ -1,0 +1,239 @@
+"""Decide which insights may reach an agent that did not ask for them (TRUST-1).
+
+`filter_trustworthy` is the only such check for the local cluster's insights, and `LinkedFilter` for
+those of linked clusters. The rules, in order:
+
+1. A trusted peer wrote the insight, or the person behind a trusted peer endorsed it. An agent's
+   feedback never qualifies a local insight, so it cannot be talked into granting trust. A lesson
+   counts as written by its author and by each of its contributors, of which none may be
+   discredited (LESSON-4). For an agent that reads linked insights, the reputation of a linked
+   author can take the place of trust (TRUST-5).
+2. Its author is verified: the signing key is in the roster of the author's cluster, and is not
+   compromised. The author is not muted.
+3. Its author is not discredited (`soma_protocol.reputation.is_discredited`).
+4. The local peer, or its agent, has not disputed it.
+5. No more trusted peers dispute it than stand behind it. The author, or else the endorser, is one
+   of those, so no single peer can suppress an insight for the others.
+
+Each peer's newest opinion counts. The opinions of discredited peers do not count, and neither do
+agents' opinions of a declared rule, because an agent can be talked into disputing it (INJECT-6).
+
+Sessions and tasks run with their user's rights, and take rules from insights. Unless they search,
+they get neither a linked insight nor one whose author has read such insights (TRUST-7).
+
+The prompt hook imports this module, so it must stay light.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import cached_property
+
+from peer.kernel.base.agent_config import is_agent_home, load_agent_config
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.knowledge.graph import KnowledgeNode, OpinionRecord
+from peer.knowledge.reputation.linked import LinkedAuthors
+from peer.knowledge.reputation.scores import ReputationScorer
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.muting import is_muted
+from peer.trust.governance.remote_members import ForwardedAuthors
+from peer.trust.governance.trusted_peers import is_asked_for_untrusted_peer
+from soma_protocol import canonical
+from soma_protocol.messages import Insight
+
+
+def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+    """Return the local cluster's insights that may enter a prompt, in their original order.
+
+    Visibility, scope and validity are separate checks.
+    """
+    insights = [node for node in nodes if not _is_linked(peer, node)]
+    if not is_agent_home(peer.home):
+        insights = [node for node in insights if not has_linked_input(node)]
+    scorer = ReputationScorer(peer.home, peer.address)
+    return _apply_rules(
+        peer, scorer, insights, lambda node: all(map(scorer.is_credible, list_writers(node)))
+    )
+
+
+class LinkedFilter:
+    """Admits the insights of linked clusters to one briefing or search.
+
+    An agent that reads linked insights gets those that reputation or a person's endorsement admits,
+    and any other agent gets none. A session or a task gets the endorsed ones.
+    """
+
+    def __init__(self, peer: LocalPeer) -> None:
+        self._peer = peer
+        self._scorer = ReputationScorer(peer.home, peer.address)
+        self._is_agent = is_agent_home(peer.home)
+        self._may_read = not self._is_agent or load_agent_config(peer.home).reads_linked_insights
+
+    @cached_property
+    def authors(self) -> LinkedAuthors:
+        """The authors that reputation admits."""
+        return LinkedAuthors(self._scorer)
+
+    def list_backer_groups(self) -> list[Collection[str]]:
+        """Return the groups of peers that can have written or endorsed an admitted insight."""
+        if not (self._may_read and self._peer.home.knowledge.has_forwarded_items()):
+            return []
+        endorsers = [
+            address
+            for address in self._scorer.list_credible_others()
+            if not self._scorer.circle.is_agent(address)
+        ]
+        groups = ({*endorsers, *self.authors.established}, self.authors.on_probation)
+        return [group for group in groups if group]
+
+    def filter(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+        """Return the linked insights that the rules admit. Pass them to `limit_probation` last."""
+        insights = [node for node in nodes if self._may_read and _is_linked(self._peer, node)]
+        return _apply_rules(self._peer, self._scorer, insights, self._has_reputation)
+
+    def limit_probation(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+        """Return admitted insights without repetitions, and without those that find no place."""
+        insights = list({node.id: node for node in nodes}.values())
+        if not (insights and self._is_agent):
+            return insights
+        approved_ids = list_approved_ids(self._peer, insights)
+        trials = [
+            node
+            for node in insights
+            if node.id not in approved_ids and node.author in self.authors.on_probation
+        ]
+        unplaced_ids = {node.id for node in trials}
+        unplaced_ids -= {node.id for node in self.authors.assign_places(trials)}
+        return [node for node in insights if node.id not in unplaced_ids]
+
+    def _has_reputation(self, node: KnowledgeNode) -> bool:
+        if not self._is_agent or node.kind != Insight.kind:
+            return False
+        return node.author in self.authors.established or node.author in self.authors.on_probation
+
+
+def record_linked_input(peer: LocalPeer, briefed: Iterable[KnowledgeNode]) -> None:
+    """Mark an agent's later insights if linked text can reach its turn. Requires a transaction.
+
+    The mark is permanent, because the agent's notes can keep the text (TRUST-7).
+
+    Args:
+        peer: The agent.
+        briefed: The insights of its briefing, whose authors may have repeated such text.
+    """
+    roster = get_authorization(peer).roster
+    is_linked = bool(roster and roster.linked) or peer.home.knowledge.has_forwarded_items()
+    may_read = is_linked and load_agent_config(peer.home).reads_linked_insights
+    if may_read or any(map(has_linked_input, briefed)):
+        peer.home.state.put(state_keys.HAS_LINKED_INPUT, 1)
+
+
+def _is_linked(peer: LocalPeer, node: KnowledgeNode) -> bool:
+    return node.author.partition("@")[2] != peer.identity.cluster
+
+
+def has_linked_input(node: KnowledgeNode) -> bool:
+    """Return whether an insight's author could have read a linked cluster's text."""
+    return bool(canonical.decode(node.data).get("body", {}).get("has_linked_input"))
+
+
+def _apply_rules(
+    peer: LocalPeer,
+    scorer: ReputationScorer,
+    insights: Sequence[KnowledgeNode],
+    has_trusted_author: Callable[[KnowledgeNode], bool],
+) -> list[KnowledgeNode]:
+    if not insights:
+        return []
+    insight_ids = [insight.id for insight in insights]
+    opinions_by_id: dict[str, dict[str, OpinionRecord]] = defaultdict(dict)
+    for opinion in scorer.filter_credible(peer.home.knowledge.list_opinions_on(insight_ids)):
+        opinions_by_id[opinion.target][opinion.witness] = opinion
+    keys = peer.home.knowledge.get_signing_keys(insight_ids)
+    forwarded_keys = peer.home.knowledge.get_forwarded_keys(insight_ids)
+    circle = scorer.circle
+    remote_authors = ForwardedAuthors(peer.home, circle.roster, peer.clock.wall_ms())
+    rejected_authors = {
+        author
+        for author in {insight.author for insight in insights}
+        if is_muted(peer.home, author) or scorer.is_discredited(author)
+    }
+
+    def is_trustworthy(insight: KnowledgeNode) -> bool:
+        opinions = opinions_by_id[insight.id]
+        if opinions and is_declared_rule(insight) and scorer.is_credible(insight.author):
+            opinions = {name: entry for name, entry in opinions.items() if not entry.is_feedback}
+        if peer.address in opinions and not opinions[peer.address].is_positive:
+            return False
+        endorsements = [opinion for opinion in opinions.values() if opinion.is_positive]
+        is_author_trusted = has_trusted_author(insight)
+        if not is_author_trusted and all(opinion.is_feedback for opinion in endorsements):
+            return False
+        if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:
+            return False
+        if insight.id in forwarded_keys:
+            is_verified = not remote_authors.is_unverified(insight.id, insight.author)
+        else:
+            is_verified = circle.is_valid_signer(insight.author, keys.get(insight.id))
+        return is_verified and insight.author not in rejected_authors
+
+    return [insight for insight in insights if is_trustworthy(insight)]
+
+
+def list_approved_ids(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
+    """Return the ids of those trustworthy insights that a trusted person stands behind (INJECT-4).
+
+    The person shared, imported or endorsed this very item. Its triggers, its source and the items
+    that it supersedes confer nothing.
+    """
+    scorer = ReputationScorer(peer.home, peer.address)
+    authors = set(filter(scorer.is_credible, {node.author for node in nodes}))
+    approved = {node.id for node in nodes if node.author in authors and _is_by_person(node)}
+    opinions = peer.home.knowledge.list_opinions_on({node.id for node in nodes} - approved)
+    newest = {(entry.target, entry.witness): entry for entry in scorer.filter_credible(opinions)}
+    return approved | {
+        entry.target for entry in newest.values() if entry.is_positive and not entry.is_feedback
+    }
+
+
+def is_declared_rule(node: KnowledgeNode) -> bool:
+    """Return whether an insight's author imported it or made it a standing rule in person."""
+    body = node.item.body
+    if not (isinstance(body, Insight) and _is_by_person(node)):
+        return False
+    return bool(body.source or (body.triggers and body.triggers.always))
+
+
+def _is_by_person(node: KnowledgeNode) -> bool:
+    head, body = node.item.head, node.item.body
+    if not head.is_by_user or not isinstance(body, Insight):
+        return False
+    return not (body.task or body.contributors or (body.source and body.source.is_agent_memory))
+
+
+def filter_for_agent(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+    """Return the items that an agent's search may find, in their original order (SESS-7).
+
+    These are the trustworthy ones, the admitted linked ones, and all that trusted peers wrote, even
+    if they are disputed.
+    """
+    items = list(nodes)
+    circle = ReputationScorer(peer.home, peer.address).circle
+    others = [node for node in items if not all(map(circle.trusts, list_writers(node)))]
+    linked = LinkedFilter(peer)
+    admitted = [*filter_trustworthy(peer, others), *linked.limit_probation(linked.filter(others))]
+    hidden = {node.id for node in others} - {node.id for node in admitted}
+    return [
+        node
+        for node in items
+        if node.id not in hidden
+        if node.kind != "question" or not is_asked_for_untrusted_peer(peer, node.id)
+    ]
+
+
+def list_writers(insight: KnowledgeNode) -> list[str]:
+    """Return an insight's author, and the peers that could have dictated it to its agent."""
+    body = canonical.decode(insight.data).get("body", {}) if insight.kind == "insight" else {}
+    return [insight.author, *(body.get("contributors") or ())]

@@ -1,0 +1,189 @@
+"""Decide which stored items another peer may see.
+
+`filter_visible` is the only visibility check. Every path that shows stored items to another peer,
+or to an agent that works for one, goes through it: forwarding over links, automatic answers,
+expert referrals, task offers and `recall` inside a task. The owner's commands
+and agents are subject only to rule 6, through `filter_by_squads`. A person's `peer knowledge
+search` is exempt from that too, and labels the items of other squads.
+
+The rules, in order:
+
+1. No reader sees a direct message.
+2. No reader sees an item that awaits approval, or that its author retracted or erased.
+3. A reader in another cluster does not see an item with the topic `local`, an insight of a
+   repository, or an item that builds on one of those at any depth: an answer, correction, derived
+   insight, endorsement, dispute or retraction.
+4. A reader in another cluster does not see an item that a charter's `forward` rule holds back, or
+   the insights, questions, answers and announcements of an agent that does not export.
+5. An answer repeats the text of the items that it cites, so it is hidden if one of them is.
+6. A squad's insight or question, and any item that builds on one, is hidden unless the local peer
+   and every reader belong to that squad. This limits what agents get, but is not secrecy: every
+   member of the cluster can read the item.
+
+A message that a user addresses to another peer is not a stored item. `peer.trust.governance.policy`
+decides whether it may be sent.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterable, Sequence
+from functools import partial
+
+from peer.kernel.base.agent_config import exports_insights
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import Home
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.kernel.storage.paths import Identity
+from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.insights.trust import filter_for_agent
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.goals import load_policy
+from peer.trust.governance.squads import list_common_squads, load_own_squads
+from soma_protocol import canonical
+from soma_protocol.messages import Announcement, Answer, Insight, Item, Question, Retraction
+from soma_protocol.relay import LOCAL_TOPIC, cluster_of
+
+_STATEMENT_KINDS = (Insight.kind, Question.kind, Answer.kind, Announcement.kind)
+
+
+def filter_visible(
+    peer: LocalPeer, readers: Collection[str], nodes: Iterable[KnowledgeNode]
+) -> list[KnowledgeNode]:
+    """Return the items that all of the readers may see, in their original order.
+
+    Args:
+        peer: The peer that stores the items.
+        readers: The readers' full addresses. The rules for the peer's own cluster apply even if
+            there are none.
+        nodes: The candidate items.
+    """
+    knowledge = peer.home.knowledge
+    candidates = filter_by_squads(peer.home, list_common_squads(peer, readers), nodes)
+    answers = [node for node in candidates if node.kind == Answer.kind]
+    citations = {answer.id: _list_citations(answer) for answer in answers}
+    cited_ids = {item_id for cited in citations.values() for item_id in cited}
+    items = [*candidates, *knowledge.get_many(cited_ids).values()]
+
+    hidden = {node.id for node in items if not node.is_public}
+    hidden |= peer.home.messages.find_withheld({*cited_ids, *(node.id for node in candidates)})
+    hidden |= _find_retracted(peer, items)
+    if any(is_external(peer, reader) for reader in readers):
+        hidden |= knowledge.find_local_closure(LOCAL_TOPIC)
+        hidden |= _find_unexported(peer, items)
+        hidden |= _find_blocked_by_charter(peer, items)
+    return [
+        node for node in candidates if hidden.isdisjoint((node.id, *citations.get(node.id, ())))
+    ]
+
+
+def filter_by_squads(
+    home: Home, squads: Collection[str], nodes: Iterable[KnowledgeNode]
+) -> list[KnowledgeNode]:
+    """Return the items that a member of exactly these squads may see (SQUAD-7), in order."""
+    candidates = list(nodes)
+    required = home.knowledge.find_squads([node.id for node in candidates])
+    return [node for node in candidates if required.get(node.id, set()).issubset(squads)]
+
+
+def build_owner_beliefs(
+    home: Home, identity: Identity, now_ms: int, agent_peer: LocalPeer | None = None
+) -> Beliefs:
+    """Build a peer's own view of its knowledge, without the items of other squads.
+
+    Args:
+        home: The peer's home.
+        identity: Its identity.
+        now_ms: The wall-clock time.
+        agent_peer: The open peer if the view is for an agent, which sees no untrusted items.
+    """
+    squads = load_own_squads(home, identity) if home.knowledge.has_squad_items() else ()
+
+    def select_visible(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+        visible = filter_by_squads(home, squads, nodes)
+        return filter_for_agent(agent_peer, visible) if agent_peer else visible
+
+    return Beliefs(home, identity.address, now_ms, select_visible, is_owner=True)
+
+
+def build_reader_beliefs(peer: LocalPeer, readers: Collection[str]) -> Beliefs:
+    """Build a view of the peer's knowledge that returns only the items that `readers` may see."""
+    visible = partial(filter_visible, peer, readers)
+    return Beliefs(peer.home, peer.address, peer.clock.wall_ms(), visible)
+
+
+def list_reply_readers(item: Item) -> set[str]:
+    """Return the addresses of the peers that may read a reply to an item.
+
+    These are the item's author and, if it is a question passed on for another peer, the original
+    asker.
+    """
+    readers = {item.head.author}
+    if isinstance(item.body, Question) and item.body.asker is not None:
+        readers.add(item.body.asker)
+    return readers
+
+
+def is_external(peer: LocalPeer, address: str) -> bool:
+    """Return whether a full address is outside the peer's cluster."""
+    return cluster_of(address) != peer.identity.cluster
+
+
+def _find_unexported(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
+    """Return the ids of the statements of agents that do not export, and of their tasks."""
+    agents = {
+        peer.full_address(neighbour.name)
+        for neighbour in peer.home.neighbours.all().values()
+        if neighbour.agent and not json.loads(neighbour.agent).get("exports_insights", True)
+    }
+    if not exports_insights(peer.home):
+        agents.add(peer.address)
+    return {
+        node.id
+        for node in (nodes if agents else ())
+        if node.kind in _STATEMENT_KINDS and not agents.isdisjoint(_list_writers(node))
+    }
+
+
+def _list_writers(node: KnowledgeNode) -> list[str]:
+    body = canonical.decode(node.data).get("body", {})
+    return [node.author, *(body.get("contributors") or ())]
+
+
+def _list_citations(answer: KnowledgeNode) -> tuple[str, ...]:
+    body = answer.item.body
+    return body.insights if isinstance(body, Answer) else ()
+
+
+def _find_retracted(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
+    """Return the ids of the items that their own authors retracted."""
+    # A retraction cannot itself be retracted (KNOW-6).
+    authors = {node.id: node.author for node in nodes if node.kind != Retraction.kind}
+    retractions = peer.home.knowledge.get_incoming_links(authors, ("retracts",))
+    return {
+        item_id
+        for item_id, links in retractions.items()
+        if any(link.author == authors[item_id] for link in links)
+    }
+
+
+def _find_blocked_by_charter(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
+    """Return the ids of the items that a charter keeps in the cluster."""
+    pairs = {(node.author, node.kind) for node in nodes}
+    blocked = {pair for pair in pairs if is_blocked_by_charter(peer, *pair)}
+    return {node.id for node in nodes if (node.author, node.kind) in blocked}
+
+
+def is_blocked_by_charter(peer: LocalPeer, author: str, kind: str) -> bool:
+    """Return whether this peer's charters, or the author's, keep a kind of item in the cluster.
+
+    The verdict `approve` blocks an item too, because no steward is asked about stored items.
+    """
+    policies = [get_authorization(peer).policy]
+    if author != peer.address and not is_external(peer, author):
+        policies.append(load_policy(peer.home, peer.identity.network, author))
+    return any(
+        not policy.has_network_charter
+        or policy.evaluate("forward", kind).verdict not in ("allowed", "notice")
+        for policy in policies
+    )

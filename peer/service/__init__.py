@@ -1,0 +1,1 @@
+"""Running without a user: scheduled ticks, the daemon, set-up and diagnosis."""

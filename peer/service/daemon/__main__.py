@@ -1,0 +1,73 @@
+"""Entry point of a daemon process, started by the supervisor.
+
+    python -m peer.service.daemon '{"folder": ..., "share": ..., "kill_reason": ...}'
+
+`kill_reason` is the reason why the previous daemon was killed. This process records it, because the
+supervisor never opens a home. `peer.service.daemon.ipc` describes the pipes.
+
+The exit code is 0 after a stop request, `EXIT_RESTART` to be restarted immediately, 5 if the shared
+folder hangs, and otherwise that of the error.
+"""
+
+from __future__ import annotations
+
+import signal
+import sys
+from dataclasses import replace
+
+import orjson
+
+from peer.kernel.base.clock import SystemClock
+from peer.kernel.base.local_peer import open_peer
+from peer.kernel.base.shared_folder import WatchdogShare
+from peer.kernel.health.self_checks import enable_builtin_checks
+from peer.kernel.storage.paths import read_identity
+from peer.service.daemon.bootstrap import run_daemon
+from peer.service.daemon.ipc import SupervisorPipe, open_pipes
+from peer.service.daemon.outages import record_killed_daemon
+from peer.service.daemon.supervisor import EXIT_RESTART
+from peer.service.daemon.upgrade import is_installation_replaced
+from peer.service.daemon.waiter import EventWaiter
+from peer.service.ticks.runner import reporting_errors
+from soma_protocol.errors import SomaError
+
+
+def main(spec_json: str) -> int:
+    """Run the daemon for the identity described by a JSON string, and return the exit code."""
+    commands, out = open_pipes()
+    clock = SystemClock()
+    waiter = EventWaiter()
+    pipe = SupervisorPipe(out, waiter, clock)
+    # The supervisor handles Ctrl-C and closes the pipe.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    signal.signal(signal.SIGTERM, lambda *_: pipe.stop())
+    pipe.listen_for_stop(commands)
+    try:
+        spec = orjson.loads(spec_json)
+        identity = read_identity(spec["folder"])
+        if not identity.uses_share(spec["share"]):  # Override the path for this run only.
+            identity = replace(identity, share=spec["share"])
+        with reporting_errors(spec["folder"], identity.name, clock):
+            peer = open_peer(spec["folder"], identity, clock=clock)
+            enable_builtin_checks(peer)
+            peer.settings.schedule.build_timetable(peer.address)
+        peer.raw_share = share = WatchdogShare(peer.raw_share, clock)
+        peer.should_continue = lambda: not pipe.should_stop()
+        if spec.get("kill_reason"):
+            record_killed_daemon(peer, spec["kill_reason"])
+        pipe.start_watchdog(share)
+        files_changed = run_daemon(
+            peer,
+            share,
+            waiter,
+            lambda: pipe.should_stop() or is_installation_replaced(),
+            pipe.emit,
+        )
+        return EXIT_RESTART if files_changed or is_installation_replaced() else 0
+    except SomaError as error:
+        pipe.emit("failure", error=str(error), code=error.exit_code)
+        return error.exit_code
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]))

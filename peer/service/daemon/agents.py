@@ -1,0 +1,117 @@
+"""Tick the agents that a daemon's peer hosts, in the daemon's own process.
+
+An agent is ticked when a file arrives for it, when a peer of this machine has published something,
+when a retry or its schedule is due, and with each scheduled tick of its host.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from peer.agents.turns.launcher import is_tick_needed
+from peer.kernel.base.agent_config import list_agent_folders
+from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
+from peer.service.daemon.watcher import FolderScanner
+from peer.service.ticks.agents import is_active_agent
+from peer.service.ticks.runner import run_monitored_tick
+from peer.trust.governance.home_peers import open_hosted_agent
+from soma_protocol.errors import ShareError, SomaError
+
+POLL_INTERVAL_MS = 1_000
+
+
+class _Agent(NamedTuple):
+    peer: LocalPeer
+    scanner: FolderScanner
+    identity_files: list[Any]
+
+
+class HostedAgents:
+    """The open agents of one host, and the reasons to tick them."""
+
+    def __init__(self, host: LocalPeer) -> None:
+        self._host = host
+        self._agents: dict[str, _Agent] = {}  # By identity directory.
+        self._due: set[str] = set()
+        self._deferred: set[str] = set()  # Another process was ticking these.
+        self._feed_heads: list[object] = []
+        self._next_poll_ms = 0
+
+    @property
+    def folders(self) -> set[str]:
+        """The folders from which the agents receive mail."""
+        return {folder for agent in self._agents.values() for folder in agent.scanner.folders}
+
+    def scan(self) -> None:
+        """Note the agents for which a file has arrived. Raise `ShareError` during an outage."""
+        self._due.update(
+            folder for folder, agent in self._agents.items() if agent.scanner.has_new_files()
+        )
+
+    def schedule_all(self) -> None:
+        """Have `tick_due` tick every agent."""
+        self._due.update(self._agents)
+
+    def tick_due(self) -> bool:
+        """Tick the agents that need it, and return whether there were any.
+
+        Raises:
+            ShareError: The shared folder cannot be used.
+        """
+        now_ms = self._host.clock.monotonic_ms()
+        if now_ms >= self._next_poll_ms:
+            self._next_poll_ms = now_ms + POLL_INTERVAL_MS
+            self._poll()
+        due = sorted(self._due & self._agents.keys())
+        for folder in due:
+            if self._host.should_continue():
+                self._tick(folder)
+        return bool(due)
+
+    def _tick(self, folder: str) -> None:
+        agent = self._agents[folder]
+        agent.peer.next_tick_ms = self._host.next_tick_ms
+        try:
+            agent.scanner.has_new_files()  # Files that arrive during the tick then count as new.
+            if run_monitored_tick(agent.peer).state == "busy":
+                self._deferred.add(folder)
+            agent.scanner.select_folders()
+        except ShareError:
+            raise
+        except SomaError:
+            pass  # The tick has logged it, and one damaged agent must not stop the others.
+        self._due.discard(folder)
+
+    def _poll(self) -> None:
+        """Open new agents, close removed ones, and note those for which something is due."""
+        self._due |= self._deferred
+        self._deferred.clear()
+        folders = list_agent_folders(self._host.folder)
+        for folder, agent in list(self._agents.items()):
+            if folder not in folders or stat_identity_files(folder) != agent.identity_files:
+                self._agents.pop(folder).peer.home.close()
+        feed_heads: list[object] = [self._host.home.sent.get_feed_head()] if folders else []
+        for folder in folders:
+            with suppress(SomaError):  # `peer status` reports a damaged agent.
+                peer = (self._agents.get(folder) or self._open(folder)).peer
+                if not is_active_agent(peer):
+                    self._agents.pop(folder).peer.home.close()
+                    continue
+                feed_heads.append(peer.home.sent.get_feed_head())
+                if is_tick_needed(peer):
+                    self._due.add(folder)
+        if feed_heads != self._feed_heads:
+            self._feed_heads = feed_heads
+            self.schedule_all()
+
+    def _open(self, folder: str) -> _Agent:
+        peer = open_hosted_agent(self._host, folder)
+        self._agents[folder] = _Agent(peer, FolderScanner(peer), stat_identity_files(folder))
+        self._due.add(folder)
+        return self._agents[folder]
+
+    def close(self) -> None:
+        """Close the agents' databases."""
+        while self._agents:
+            self._agents.popitem()[1].peer.home.close()

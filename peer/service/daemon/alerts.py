@@ -1,0 +1,110 @@
+"""Notice critical alerts and the lessons of errors in the neighbours' feeds between ticks (RUN-3).
+
+Other published items must not wake a daemon, because ticks publish too. The scanner therefore reads
+each feed's next page by name, which costs one failed read per idle neighbour. A match is only a
+hint: the tick verifies the page. If the notifier tracks writes, idle feeds are not read at all.
+
+For a bridge every page is urgent. This starts no loop, because a bridge forwards an item only once.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Protocol, runtime_checkable
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.errors import MissingError, ShareError
+from soma_protocol.names import get_worker_pool
+from soma_protocol.page import ALL
+from soma_registry import layout, outbox
+from soma_registry.layout import PageName
+
+_MIN_INTERVAL_MS = 25_000  # Just below the interval of the daemon's slowest periodic scan.
+_INTERVAL_PER_NEIGHBOUR_MS = 1_000
+_BRIDGE_SPEEDUP = 12  # A bridge scans this many times as often.
+_MAX_PAGES_PER_FEED = 16  # In one scan.
+# Pages are canonical JSON, also inside a relay, and a text would have its quotes escaped.
+_CRITICAL_FIELD = b'"severity":"critical"'
+# An open session may meet the error at any moment. Ticks do not write such triggers.
+_ERROR_TRIGGER_FIELD = b'"errors":["'
+
+
+@runtime_checkable
+class FeedTracker(Protocol):
+    """A change notifier that also knows which feeds were written to."""
+
+    def take_written_folders(self) -> set[str] | None:
+        """Return the feed folders with writes since the last call, or None if that is unknown."""
+
+
+class AlertScanner:
+    """Detector of urgent items in the feed pages that no tick has read yet."""
+
+    def __init__(
+        self, peer: LocalPeer, tracker: FeedTracker | None = None, *, is_bridge: bool = False
+    ) -> None:
+        self._is_bridge = is_bridge
+        self._noticed_members: set[str] = set()
+        self._tracker = tracker
+        self._idle_epochs: dict[str, str] = {}  # By the folder of a feed that was read to its end.
+        self._peer = peer
+        self._scanned_ms = peer.clock.monotonic_ms()
+        self._last_seqs: dict[tuple[str, str], int] = {}  # By author and epoch prefix.
+
+    def flag_urgent_feeds(self) -> bool:
+        """Have the next tick read each feed with a new urgent item; return whether any has one.
+
+        The feeds are scanned only if the interval has passed.
+        """
+        peer = self._peer
+        if get_worker_pool(peer.name):
+            return False
+        neighbours = [
+            row for row in peer.home.neighbours.all().values() if not get_worker_pool(row.name)
+        ]
+        interval_ms = max(_MIN_INTERVAL_MS, _INTERVAL_PER_NEIGHBOUR_MS * len(neighbours))
+        interval_ms //= _BRIDGE_SPEEDUP if self._is_bridge else 1
+        if peer.clock.monotonic_ms() - self._scanned_ms < interval_ms:
+            return False
+        self._scanned_ms = peer.clock.monotonic_ms()
+        for author, epoch8, _, seq in peer.home.received.list_stream_positions(ALL):
+            stream = (peer.short_name(author), epoch8)
+            self._last_seqs[stream] = max(self._last_seqs.get(stream, 0), seq)
+        written = self._tracker.take_written_folders() if self._tracker else None
+        for folder in list(self._idle_epochs) if written is None else written:
+            self._idle_epochs.pop(folder, None)
+        names = [other.name for other in neighbours if self._scan_feed(other.name, other.epoch[:8])]
+        for name in names:  # The author's heartbeat may not announce the page yet.
+            with peer.home.transaction(durable=False):
+                peer.home.state.put(state_keys.UNREAD_FEED[peer.full_address(name)], 1)
+        return bool(names) or (self._is_bridge and self._has_new_publisher())
+
+    def _has_new_publisher(self) -> bool:
+        """Return whether a member whose heartbeat no tick has read has begun to publish."""
+        peer = self._peer
+        known = {peer.name, *peer.home.neighbours.all(), *self._noticed_members}
+        for name in sorted(get_authorization(peer).active_members - known):
+            with suppress(ShareError):
+                if peer.share.list_names(layout.feed_folder(name), 1, str):
+                    self._noticed_members.add(name)
+                    return True
+        return False
+
+    def _scan_feed(self, name: str, epoch8: str) -> bool:
+        if self._idle_epochs.get(layout.feed_folder(name)) == epoch8:
+            return False
+        first_seq = self._last_seqs.get((name, epoch8), 0) + 1
+        for seq in range(first_seq, first_seq + _MAX_PAGES_PER_FEED):
+            try:
+                page = outbox.read_page(self._peer.share, None, PageName(name, epoch8, seq))
+            except MissingError:
+                self._idle_epochs[layout.feed_folder(name)] = epoch8
+                break
+            except ShareError:  # A tick will report the problem.
+                break
+            self._last_seqs[name, epoch8] = seq
+            if self._is_bridge or _CRITICAL_FIELD in page or _ERROR_TRIGGER_FIELD in page:
+                return True
+        return False

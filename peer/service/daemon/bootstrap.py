@@ -1,0 +1,124 @@
+"""Build the daemon loop from its schedule and change notifier, and run it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.shared_folder import WatchdogShare, watch_stream
+from peer.kernel.storage.location import get_network_drive_type, get_storage_type
+from peer.kernel.storage.paths import is_git_url, is_nats_url
+from peer.service.daemon.due_ticks import TickSchedule
+from peer.service.daemon.loop import FALLBACK_SCAN_INTERVAL_MS, DaemonLoop, EmitEvent
+from peer.service.daemon.outages import record_hang
+from peer.service.daemon.waiter import Waiter
+from peer.service.daemon.watcher import (
+    ChangeNotifier,
+    NativeNotifier,
+    NullNotifier,
+    describe_polling_fallback,
+)
+from peer.service.doctor.drives import MIN_NETWORK_POLL_S, classify_drive
+
+
+def run_daemon(
+    peer: LocalPeer,
+    share: WatchdogShare,
+    waiter: Waiter,
+    should_stop: Callable[[], bool],
+    emit: EmitEvent,
+) -> bool:
+    """Run the daemon loop in this thread until it is stopped or the identity's files change.
+
+    Args:
+        peer: The local peer.
+        share: The peer's shared folder, wrapped in a watchdog.
+        waiter: The sleep that change notifications and stop requests interrupt.
+        should_stop: Returns True once the loop must end.
+        emit: Called as `emit(event, **fields)` for ticks, outages and other events.
+
+    Returns:
+        True if the identity's files changed and the caller must reopen the peer.
+    """
+    previous_handler = share.on_fatal_stall
+    share.on_fatal_stall = partial(record_hang, peer)
+    try:
+        return _run_loop(peer, share, waiter, should_stop, emit)
+    finally:
+        share.on_fatal_stall = previous_handler
+
+
+def _run_loop(
+    peer: LocalPeer,
+    share: WatchdogShare,
+    waiter: Waiter,
+    should_stop: Callable[[], bool],
+    emit: EmitEvent,
+) -> bool:
+    timetable = peer.settings.schedule.build_timetable(peer.address)
+    schedule = TickSchedule(timetable, peer.home, peer.clock)
+    watch_mode = _select_watch_mode(peer, share)
+    poll_ms = _get_poll_interval_ms(peer, share)
+
+    def on_change() -> None:
+        loop.change_notified = True
+        waiter.wake()
+
+    notifier: ChangeNotifier = NullNotifier()
+    if watch_mode == "native":
+        try:
+            root = peer.identity.share
+            if is_nats_url(root):
+                notifier = watch_stream(root, on_change)
+            else:
+                notifier = NativeNotifier(root, on_change, share.run_operation)
+        except OSError as error:
+            watch_mode = describe_polling_fallback(error)
+    loop = DaemonLoop(
+        peer,
+        schedule,
+        waiter,
+        notifier,
+        scan_interval_ms=FALLBACK_SCAN_INTERVAL_MS if watch_mode == "native" else poll_ms,
+        poll_interval_ms=poll_ms,
+        should_stop=should_stop,
+        emit=emit,
+    )
+    watch_mode = loop.update_watches() or watch_mode
+    emit(
+        "ready",
+        watch=watch_mode,
+        poll_interval_ms=loop.refresh_interval_ms,
+        next_ms=schedule.next_due_ms,
+    )
+    try:
+        return loop.run()
+    finally:
+        notifier.close()
+
+
+def _select_watch_mode(peer: LocalPeer, share: WatchdogShare) -> str:
+    """Return the configured watch mode, or the one that suits the drive if it is "auto"."""
+    watch = peer.settings.run.watch
+    root = peer.identity.share
+    if is_git_url(root):
+        return "polling"
+    modes = [watch]
+    if watch == "auto":
+        share.run_operation(
+            "inspect",
+            "",
+            lambda: modes.append(classify_drive(get_storage_type(root), root).watch_mode),
+        )
+    return modes[-1]
+
+
+def _get_poll_interval_ms(peer: LocalPeer, share: WatchdogShare) -> int:
+    """Return the polling interval, raised to the minimum that network drives need."""
+    network_type = share.run_operation(
+        "inspect", "", lambda: get_network_drive_type(peer.identity.share)
+    )
+    return (
+        max(peer.settings.run.poll_s, MIN_NETWORK_POLL_S if network_type is not None else 1) * 1000
+    )

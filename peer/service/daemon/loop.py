@@ -1,0 +1,429 @@
+"""The daemon's main loop: sleep until a tick is due, a file arrives or a stop is requested.
+
+Ticks run one at a time in the calling thread. The first change triggers a tick immediately. A
+cooldown at least as long as that tick follows, with exponential backoff if the changes bring no
+work, so a flood of files cannot keep the peer ticking. While tasks are shared, the cooldown after a
+useful tick is capped, because workers are waiting for assignments and receipts.
+
+Shared-folder errors are emitted as events and retried with backoff. During an outage, each
+scheduled slot is recorded as one failed tick, and the retries in between are not recorded.
+`HomeError` and unexpected errors end the loop, and the caller restarts it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from peer.extensions.forge.schedule import is_poll_due
+from peer.extensions.sessions.runtime.registry import list_unrecorded_deaths
+from peer.extensions.tasks.heartbeat.cadence import (
+    BUSY_TICK_INTERVAL_MS,
+    awaits_first_heartbeat,
+    is_ticking_often,
+)
+from peer.extensions.tasks.storage.rows import AWAITING_SLOT
+from peer.kernel.base import lock
+from peer.kernel.base.config.settings import RunSettings
+from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
+from peer.kernel.base.task_environment import slot_lock_name
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.delivery import pushes
+from peer.kernel.storage.mail.sent import UnsentMonitor
+from peer.kernel.storage.paths import is_git_url, is_nats_url
+from peer.service.daemon.agents import HostedAgents
+from peer.service.daemon.alerts import FeedTracker
+from peer.service.daemon.bridges import HostedBridges
+from peer.service.daemon.due_ticks import TickSchedule
+from peer.service.daemon.waiter import Waiter
+from peer.service.daemon.watcher import ChangeNotifier, FolderScanner
+from peer.service.ticks.runner import record_failed_tick, record_outage, run_monitored_tick
+from peer.trust.governance.squads import list_own_squads
+from soma_protocol.errors import ShareError
+from soma_registry.batch import SNAPSHOT_LIFETIME_MS, get_batching
+
+EmitEvent = Callable[..., None]
+MIN_COOLDOWN_MS = 20
+MAX_TASK_COOLDOWN_MS = 2_000
+MAX_IDLE_BACKOFF_MS = 5_000
+FALLBACK_SCAN_INTERVAL_MS = 30_000  # Catches changes for which no notification arrived.
+MIN_SCAN_INTERVAL_MS = 5  # Rate limit for scans, because unrelated files may arrive in floods.
+HOME_POLL_INTERVAL_MS = 2_000
+TASK_SCAN_INTERVAL_MS = 1_000  # A handover takes two scans, and must take under five seconds.
+DEAD_WORKER_RETRY_MS = 5_000
+NEW_WORKER_RETRY_MS = 2_000
+BUSY_RETRY_MS = 1_000
+PROGRESS_DELAY_MS = 1_000  # Lets the events of one wake-up share a receipt.
+RATE_LIMITED_PROGRESS_DELAY_MS = 120_000  # Lets them travel with another push.
+MIN_SEND_BACKOFF_MS = 1_000
+MAX_SEND_BACKOFF_MS = 600_000
+MIN_OUTAGE_BACKOFF_MS = 2_000
+MAX_OUTAGE_BACKOFF_MS = 30_000
+
+
+class DaemonLoop:
+    """The main loop of `peer run`, which decides when to tick and backs off after failures."""
+
+    def __init__(
+        self,
+        peer: LocalPeer,
+        schedule: TickSchedule,
+        waiter: Waiter,
+        notifier: ChangeNotifier,
+        *,
+        scan_interval_ms: int,
+        poll_interval_ms: int = 0,
+        should_stop: Callable[[], bool],
+        emit: EmitEvent,
+    ) -> None:
+        """Create the loop without starting it.
+
+        Args:
+            peer: The local peer.
+            schedule: The scheduled ticks.
+            waiter: The interruptible sleep between ticks.
+            notifier: The source of change notifications for the shared folder.
+            scan_interval_ms: The time between scans that no notification triggered.
+            poll_interval_ms: Replaces `scan_interval_ms` while notifications are unavailable.
+            should_stop: Returns True once the loop must end.
+            emit: Called as `emit(event, **fields)` for ticks, outages and changes of watch mode.
+        """
+        self._peer = peer
+        self._schedule = schedule
+        self._waiter = waiter
+        self._notifier = notifier
+        self._scan_interval_ms = scan_interval_ms
+        self._poll_interval_ms = poll_interval_ms
+        self._should_stop = should_stop
+        self._emit = emit
+        self._polling_reason: str | None = None  # Set if change notifications have failed.
+        self._scanner = FolderScanner(peer, notifier if isinstance(notifier, FeedTracker) else None)
+        self._agents = HostedAgents(peer)
+        self._bridges = HostedBridges(peer)
+        self._unsent = UnsentMonitor(peer.home.db)
+        self._identity_files = stat_identity_files(self._peer.folder)
+        self.change_notified = False  # Set by the notifier's callback before it wakes the waiter.
+        self._next_scan_ms = 0  # The next periodic scan.
+        self._earliest_scan_ms = 0  # The earliest scan that a notification may trigger.
+        self._cooldown_until_ms = 0
+        self._idle_backoff_ms = 0
+        self._document_count = 0  # Steward documents stored in the home.
+        self._outage_backoff_ms = 0  # Zero while the shared folder is available.
+        # Set if a slot passed between the last report of an outage and this daemon's start.
+        self._has_unreported_slot = False
+        self._deferred_reason: str | None = None  # Set if another tick was holding the lock.
+        self._send_backoff_ms = 0
+        self._send_retry_at_ms = 0  # Zero if no retry is scheduled.
+        self._required_action: str | None = None
+        self._last_tick_wall_ms = 0
+        self._last_tick_ms = 0
+        self._had_shared_tasks = False
+        self._awaits_worker = False
+        self._scans_for_tasks = False
+
+    def run(self) -> bool:
+        """Run ticks until a stop is requested or the identity's files change.
+
+        Returns:
+            True if the files changed and the caller must reopen the peer.
+        """
+        self._peer.is_resident = True
+        try:
+            return self._run_ticks()
+        finally:
+            self._peer.is_resident = False
+            self._agents.close()
+            self._bridges.close()
+
+    def _run_ticks(self) -> bool:
+        reason: str | None = "start"
+        outage = self._peer.home.problems.get_outage()
+        if outage is not None:  # A previous process reported the outage and the slots until then.
+            self._outage_backoff_ms = MIN_OUTAGE_BACKOFF_MS
+            self._has_unreported_slot = self._schedule.was_due_since(
+                outage.logged_at or outage.since_ms
+            )
+            reason = self._get_tick_reason()
+        while not self._should_stop():
+            if stat_identity_files(self._peer.folder) != self._identity_files:
+                return True
+            if reason is not None:
+                self._tick(reason)
+            if not self._outage_backoff_ms:
+                self._bridges.tick_due()
+            has_ticked = self._tick_agents() or reason is not None
+            if not has_ticked and (wait_ms := self._get_wait_ms()) > 0:
+                self._waiter.wait(wait_ms)
+            reason = self._get_tick_reason()
+        return False
+
+    @property
+    def scan_interval_ms(self) -> int:
+        """The current time between periodic scans of the shared folder."""
+        if self._scans_for_tasks:
+            return TASK_SCAN_INTERVAL_MS
+        return self._scan_interval_ms if self._polling_reason is None else self._poll_interval_ms
+
+    @property
+    def refresh_interval_ms(self) -> int:
+        """The time between scans that can see other machines' writes, instead of a cached state."""
+        if get_batching(self._peer.share).is_rate_limited:
+            return max(self.scan_interval_ms, SNAPSHOT_LIFETIME_MS)
+        return self.scan_interval_ms
+
+    def update_watches(self) -> str | None:
+        """Subscribe to changes in the folders that are currently relevant.
+
+        Returns:
+            The reason for falling back to polling, or None if there is no fallback.
+        """
+        self._polling_reason = self._notifier.watch_folders(
+            [*self._scanner.folders, *sorted(self._agents.folders - self._scanner.folders.keys())]
+        )
+        return self._polling_reason
+
+    def _now_ms(self) -> int:
+        return self._peer.clock.monotonic_ms()
+
+    def _get_wait_ms(self) -> int:
+        """Return the time until the next action that no notification will trigger."""
+        if self._outage_backoff_ms or self._now_ms() < self._cooldown_until_ms:
+            cooldown_ms = max(self._cooldown_until_ms - self._now_ms(), 1)
+            if self._slot_overrides_backoff():
+                return max(min(cooldown_ms, self._schedule.wait_ms()), 1)
+            return cooldown_ms
+        waits = [
+            self._schedule.wait_ms(),
+            self._next_scan_ms - self._now_ms(),
+            HOME_POLL_INTERVAL_MS,
+        ]
+        if self.change_notified:
+            waits.append(self._earliest_scan_ms - self._now_ms())
+        if self._send_retry_at_ms:
+            waits.append(self._send_retry_at_ms - self._now_ms())
+        return max(min(waits), 0 if self._schedule.wait_ms() == 0 else 1)
+
+    def _get_tick_reason(self) -> str | None:
+        """Return the reason to tick now, or None if no tick is needed."""
+        is_slot_due = self._slot_overrides_backoff() and self._schedule.wait_ms() == 0
+        if self._now_ms() < self._cooldown_until_ms and not is_slot_due:
+            return None
+        if self._deferred_reason is not None:
+            return self._deferred_reason
+        try:
+            if self._outage_backoff_ms:
+                self._scanner.has_new_files()
+                return "share"
+            if self._schedule.wait_ms() == 0:
+                return "schedule"
+            scan_at_ms = self._earliest_scan_ms if self.change_notified else self._next_scan_ms
+            if self._now_ms() >= scan_at_ms and self._scan():
+                return "change"
+            if self._bridges.has_news_for_host():
+                return "change"
+        except ShareError as error:
+            self._handle_outage(error)
+            return None
+        return self._get_send_reason() or self._get_task_reason() or self._get_session_reason()
+
+    def _get_session_reason(self) -> str | None:
+        """Return a reason to tick if a session has died, or its notification has become due."""
+        if self._now_ms() - self._last_tick_ms < BUSY_TICK_INTERVAL_MS:
+            return None
+        home = self._peer.home
+        alert_times = home.agent_sessions.list_alert_times(self._peer.clock.wall_ms())
+        is_due = max(alert_times, default=0) > self._last_tick_wall_ms
+        return "home" if is_due or list_unrecorded_deaths(home) else None
+
+    def _get_task_reason(self) -> str | None:
+        """Return a reason to tick for current or recent shared tasks, a poll or a dead worker."""
+        is_due = self._now_ms() - self._last_tick_ms >= BUSY_TICK_INTERVAL_MS
+        if is_due and (self._had_shared_tasks or is_ticking_often(self._peer)):
+            return "tasks"
+        if is_due and is_poll_due(self._peer):
+            return "tasks"
+        if self._awaits_worker and self._now_ms() - self._last_tick_ms >= NEW_WORKER_RETRY_MS:
+            return "tasks"
+        may_retry = self._now_ms() - self._last_tick_ms >= DEAD_WORKER_RETRY_MS
+        if may_retry and _has_dead_worker(self._peer):
+            return "tasks"
+        return None
+
+    def _get_send_reason(self) -> str | None:
+        """Return a reason to tick if the home changed or a send retry is due, otherwise None."""
+        if self._unsent.has_external_write():
+            self._send_backoff_ms = 0
+            if self._required_action or self._unsent.has_unsent():
+                return "home"
+            if self._peer.home.message_events.list_unreported_authors():
+                is_rate_limited = get_batching(self._peer.share).is_rate_limited
+                delay_ms = RATE_LIMITED_PROGRESS_DELAY_MS if is_rate_limited else PROGRESS_DELAY_MS
+                due_ms = self._now_ms() + delay_ms
+                self._send_retry_at_ms = min(self._send_retry_at_ms or due_ms, due_ms)
+        if self._send_retry_at_ms and self._now_ms() >= self._send_retry_at_ms:
+            return "retry"
+        if pushes.has_become_due(self._peer, self._last_tick_wall_ms):
+            return "schedule"
+        return None
+
+    def _slot_overrides_backoff(self) -> bool:
+        """Return whether a due slot ends the cooldown early, which it does during an outage."""
+        return bool(self._outage_backoff_ms) and self._deferred_reason is None
+
+    def _scan(self) -> bool:
+        """Return whether the shared folder has new files. A slow folder is scanned less often."""
+        self.change_notified = False
+        started_ms = self._now_ms()
+        self._refresh_watches()
+        has_new_files = self._scanner.has_new_files()
+        self._agents.scan()
+        pause_ms = 4 * (self._now_ms() - started_ms)
+        self._earliest_scan_ms = self._now_ms() + max(MIN_SCAN_INTERVAL_MS, pause_ms)
+        self._next_scan_ms = self._now_ms() + max(self.scan_interval_ms, pause_ms)
+        return has_new_files
+
+    def _refresh_watches(self) -> None:
+        """Update the watches, and emit an event if the watch mode changed."""
+        previous_reason = self._polling_reason
+        if self.update_watches() != previous_reason:
+            self._emit(
+                "watch",
+                watch=self._polling_reason or "native",
+                poll_interval_ms=self.refresh_interval_ms,
+            )
+
+    def _tick(self, reason: str) -> None:
+        """Run one tick, then update the schedule, the watches and the backoffs."""
+        peer = self._peer
+        started_ms = self._now_ms()
+        wall_ms = peer.clock.wall_ms()
+        peer.next_tick_ms = peer.settings.schedule.announced_interval_ms(peer.address, wall_ms)
+        peer.next_tick_ms += pushes.get_max_turn_wait_ms(peer.home)
+        is_retry = bool(self._outage_backoff_ms)
+        has_started = False
+        try:
+            if reason != "change":
+                # Take a baseline, so that files arriving during the tick count as new.
+                self._scanner.has_new_files()
+            has_started = True
+            report = run_monitored_tick(peer, is_retry=is_retry)
+        except ShareError as error:
+            self._handle_outage(error, is_reported=has_started and not is_retry)
+            return
+        duration_ms = self._now_ms() - started_ms
+        if report.state == "busy":
+            self._cooldown_until_ms = self._now_ms() + BUSY_RETRY_MS
+            self._deferred_reason = reason
+            return
+        self._deferred_reason = None
+        if self._should_stop() and not report.seq:
+            return
+        if self._schedule.wait_ms() == 0 or reason in ("schedule", "share"):
+            self._agents.schedule_all()
+            self._bridges.schedule_all()
+        self._schedule.record_tick(peer.next_tick_ms)
+        self._last_tick_wall_ms = wall_ms
+        self._last_tick_ms = started_ms
+        self._had_shared_tasks = is_ticking_often(peer)
+        self._awaits_worker = awaits_first_heartbeat(peer)
+        expects_tasks = self._had_shared_tasks or bool(list_own_squads(peer))
+        self._scans_for_tasks = expects_tasks and _may_scan_often(peer)
+        self._outage_backoff_ms = 0
+        self._scanner.select_folders()
+        self._refresh_watches()
+        self._update_backoffs(report, reason, duration_ms)
+        self.change_notified = True  # Files may have arrived during the tick.
+        self._emit_tick(report, reason, wall_ms, duration_ms)
+
+    def _tick_agents(self) -> bool:
+        """Tick the hosted agents that need it, and return whether there were any."""
+        if self._outage_backoff_ms or self._should_stop():
+            return False
+        started_ms = self._now_ms()
+        try:
+            if not self._agents.tick_due():
+                return False
+            self._refresh_watches()
+        except ShareError as error:
+            self._handle_outage(error)
+            return False
+        self.change_notified = True  # Files may have arrived during the ticks.
+        # As after the peer's own tick, a flood of files must not keep the agents ticking.
+        self._earliest_scan_ms = self._now_ms() + min(self._now_ms() - started_ms, BUSY_RETRY_MS)
+        return True
+
+    def _update_backoffs(self, report: TickReport, reason: str, duration_ms: int) -> None:
+        """Set the cooldown after a tick, and schedule a retry if transfers are pending."""
+        previous_count = self._document_count
+        self._document_count = len(self._peer.home.documents.get_digests())
+        did_work = report.received or report.processed or report.delivered or report.published
+        if did_work or reason != "change" or self._document_count != previous_count:
+            self._idle_backoff_ms = 0
+        else:
+            self._idle_backoff_ms = min(
+                max(2 * self._idle_backoff_ms, MIN_COOLDOWN_MS), MAX_IDLE_BACKOFF_MS
+            )
+        if self._had_shared_tasks and (report.processed or reason != "change"):
+            duration_ms = min(duration_ms, MAX_TASK_COOLDOWN_MS)
+        self._cooldown_until_ms = self._now_ms() + max(
+            MIN_COOLDOWN_MS, duration_ms, self._idle_backoff_ms
+        )
+        if report.delivered or report.published or report.fetched_bytes:
+            self._send_backoff_ms = 0
+        self._send_retry_at_ms = 0
+        # Retry if a message awaits a receipt, could not be written, or is missing its attachments.
+        if report.fetching or self._unsent.has_unsent():
+            self._send_backoff_ms = min(
+                max(2 * self._send_backoff_ms, MIN_SEND_BACKOFF_MS), MAX_SEND_BACKOFF_MS
+            )
+            self._send_retry_at_ms = self._now_ms() + self._send_backoff_ms
+
+    def _emit_tick(
+        self, report: TickReport, reason: str, started_ms: int, duration_ms: int
+    ) -> None:
+        self._required_action = report.required_action
+        self._emit(
+            "tick",
+            at=started_ms,
+            trigger=reason,
+            duration_ms=duration_ms,
+            next_ms=self._schedule.next_due_ms,
+            report=report.to_json(),
+        )
+
+    def _handle_outage(self, error: ShareError, *, is_reported: bool = False) -> None:
+        """Record that the shared folder is unavailable, and double the retry backoff.
+
+        Args:
+            error: The error from the shared folder.
+            is_reported: The outage was already recorded as a failed tick, which also covers the due
+                slot.
+        """
+        self._emit("outage", error=str(error))
+        slot = None
+        if self._schedule.wait_ms() == 0:
+            slot = self._schedule.skip_slot(self._peer.next_tick_ms)
+        has_unreported_slot = self._has_unreported_slot
+        self._has_unreported_slot = False
+        if (slot is not None or has_unreported_slot) and not is_reported:
+            record_failed_tick(self._peer, type(error).__name__, str(error), slot=slot)
+        elif not is_reported and not self._outage_backoff_ms:
+            record_outage(self._peer, str(error))
+        self._outage_backoff_ms = min(
+            max(2 * self._outage_backoff_ms, MIN_OUTAGE_BACKOFF_MS), MAX_OUTAGE_BACKOFF_MS
+        )
+        self._cooldown_until_ms = self._now_ms() + self._outage_backoff_ms
+
+
+def _may_scan_often(peer: LocalPeer) -> bool:
+    """Return whether the shared folder is a directory whose polling the user has not slowed."""
+    share = peer.identity.share
+    is_directory = not (is_git_url(share) or is_nats_url(share))
+    return is_directory and peer.settings.run.poll_s <= RunSettings().poll_s
+
+
+def _has_dead_worker(peer: LocalPeer) -> bool:
+    return peer.folder is not None and any(
+        not lock.is_held(peer.folder, slot_lock_name(task.slot or 0))
+        for task in peer.home.tasks.list_running()
+        if task.slot != AWAITING_SLOT
+    )

@@ -1,0 +1,485 @@
+"""The checks of `peer doctor`, which diagnoses everything that a peer depends on.
+
+Each check yields findings and changes nothing, apart from probe files that it removes again. A
+failed check never prevents the others from running. A finding carries an automatic fix if one is
+safe; see `findings.apply_fixes`.
+"""
+
+from __future__ import annotations
+
+import importlib
+import os
+import shutil
+import sys
+from collections.abc import Iterable, Sequence
+from contextlib import closing, suppress
+
+from peer.extensions.engines.sandbox.doctor import check_sandbox
+from peer.kernel.base import keys, lock
+from peer.kernel.base.agent_config import find_host_folder
+from peer.kernel.base.clock import Clock
+from peer.kernel.base.config import settings
+from peer.kernel.base.effective_documents import load_effective_documents, load_effective_roster
+from peer.kernel.base.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
+from peer.kernel.base.local_peer import open_peer
+from peer.kernel.base.shared_folder import open_share, start_watchdog
+from peer.kernel.delivery.key_state import CLONE_FIX
+from peer.kernel.platform.files import HAS_PERMISSION_BITS
+from peer.kernel.platform.shell import quote_argument
+from peer.kernel.platform.sleep import probe_inhibitor
+from peer.kernel.storage import Home, open_home_in, state_keys
+from peer.kernel.storage.join_files import is_joining
+from peer.kernel.storage.location import (
+    check_home_location,
+    diagnose_network_drive,
+    get_network_drive_type,
+    get_storage_type,
+)
+from peer.kernel.storage.paths import (
+    Identity,
+    diagnose_unwritable_disk,
+    get_home_root,
+    is_git_url,
+    is_url,
+    list_identities,
+)
+from peer.service.doctor import drives, fixes, nats
+from peer.service.doctor.findings import (
+    Finding,
+    Findings,
+    finding_critical,
+    finding_from_error,
+    finding_ok,
+    finding_warn,
+)
+from peer.service.doctor.schedule import check_schedules
+from peer.service.doctor.share_permissions import check_share_permissions
+from peer.trust.governance.verify_documents import verify_network_marker
+from soma_protocol.errors import (
+    HomeError,
+    ShareDeniedError,
+    ShareError,
+    ShareUnavailableError,
+    SomaError,
+    UsageError,
+)
+from soma_protocol.names import get_worker_pool
+from soma_registry import layout, peer_folder, steward_documents
+from soma_registry.git.remote import GitError
+from soma_registry.git.url import parse_git_location
+from soma_registry.interface import Share
+from soma_registry.probe import probe_drive
+
+PACKAGES = ("peer", "soma_protocol", "soma_registry")
+MIN_PYTHON_VERSION = (3, 11)
+MAX_CLOCK_ROLLBACK_MS = 60_000
+MAX_CLOCK_SKEW_MS = 120_000
+MIN_FREE_BYTES = 64 * 1024 * 1024
+
+
+def run_diagnostics(
+    home: str,
+    local_peers: Sequence[tuple[str, Identity]],
+    clock: Clock,
+    errors: Iterable[HomeError] = (),
+) -> list[Finding]:
+    """Run all doctor checks on the machine, the home and the selected peers.
+
+    Args:
+        home: The home directory.
+        local_peers: The directory and identity of each peer to check.
+        clock: The system clock.
+        errors: The errors of identities that were too damaged to load. Each becomes a finding.
+    """
+    findings = [
+        *_check_python(),
+        *_check_packages(),
+        *_check_home_folder(home),
+        *_check_steward_keys(home, clock),
+    ]
+    findings += [finding_from_error("identity", error) for error in errors]
+    local_peers = list(local_peers)
+    machines = [entry for entry in local_peers if not find_host_folder(entry[0])]
+    findings += check_sandbox(machines)
+    findings += check_schedules(home, machines)
+    findings += _check_sleep_inhibitor(home, machines)
+    for folder, identity in local_peers:
+        findings += _check_key(folder, identity)
+        findings += _check_settings(folder, identity)
+        findings += fixes.check_identity_permissions(identity.name, folder)
+        findings += _check_database(folder, identity, clock)
+        findings += _check_home_drive(home, identity)
+        findings += _check_share(identity, clock, folder)
+    members = [*local_peers, *list_identities(home, "stewards", errors=[])]
+    for identity in {identity.share: identity for _, identity in members}.values():
+        findings += check_share_permissions(identity)
+    return findings
+
+
+def _check_python() -> Findings:
+    version = ".".join(map(str, sys.version_info[:3]))
+    if sys.version_info[:2] < MIN_PYTHON_VERSION:
+        yield finding_critical(
+            "python", f"Python {version} is too old", "install Python 3.11 or newer"
+        )
+    else:
+        yield finding_ok("python", f"Python {version}")
+
+
+def _check_packages() -> Findings:
+    """Check that no other distribution shadows one of this project's packages."""
+    origins = {}
+    for name in PACKAGES:
+        file = str(importlib.import_module(name).__file__)
+        origins[name] = os.path.dirname(os.path.dirname(os.path.abspath(file)))
+    # In a source checkout, `soma_protocol` is in `protocol/` and `soma_registry` in `registry/`.
+    root = origins["peer"]
+    if all(
+        origin in (root, os.path.join(root, name.removeprefix("soma_")))
+        for name, origin in origins.items()
+    ):
+        yield finding_ok("packages", f"installed in {origins['peer']}")
+        return
+    yield finding_critical(
+        "packages",
+        ", ".join(f"{name} from {origin}" for name, origin in origins.items()),
+        "another distribution shadows this package; run "
+        f"`{quote_argument(sys.executable)} -m pip uninstall peer`, then reinstall soma-network",
+    )
+
+
+def _check_home_folder(home: str) -> Findings:
+    if not os.path.isdir(home):
+        advice = "run `peer setup`, or the command that `peer member invite` printed elsewhere"
+        yield finding_warn("home", f"no peer is set up yet: {home} does not exist", advice)
+        return
+    if permission_findings := [*fixes.check_home_permissions(home)]:
+        yield from permission_findings
+    elif (remedy := diagnose_unwritable_disk(home)) is not None:
+        yield finding_critical("home", f"the disk that holds {home} is not writable", remedy)
+    elif not os.access(home, os.W_OK | os.X_OK):
+        advice = "run the command as the home's owner, or select another home with --home"
+        yield finding_critical("home", f"{home} is not writable", advice)
+    else:
+        yield finding_ok("home", home)
+    yield from _check_free_space("home", home)
+
+
+def _check_home_drive(home: str, identity: Identity) -> Findings:
+    try:
+        check_home_location(home, identity.share)
+    except UsageError as error:
+        remedy = (
+            "move the home, join again with a new key, and ask a steward to run `peer member admit "
+            "--reuse`"
+        )
+        yield finding_critical("home", error.problem, remedy)
+        return
+    if (problem := diagnose_network_drive(home)) is not None:
+        remedy = "move the home to a local disk and set PEER_HOME to its path"
+        yield finding_warn("home", problem, remedy)
+
+
+def _check_steward_keys(home: str, clock: Clock) -> Findings:
+    """Check the steward keys. Any program with access to such a key can sign as the steward."""
+    errors: list[HomeError] = []
+    stewards = list_identities(home, "stewards", errors=errors)
+    yield from (finding_from_error("steward key", error) for error in errors)
+    for folder, steward in stewards:
+        try:
+            protection = keys.read_protection(folder)
+        except HomeError as error:
+            yield finding_from_error("steward key", error)
+            continue
+        yield from fixes.check_identity_permissions(steward.name, folder)
+        if not keys.has_backup(folder, steward.key):
+            yield finding_warn(
+                "backup",
+                f"the key of {steward.name} has no backup; if it is lost, no peer can be admitted "
+                "or halted",
+                "run `peer steward backup DIR`, or `peer steward backup --done` if you already "
+                "have a backup",
+            )
+        yield from _check_root_key(home, steward)
+        text = f"the key of {steward.name} is {protection.describe()}"
+        if protection.kind == "none":
+            yield finding_warn(
+                "steward key",
+                f"{text}, so any program that reads it can sign as the steward",
+                "run `peer steward protect`",
+            )
+        else:
+            yield finding_ok("steward key", text)
+        if not list_identities(home, "peers", errors=[]):
+            yield from _check_share(steward, clock)
+
+
+def _check_root_key(home: str, steward: Identity) -> Findings:
+    """Recommend an offline root key if this one suffices and the network extends to other homes."""
+    peers = [
+        entry
+        for entry in list_identities(home, "peers", errors=[])
+        if entry[1].network == steward.network
+    ]
+    local_addresses = {identity.address for _, identity in peers}
+    views = []
+    for folder, identity in peers:
+        with suppress(HomeError), closing(open_home_in(folder)) as database:
+            trust = load_effective_documents(database, steward.network).trust
+            views.append(
+                (trust, load_effective_roster(database, steward.network, identity.cluster))
+            )
+    if not views:
+        return
+    trust = max((trust for trust, _ in views), key=lambda trust: trust.root.version)
+    members = {
+        f"{member.name}@{roster.cluster}"
+        for _, roster in views
+        if roster
+        for member in roster.members
+        if member.active
+    }
+    is_shared = members - local_addresses or any(
+        grant.keys - {steward.key} for grant in trust.grants
+    )
+    if is_shared and trust.find_grant("root", "*", frozenset((steward.key,))):
+        yield finding_warn(
+            "root key",
+            f"the root key of {steward.name} is on this machine; "
+            "a thief could take over the network for good",
+            "move it to a removable drive with `peer steward offline DIR`",
+        )
+
+
+def _check_key(folder: str, identity: Identity) -> Findings:
+    check = f"{identity.name}: key"
+    try:
+        signer = keys.load_key(folder)
+    except HomeError as error:
+        yield finding_from_error(check, error)
+        return
+    if signer.key == identity.key:
+        text = "only its owner can read the key" if HAS_PERMISSION_BITS else "the key is valid"
+        yield finding_ok(check, text)
+    else:
+        text = f"the key in {folder} is not the one that {identity.name} joined with"
+        yield finding_critical(check, text, "restore the key from a backup")
+
+
+def _check_settings(folder: str, identity: Identity) -> Findings:
+    check = f"{identity.name}: settings"
+    try:
+        settings.load_settings(folder, os.environ).schedule.build_timetable(identity.address)
+    except UsageError as error:
+        finding = finding_from_error(check, error)._replace(exit_code=1)
+        path = os.path.join(folder, settings.SETTINGS_FILE)
+        remedy = finding.remedy or f"correct the setting in {path} or in the environment"
+        yield finding._replace(remedy=remedy)
+    else:
+        yield finding_ok(check, "valid")
+
+
+def _check_database(folder: str, identity: Identity, clock: Clock) -> Findings:
+    check = f"{identity.name}: database"
+    try:
+        with closing(open_home_in(folder)) as home:
+            home.db.check_integrity()
+            yield finding_ok(check, "intact")
+            yield from _check_paused(identity, home)
+            yield from _check_clock(identity, home, clock)
+    except HomeError as error:
+        yield finding_from_error(check, error)
+
+
+def _check_paused(identity: Identity, home: Home) -> Findings:
+    for problem in home.problems.list_open("joining"):
+        make_finding = finding_critical if problem.severity == "critical" else finding_warn
+        yield make_finding(f"{identity.name}: joining", problem.text, problem.remedy)
+    reason = home.state.get(state_keys.PAUSE_REASON)
+    if reason is not None:
+        yield finding_critical(f"{identity.name}: paused", reason, CLONE_FIX)
+
+
+def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:
+    check = f"{identity.name}: clock"
+    rollback_ms = home.state.get(state_keys.LAST_WALL_MS) - clock.wall_ms()
+    skew_ms = _get_median_skew_ms(home)
+    if rollback_ms > MAX_CLOCK_ROLLBACK_MS:
+        remedy = "correct the clock, for example with `timedatectl set-ntp true`; no data was lost"
+        yield finding_critical(
+            check, f"the clock is {rollback_ms // 1000} s behind the time of the last tick", remedy
+        )
+    elif skew_ms > MAX_CLOCK_SKEW_MS:
+        remedy = "correct the clock; the skew only affects displayed times"
+        yield finding_warn(
+            check, f"the clock is {skew_ms // 1000} s behind the other peers' clocks", remedy
+        )
+    else:
+        yield finding_ok(check, "no sign of a wrong clock")
+
+
+def _get_median_skew_ms(home: Home) -> int:
+    """Return the median lead of the neighbours' clocks, or 0 with fewer than three neighbours."""
+    rows = [row for row in home.neighbours.all().values() if not get_worker_pool(row.name)]
+    skews_ms = sorted(row.at - row.seen_wall_ms for row in rows)
+    return int(skews_ms[len(skews_ms) // 2]) if len(skews_ms) >= 3 else 0
+
+
+def _check_share(identity: Identity, clock: Clock, folder: str | None = None) -> Findings:
+    """Check the shared folder and, if a peer's directory is given, that peer's files in it."""
+    check = f"{identity.name}: folder"
+    try:
+        drive = open_share(identity.share, identity.name, home=folder and get_home_root(folder))
+        share = start_watchdog(drive, clock)
+        data = steward_documents.fetch_marker(share)
+        verify_network_marker(data, identity.network, identity.cluster)
+        yield finding_ok(check, f"{identity.share} contains the expected network")
+        document_count = sum(1 for _ in steward_documents.iter_document_paths(share))
+        yield finding_ok(check, f"{document_count} steward documents are readable")
+        if folder is not None and not is_joining(folder):
+            yield from _check_own_files(share, identity, folder, clock)
+        if is_git_url(identity.share):
+            yield from _check_git_remote(identity)
+        elif is_url(identity.share):
+            yield from nats.check_nats_stream(identity)
+        else:
+            yield from _check_free_space(check, identity.share)
+    except (ShareError, UsageError) as error:
+        if identity.is_removable and isinstance(error, ShareUnavailableError):
+            yield finding_warn(
+                check,
+                f"{identity.share} is unavailable",
+                "this is normal for a removable drive; otherwise: " + str(error),
+            )
+        else:
+            yield finding_from_error(check, error)
+
+
+def _check_own_files(share: Share, identity: Identity, folder: str, clock: Clock) -> Findings:
+    yield from fixes.check_own_folders(share, identity)
+    yield from fixes.check_card(share, identity, folder, clock)
+    on_drive = not is_url(identity.share)
+    if on_drive:
+        yield from fixes.check_share_root(identity)
+    with suppress(HomeError), closing(open_home_in(folder)) as home:
+        yield from fixes.check_heartbeat(share, identity, home)
+    if on_drive:
+        yield from fixes.check_leftover_files(identity, folder)
+    try:
+        with lock.try_acquire(folder) as acquired:
+            # A running tick writes its own probe, which this one would disturb.
+            if acquired:
+                yield from _probe_write(share, identity)
+                if on_drive:
+                    yield from _probe_drive(identity, clock)
+    except HomeError as error:
+        yield finding_from_error(f"{identity.name}: lock", error)
+
+
+def _probe_write(share: Share, identity: Identity) -> Findings:
+    check = f"{identity.name}: folder"
+    try:
+        matches = peer_folder.probe_write(share, identity.name, b"doctor")
+    except ShareDeniedError as error:
+        remedy = f"make this user the owner of peers/{identity.name}, or mount the drive writable"
+        text = f"the peer's folder is not writable ({error})"
+        yield Finding(check, "critical", text, remedy, error.exit_code)
+        return
+    if matches:
+        kind = get_network_drive_type(identity.share) or "local folder"
+        yield finding_ok(check, f"readable and writable ({kind})")
+    else:
+        yield Finding(
+            check,
+            "critical",
+            "a test file was read back with different content",
+            "check the drive",
+            5,
+        )
+
+
+def _probe_drive(identity: Identity, clock: Clock) -> Findings:
+    """Report the drive's type and any weaknesses compared with a local disk."""
+    check = f"{identity.name}: drive"
+    filesystem = get_storage_type(identity.share)
+    kind = drives.classify_drive(filesystem, identity.share)
+    peer_path = os.path.join(identity.share, *layout.peer_folder(identity.name).split("/"))
+    capabilities = probe_drive(peer_path, clock.monotonic_ms)
+    watch_text = "changes are detected immediately"
+    if drives.select_watch_mode(kind, capabilities) == "polling":
+        watch_text = f"changes are polled every {drives.MIN_NETWORK_POLL_S} s"
+    caveat = f"; {kind.caveat}" if kind.caveat else ""
+    yield finding_ok(
+        check, f"looks like {kind.label} ({filesystem or 'unknown'}): {watch_text}{caveat}"
+    )
+    for weakness in drives.list_drive_weaknesses(capabilities):
+        remedy = "no action is needed; every message is resent until its recipient acknowledges it"
+        yield finding_warn(check, weakness, remedy)
+
+
+def _check_free_space(check: str, path: str) -> Findings:
+    if shutil.disk_usage(path).free < MIN_FREE_BYTES:
+        text = f"less than {MIN_FREE_BYTES >> 20} MiB are free at {path}"
+        yield finding_warn(check, text, "free some space; undelivered messages wait in the home")
+
+
+def _check_sleep_inhibitor(home: str, identities: Iterable[tuple[str, Identity]]) -> Findings:
+    """Test once for the machine whether sleep can be prevented, unless no peer wants that.
+
+    Args:
+        home: The home directory.
+        identities: The local peers, each with its directory.
+    """
+    name = next(
+        (identity.name for folder, identity in identities if _inhibits_sleep(folder, identity)), ""
+    )
+    if not name:
+        return
+    if problem := probe_inhibitor():
+        folders = [folder for folder, _ in list_identities(home, "peers", errors=[])]
+        option = (
+            f" --as {name}" if sum(not find_host_folder(entry) for entry in folders) > 1 else ""
+        )
+        yield finding_warn(
+            "sleep",
+            f"tasks cannot keep this machine awake: {problem}",
+            "turn off automatic sleep in the system settings, then run "
+            f"`peer config set work.awake no{option}`",
+        )
+    else:
+        yield finding_ok("sleep", "the system accepts requests to stay awake during tasks")
+
+
+def _inhibits_sleep(folder: str, identity: Identity) -> bool:
+    try:
+        peer = open_peer(folder, identity)
+    except SomaError:
+        return False  # Other checks report a peer that cannot be opened.
+    with closing(peer.home):
+        return peer.settings.work.awake == "yes"
+
+
+def _check_git_remote(identity: Identity) -> Findings:
+    """Check that the repository is private and that a scheduled tick can push to it.
+
+    Raises:
+        GitError: The remote cannot be reached.
+    """
+    location = parse_git_location(identity.share)
+    check = f"{identity.name}: git privacy"
+    allows_anonymous_read = is_public(location)
+    if allows_anonymous_read:
+        text = "anyone can read the repository without logging in"
+        yield finding_critical(check, text, f"make {location.url} private")
+    elif allows_anonymous_read is None:
+        yield finding_ok(check, "no HTTPS access was found; other ways to read were not tested")
+    else:
+        yield finding_ok(check, "reading over HTTPS requires a login")
+    check = f"{identity.name}: git login"
+    try:
+        check_push(location, is_unattended=True)
+    except GitError as error:
+        text = f"scheduled ticks cannot push: {error.problem}"
+        yield finding_warn(check, text, DEPLOY_KEY_ADVICE)
+    else:
+        yield finding_ok(check, "pushing needs no SSH agent and no prompt")

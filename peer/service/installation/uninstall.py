@@ -1,0 +1,286 @@
+"""Reverse a machine's setup, and on request delete its data.
+
+The steps come from the schedulers, the agents' settings and the process table, so they also work
+if the home is damaged or gone. Only files with this program's names are deleted. The only shared
+folder that is ever deleted is the default one, which no other machine uses.
+"""
+
+from __future__ import annotations
+
+import glob
+import os
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from functools import partial
+from typing import NamedTuple
+
+from peer.agents.turns.launcher import end_dead_turn
+from peer.extensions.code.merging.unmerged import list_unmerged_tasks
+from peer.extensions.code.workspace.check_slots import clean_up_checks
+from peer.extensions.engines.connect.connector import Connector, list_connectors
+from peer.extensions.engines.sandbox.launch import tools_directory
+from peer.extensions.forge.views import list_departure_warnings
+from peer.extensions.sessions.connect.connect import disconnect_agent
+from peer.extensions.sessions.connect.connections import find_connection, find_plugin_folder
+from peer.extensions.sessions.hooks.receiver import is_receiving
+from peer.extensions.tasks.hand_back import hand_back_work_in
+from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
+from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
+from peer.interfaces.locator import Locator
+from peer.kernel.base import keys, lock
+from peer.kernel.base.agent_access import FORMER_HOME
+from peer.kernel.base.child_process import kill_leftover_processes
+from peer.kernel.base.keychain import KeychainError
+from peer.kernel.base.local_peer import open_peer
+from peer.kernel.base.task_environment import OPEN_ATTEMPTS
+from peer.kernel.base.text import format_count
+from peer.kernel.platform import processes
+from peer.kernel.platform.deletion import delete_tree
+from peer.kernel.platform.drives import is_inside
+from peer.kernel.storage import paths
+from peer.knowledge.insights.indexing import MARKER_FILE
+from peer.service.installation.network import (
+    JOURNAL_FILE,
+    delete_network_files,
+    get_local_share,
+    is_local_share,
+)
+from peer.service.scheduling import service, systemd
+from peer.service.scheduling.host import Host
+from peer.service.scheduling.install import (
+    is_other_home_scheduled,
+    list_installed_jobs,
+    remove_schedule,
+)
+from peer.trust.stewards.steward_keys import delete_keychain_entries, list_keychain_entries
+from soma_protocol.errors import HomeError, HumanNeededError, SomaError
+
+_HASH = "[0-9a-f]" * 8
+_DATA_PATTERNS = (
+    f"peers/*.{_HASH}",
+    "peers/schedule.lock",
+    "peers/agents.lock",
+    f"stewards/*.{_HASH}",
+    f"plugins/*-{_HASH}",
+    f"git/{_HASH}{_HASH}*",
+    "connections/state.json*",
+    "connections/lock",
+    JOURNAL_FILE,
+    lock.SETUP_LOCK,
+    MARKER_FILE,
+)
+_STOP_TIMEOUT_MS = 5_000
+
+
+class UninstallStep(NamedTuple):
+    """One change. `apply` makes it, and may return the steps that are left for the user."""
+
+    description: str
+    apply: Callable[[], list[str] | None]
+    deletes_data: bool = False
+
+
+def plan_uninstall(home: str, *, purge: bool) -> list[UninstallStep]:
+    """Return the steps that reverse the setup of a home, and with `purge` delete its data."""
+    steps = [
+        UninstallStep(f"disconnect {agent.title}", partial(_disconnect, home, agent))
+        for agent in list_connectors()
+        if _may_be_connected(home, agent)
+    ]
+    steps += [
+        UninstallStep(f"remove the {job.scheduler.name} job {job.label}", job.remove)
+        for job in list_installed_jobs(home)
+    ]
+    if any(map(service.is_service_enabled, _list_peer_folders(home))) or _find_processes(home):
+        description = "stop the service and the workers, which interrupts running tasks"
+        steps.append(UninstallStep(description, partial(_stop_processes, home)))
+    if not is_other_home_scheduled(home):
+        if os.path.exists(os.path.join(home, systemd.LINGER_FILE)):
+            restore = partial(systemd.restore_lingering, Host(os.environ), home)
+            steps.append(UninstallStep("undo `loginctl enable-linger`", restore))
+        if os.path.isdir(tools := tools_directory()):
+            steps.append(
+                UninstallStep(f"delete the sandbox in {tools}", partial(delete_tree, tools))
+            )
+    if purge and os.path.isdir(home):
+        description = f"delete the keys, messages, insights and tasks in {home}"
+        steps.append(UninstallStep(description, partial(_purge_home, home), deletes_data=True))
+    if purge and os.path.isdir(share := get_local_share(home)) and not os.path.islink(share):
+        description = f"delete the local network in {share}"
+        steps.append(UninstallStep(description, partial(_purge_share, share), deletes_data=True))
+    return steps
+
+
+def apply_uninstall(home: str, steps: list[UninstallStep]) -> tuple[list[str], list[str]]:
+    """Apply a home's steps, and return the errors and the steps that are left for the user.
+
+    After an error no data is deleted, because the next attempt needs the agents' saved settings.
+    """
+    errors: list[str] = []
+    todo: list[str] = []
+    for step in steps:
+        if not (step.deletes_data and errors):
+            try:
+                todo += step.apply() or []
+            except (SomaError, OSError) as error:
+                errors.append(f"could not {step.description}: {error}")
+    with suppress(HomeError):
+        if not (todo or errors) and _is_in_use(home):
+            todo.append("stop `peer run` and `peer web`, and close your agents' sessions")
+    return errors, todo
+
+
+def list_forge_warnings(home: str) -> Iterator[str]:
+    """Yield a warning for each watched repository and open pull request of a home's peers."""
+    for folder, identity in paths.list_identities(home, "peers", errors=[]):
+        with suppress(SomaError):  # A damaged home must not prevent its removal.
+            peer = open_peer(folder, identity, defer_key=True)
+            with closing(peer.home):
+                yield from list_departure_warnings(peer)
+
+
+def list_purge_warnings(home: str) -> Iterator[str]:
+    """Yield a warning for each thing in a home that cannot be recovered after its deletion."""
+    errors: list[HomeError] = []
+    for folder, steward in paths.list_identities(home, "stewards", errors=errors):
+        if not keys.has_backup(folder, steward.key):
+            yield (
+                f"this is the only copy of the steward key of {steward.name}, which admits and "
+                "halts members; save it with `peer steward backup DIR`"
+            )
+    is_damaged = False
+    for folder, identity in paths.list_identities(home, "peers", errors=errors):
+        try:
+            peer = open_peer(folder, identity, defer_key=True)
+            with closing(peer.home):
+                count = sum(
+                    task.state != "cancelled"
+                    for queue in list_user_queues(peer)
+                    for task in list_unmerged_tasks(peer, queue)
+                )
+        except SomaError:
+            is_damaged = True
+            continue
+        if count:
+            yield f"unmerged work of {format_count(count, 'task')} is lost; see `peer task list`"
+    if errors or is_damaged:
+        yield "the home is damaged, and may hold unmerged work or the only steward key"
+    if os.path.isdir(former_home := os.path.join(home, FORMER_HOME)):
+        yield from list_purge_warnings(former_home)
+
+
+def set_aside_local_network(home: str) -> None:
+    """Stop a home's local network, and move its identities to a home of their own inside it."""
+    _stop_processes(home)
+    roles: tuple[paths.IdentityRole, ...] = ("stewards", "peers")
+    for role in roles:
+        for folder, identity in paths.list_identities(home, role):
+            if is_local_share(home, identity.share):
+                if role == "peers":
+                    remove_schedule(home, folder, identity)
+                parent = os.path.join(home, FORMER_HOME, role)
+                paths.make_private_folder(parent)
+                os.rename(folder, os.path.join(parent, os.path.basename(folder)))
+
+
+def _may_be_connected(home: str, agent: Connector) -> bool:
+    try:
+        if connection := find_connection(agent):
+            return paths.is_same_path(connection.home or home, home)
+        plugin = find_plugin_folder(agent)
+    except SomaError:
+        return True  # Disconnecting reports the unreadable file.
+    return plugin is not None and is_inside(plugin, home)
+
+
+def _disconnect(home: str, agent: Connector) -> list[str]:
+    return list(disconnect_agent(Locator(home=home, environment={}), agent, dry_run=False).steps)
+
+
+def _glob(directory: str, pattern: str) -> list[str]:
+    return glob.glob(os.path.join(glob.escape(directory), pattern))
+
+
+def _list_peer_folders(home: str) -> list[str]:
+    return _glob(home, _DATA_PATTERNS[0])
+
+
+def _find_processes(home: str) -> list[int]:
+    """Return the PIDs of a home's services, workers, turns and scheduled ticks."""
+    pids = []
+    for pid in processes.list_pids():
+        command = processes.read_command_line(pid)
+        match command[command.index("peer") + 1 :] if "peer" in command else []:
+            case (
+                ["work", "--home", path, *_]
+                | ["tick", "--spread", "--home", path, *_]
+                | ["run", "--service", "--home", path, *_]
+            ) if paths.is_same_path(path, home):
+                pids.append(pid)
+        match command:
+            case [*_, "peer.agents.runner", path, _] if paths.is_same_path(
+                paths.get_home_root(path), home
+            ):
+                pids.append(pid)
+    return pids
+
+
+def _stop_processes(home: str) -> None:
+    for folder in _list_peer_folders(home):
+        service.disable_service(folder)
+        hand_back_work_in(folder)
+    for signal_number in (processes.TERMINATE, processes.KILL):
+        for pid in _find_processes(home):
+            processes.signal_process(pid, signal_number)
+        if service.wait_until(lambda: not _find_processes(home), _STOP_TIMEOUT_MS):
+            break
+    else:
+        raise SomaError("a worker is still running", "try again")
+    for folder in _list_peer_folders(home):
+        for path in _glob(folder, f"{OPEN_ATTEMPTS}/*"):
+            with suppress(OSError), open(path, encoding="utf-8", errors="replace") as record:
+                kill_leftover_processes(folder, record.readline().strip())
+        with suppress(SomaError):  # The agents have been ended even if the home is damaged.
+            peer = open_peer(folder, paths.read_identity(folder), defer_key=True)
+            with closing(peer.home):
+                end_dead_turn(peer)
+                clean_up_attempts(peer)
+                clean_up_checks(peer)
+
+
+def _is_in_use(home: str) -> bool:
+    return any(
+        is_receiving(folder) or lock.is_held(folder, lock.WEB_LOCK)
+        for folder in _list_peer_folders(home)
+    )
+
+
+def _purge_home(home: str) -> list[str]:
+    if _is_in_use(home):
+        raise HumanNeededError("a session, `peer run` or `peer web` still uses them; close it")
+    former_home = os.path.join(home, FORMER_HOME)
+    has_former_home = os.path.isdir(former_home) and not os.path.islink(former_home)
+    todo = _purge_home(former_home) if has_former_home else []
+    try:
+        delete_keychain_entries(home)
+    except KeychainError as error:
+        entries = ", ".join(sorted(list_keychain_entries(home)))
+        todo.append(f"delete {entries} from the keychain ({error.problem})")
+    for pattern in _DATA_PATTERNS:
+        for path in _glob(home, pattern):
+            delete_tree(path)
+        with suppress(OSError):  # It still has other files.
+            os.rmdir(os.path.join(home, os.path.dirname(pattern)))
+    return todo + _remove_if_empty(home)
+
+
+def _purge_share(share: str) -> list[str]:
+    delete_network_files(share)
+    return _remove_if_empty(share)
+
+
+def _remove_if_empty(directory: str) -> list[str]:
+    with suppress(OSError):
+        os.rmdir(directory)
+    is_left = os.path.isdir(directory) and os.listdir(directory)
+    return [f"check the other files in {directory}, which were kept"] if is_left else []

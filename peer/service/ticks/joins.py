@@ -1,0 +1,112 @@
+"""Advance a home's unfinished joins before a command, so that neither side has to tick.
+
+A running daemon does this itself. Errors are left to the command or the next tick to report.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+
+from peer.kernel.base import lock
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.delivery.tick_lock import SHARE_TIMEOUT_MS
+from peer.kernel.storage.join_files import ADMITTER_FILE, remove_mark
+from peer.kernel.storage.paths import (
+    Identity,
+    list_identities,
+    read_identity,
+    read_private,
+    write_private,
+)
+from peer.service.scheduling import service
+from peer.service.ticks.runner import announce_next_tick, run_monitored_tick
+from peer.trust.governance.admissions import (
+    describe_new_member,
+    has_open_tickets,
+    list_coordinated_pools,
+)
+from peer.trust.governance.refresh import read_local_documents
+from peer.trust.membership.admitter import admit_joiners
+from peer.trust.membership.pending_join import check_join
+from soma_protocol.errors import SomaError
+from soma_protocol.governance.documents import Ticket
+
+_SERVICE_START_TIMEOUT_MS = 10_000
+
+
+def expect_joiner(home: str, steward: Identity, ticket: Ticket) -> None:
+    """Prepare the admitter of a new ticket, if it is in the home, to answer within seconds.
+
+    Args:
+        home: The `PEER_HOME` directory.
+        steward: The steward that has signed the ticket.
+        ticket: The ticket.
+    """
+    for folder, identity in list_identities(home, "peers", ticket.admitter, errors=[]):
+        if (identity.network, identity.cluster) != (steward.network, steward.cluster):
+            continue
+        with suppress(SomaError), _open_local_peer(folder) as peer:
+            read_local_documents(peer)
+            is_open = has_open_tickets(peer)
+            keep_until_ms = 0 if is_open else ticket.until
+            write_private(os.path.join(folder, ADMITTER_FILE), b"%d" % keep_until_ms)
+            if is_open:
+                _start_service(folder)
+
+
+def expect_workers(home: str, coordinator: str) -> None:
+    """Start the service of a new pool's coordinator, given by name, if it is in the home."""
+    for folder, _ in list_identities(home, "peers", coordinator, errors=[]):
+        with suppress(SomaError), _open_local_peer(folder) as peer:
+            read_local_documents(peer)
+            if list_coordinated_pools(peer):
+                _start_service(folder)
+
+
+def _start_service(folder: str) -> None:
+    if service.is_service_on_demand(folder):
+        service.set_service_demand(folder, is_needed=True)
+        if not lock.is_held(folder, lock.DAEMON_LOCK):
+            service.wait_for_service(folder, _SERVICE_START_TIMEOUT_MS)
+
+
+def advance_joins(admitter_folders: list[str], joiner_folders: list[str]) -> list[str]:
+    """Admit waiting joiners, and run the first tick of the local peers that have been admitted.
+
+    Args:
+        admitter_folders: The directories of the peers that expect a joiner.
+        joiner_folders: The directories of the peers that are joining.
+
+    Returns:
+        A sentence about each new member.
+    """
+    joiners = []
+    for folder in admitter_folders:
+        with suppress(SomaError, OSError), _open_local_peer(folder) as peer:
+            joiners += admit_joiners(_add_deadline(peer))
+            mark = read_private(os.path.join(folder, ADMITTER_FILE))
+            awaits_signatures = mark.isdigit() and peer.clock.wall_ms() < int(mark)
+            if not (awaits_signatures or has_open_tickets(peer)):
+                remove_mark(folder, ADMITTER_FILE)
+    for folder in joiner_folders:
+        with suppress(SomaError, OSError):
+            with _open_local_peer(folder) as peer:
+                if check_join(_add_deadline(peer)) is not None:
+                    continue
+            with _open_local_peer(folder, watchdog=True) as peer:
+                announce_next_tick(peer)
+                run_monitored_tick(peer)
+    return [describe_new_member(*joiner) for joiner in joiners]
+
+
+@contextmanager
+def _open_local_peer(folder: str, *, watchdog: bool = False) -> Iterator[LocalPeer]:
+    peer = open_peer(folder, read_identity(folder), watchdog=watchdog)
+    with closing(peer.home):
+        yield peer
+
+
+def _add_deadline(peer: LocalPeer) -> LocalPeer:
+    return peer.with_deadline(peer.clock.monotonic_ms() + SHARE_TIMEOUT_MS)

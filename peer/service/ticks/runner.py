@@ -1,0 +1,362 @@
+"""Run a tick, and record its outcome in the log and in the home.
+
+`peer tick` and `peer run` both use this module. Recording never fails a tick; its own errors are
+logged as warnings.
+
+An unavailable folder of a bridge identity raises no alarm, because it may be on a removable drive.
+`peer network link` shows since when it has been unavailable. This does not apply to a git remote.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
+from types import TracebackType
+from typing import Any, Self
+
+from peer.extensions.chat.scan import is_scan_due
+from peer.kernel.base import lock
+from peer.kernel.base.agent_config import (
+    find_host_folder,
+    is_agent_home,
+    list_agent_folders,
+    stretch_interval_ms,
+)
+from peer.kernel.base.clock import Clock
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.shared_folder import WatchdogShare
+from peer.kernel.base.task_environment import list_open_workspaces
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.delivery import pushes
+from peer.kernel.health.log import PeerLog
+from peer.kernel.health.self_checks import enable_builtin_checks
+from peer.kernel.storage import Home, open_home, open_home_in, state_keys, statistics
+from peer.kernel.storage.join_files import is_joining
+from peer.kernel.storage.paths import DATABASE_FILE
+from peer.kernel.storage.problems import Problem
+from peer.kernel.tick.phases import run_locked_tick
+from peer.trust.governance.admissions import expects_joiners
+from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError
+
+MAX_LOGGED_PROBLEMS = 100
+STALLED = "Stalled"
+COUNTER_NAMES = ("received", "processed", "quarantined", "delivered", "published")
+
+
+def run_monitored_tick(
+    peer: LocalPeer, *, is_retry: bool = False, is_alone: bool = False
+) -> TickReport:
+    """Run one tick and record its outcome in the log and in the home.
+
+    Returns and raises the same as `peer.kernel.tick.phases.run_tick`.
+
+    Args:
+        peer: The local peer.
+        is_retry: Whether this is a retry during a known outage, whose continuation is not reported.
+        is_alone: Whether to leave a bridge's other identities unticked.
+    """
+    tick_linked = None if is_alone else _run_linked_tick
+    report = TickReport(peer.name)
+    try:
+        with lock.try_acquire(peer.folder) as acquired:
+            if acquired:
+                with _TickRecorder(peer, report, is_retry=is_retry):
+                    run_locked_tick(peer, report, tick_linked)
+            else:
+                report.state = "busy"
+        if report.state != "paused" and is_agent_home(peer.home):
+            from peer.agents.turns.launcher import start_turn
+
+            start_turn(peer)
+    finally:
+        _start_worker(peer)
+    return report
+
+
+def _run_linked_tick(peer: LocalPeer) -> TickReport:
+    """Tick a bridge's other identity as its own scheduled job would."""
+    enable_builtin_checks(peer)
+    announce_next_tick(peer)
+    return run_monitored_tick(peer, is_alone=True)
+
+
+def _start_worker(peer: LocalPeer) -> None:
+    """Start the worker process if there is work. It does not need the shared folder."""
+    with suppress(HomeError):
+        if any(row.stuck or row.state == "busy" for row in peer.home.agent_sessions.list_open()):
+            from peer.extensions.sessions.runtime.registry import end_dead_sessions
+
+            end_dead_sessions(peer)  # This starts the delay of the notification about them.
+        has_work = peer.settings.telegram.chat or statistics.has_task_work(peer.home.db)
+        if peer.folder is not None and (
+            has_work or is_scan_due(peer) or _is_poll_due(peer) or list_open_workspaces(peer)
+        ):
+            from peer.extensions.tasks.dispatch.launcher import start_worker
+
+            start_worker(peer)
+        elif peer.is_resident or statistics.list_task_roles(peer.home.db) or expects_joiners(peer):
+            from peer.extensions.tasks.dispatch.launcher import update_service_demand
+
+            update_service_demand(peer)
+
+
+def _is_poll_due(peer: LocalPeer) -> bool:
+    if not statistics.may_use_forge(peer.home.db):
+        return False
+    from peer.extensions.forge.schedule import is_poll_due
+
+    return is_poll_due(peer)
+
+
+def record_outage(peer: LocalPeer, text: str) -> None:
+    """Record that the shared folder failed between ticks, for the log and `peer status`."""
+    recorder = _make_recorder(peer)
+    recorder.log.write("warning", "outage", text=_escape_surrogates(text))
+    recorder.try_write(lambda: _begin_outage(peer, text, is_logged=False))
+
+
+def record_failed_tick(peer: LocalPeer, error_type: str, text: str, **log_fields: object) -> None:
+    """Record a tick that could not start because the shared folder was unavailable.
+
+    Args:
+        peer: The local peer.
+        error_type: The error's name, for the log.
+        text: The error message.
+        **log_fields: Additional fields for the log entry.
+    """
+    _make_recorder(peer).record_failure(error_type, text, **log_fields)
+
+
+def record_hang(peer: LocalPeer, text: str, should_report: Callable[[LocalPeer], bool]) -> None:
+    """Report a hung shared folder from the watchdog thread, just before the process exits.
+
+    Args:
+        peer: The local peer.
+        text: The error message.
+        should_report: Returns whether the hang is a new failure. It receives a context with this
+            thread's own database connection.
+    """
+    was_checked = False
+    try:
+        with closing(_open_second_connection(peer)) as home:
+            recorder = _make_recorder(replace(peer, home=home))
+            is_new = should_report(recorder.peer)
+            was_checked = True
+            if is_new:
+                recorder.record_failure(STALLED, text)
+    except HomeError:
+        if not was_checked:  # Without the database, the log entry is still possible.
+            _log_failure(_make_recorder(peer).log, STALLED, text, ShareError.exit_code)
+
+
+def _open_second_connection(peer: LocalPeer) -> Home:
+    """Open the home for the current thread; raise `HomeError` if it is in memory."""
+    if peer.folder is None:
+        raise HomeError("cannot open a second connection to an in-memory home")
+    return open_home(os.path.join(peer.folder, DATABASE_FILE))
+
+
+def _make_recorder(peer: LocalPeer) -> _TickRecorder:
+    """Create a recorder for an event outside a tick."""
+    return _TickRecorder(peer, TickReport(peer.name))
+
+
+def _begin_outage(peer: LocalPeer, text: str, *, is_logged: bool) -> None:
+    peer.home.problems.record_outage(
+        peer.clock.wall_ms(), _escape_surrogates(text), is_logged=is_logged
+    )
+
+
+def announce_next_tick(peer: LocalPeer) -> None:
+    """Set the interval to the next tick that the peer's heartbeats announce, from its schedule.
+
+    Does nothing while a daemon is running, because the daemon announces its own interval.
+
+    Raises:
+        UsageError: The schedule has no next tick.
+    """
+    if not lock.is_held(peer.folder, lock.DAEMON_LOCK):
+        schedule = peer.settings.schedule
+        now_ms = peer.clock.wall_ms()
+        peer.next_tick_ms = schedule.announced_interval_ms(peer.address, now_ms)
+        peer.next_tick_ms += pushes.get_max_turn_wait_ms(peer.home)
+        agent_count = len(list_agent_folders(find_host_folder(peer.folder)))
+        peer.next_tick_ms = stretch_interval_ms(peer.next_tick_ms, agent_count)
+
+
+@contextmanager
+def reporting_errors(folder: str, name: str, clock: Clock) -> Iterator[None]:
+    """Log and re-raise a `SomaError` that occurs before a tick can start.
+
+    Args:
+        folder: The identity's directory.
+        name: The peer's name.
+        clock: The clock for log timestamps.
+    """
+    try:
+        yield
+    except SomaError as error:
+        log = PeerLog(folder, name, clock)
+        _log_failure(log, type(error).__name__, _escape_surrogates(str(error)), error.exit_code)
+        raise
+
+
+def _log_failure(
+    log: PeerLog, error_type: str, text: str, exit_code: int, **log_fields: object
+) -> None:
+    """Log the name, the message and the exit code of the error that ended a tick."""
+    log.write("error", "failure", error=error_type, text=text, exit=exit_code, **log_fields)
+
+
+class _TickRecorder:
+    """A context manager that logs and stores the outcome of a tick."""
+
+    def __init__(self, peer: LocalPeer, report: TickReport, *, is_retry: bool = False) -> None:
+        self.peer = peer
+        self._report = report
+        self.log = PeerLog(peer.folder, peer.name, peer.clock)
+        self._is_retry = is_retry
+        self._started_ms = 0
+        self._previous_hang_callback: Callable[[str], None] = lambda text: None
+
+    def __enter__(self) -> Self:
+        self._started_ms = self.peer.clock.monotonic_ms()
+        if self._is_retry:
+            return self
+        if isinstance(self.peer.raw_share, WatchdogShare):
+            self._previous_hang_callback = self.peer.raw_share.on_fatal_stall
+            self.peer.raw_share.on_fatal_stall = self._on_hang
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        if self._is_retry and isinstance(error, ShareError):
+            return
+        if isinstance(self.peer.raw_share, WatchdogShare) and not self._is_retry:
+            self.peer.raw_share.on_fatal_stall = self._previous_hang_callback
+        report = self._report
+        text = (
+            _escape_surrogates(str(error) or type(error).__name__)
+            if error
+            else report.required_action or ""
+        )
+        if self._is_expected(error):
+            self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
+            return
+        result = "halted" if report.state == "paused" else "ok"
+        if text or is_joining(self.peer.folder):
+            result = "failed" if error else "paused"
+        duration_ms = self.peer.clock.monotonic_ms() - self._started_ms
+        outage = self._get_outage()
+        self._store_outcome(result, text, duration_ms, error)
+        log_fields: dict[str, object] = {}
+        if outage is not None and error is None:
+            log_fields["outage_s"] = max(self.peer.clock.wall_ms() - outage.since_ms, 0) // 1000
+        self._log_tick(result, duration_ms, **log_fields)
+        if error is not None:
+            exit_code: int = getattr(error, "exit_code", 1)
+            _log_failure(self.log, type(error).__name__, text, exit_code)
+        elif text:
+            _log_failure(self.log, "HumanNeededError", text, 6)
+
+    def record_failure(self, error_type: str, text: str, **log_fields: object) -> None:
+        """Record a tick that the shared folder prevented from finishing.
+
+        The log comes first, because the hung thread may hold the database lock.
+        """
+        text = _escape_surrogates(text)
+        if self.peer.identity.is_removable:
+            self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
+            return
+        _log_failure(self.log, error_type, text, ShareError.exit_code, **log_fields)
+        self._store_outcome("failed", text, 0, ShareError(text))
+
+    def _is_expected(self, error: BaseException | None) -> bool:
+        return self.peer.identity.is_removable and isinstance(error, ShareUnavailableError)
+
+    def _get_outage(self) -> Problem | None:
+        try:
+            return self.peer.home.problems.get_outage()
+        except HomeError:
+            return None
+
+    def _store_outcome(
+        self, result: str, text: str, duration_ms: int, error: BaseException | None
+    ) -> None:
+        """Store the outcome for `peer status`, without an fsync."""
+        home = self.peer.home
+        now_ms = self.peer.clock.wall_ms()
+        last_tick: dict[state_keys.Key[Any], str | int] = {
+            state_keys.LAST_TICK_AT: now_ms,
+            state_keys.LAST_TICK_DURATION_MS: duration_ms,
+            state_keys.LAST_TICK_RESULT: result,
+            state_keys.LAST_TICK_ERROR: text,
+        }
+
+        def write() -> None:
+            home.state.put_all(last_tick)
+            if error is None:
+                home.problems.resolve_all("outage", self.peer.clock.wall_ms())
+            elif isinstance(error, ShareError):
+                _begin_outage(self.peer, text, is_logged=True)
+
+        self.try_write(write)
+
+    def try_write(self, write: Callable[[], None]) -> None:
+        """Run `write` in a transaction, and log a warning if the home is unavailable."""
+        try:
+            with self.peer.home.transaction(durable=False):
+                write()
+        except HomeError as error:
+            self.log.write("warning", "outcome", text=f"cannot store the outcome: {error}")
+
+    def _log_tick(self, result: str, duration_ms: int, **log_fields: object) -> None:
+        report = self._report
+        log = self.log
+        counts = {name: getattr(report, name) for name in COUNTER_NAMES}
+        try:
+            tick_number = self.peer.home.state.get(state_keys.TICK)
+        except HomeError:
+            tick_number = 0
+        log.write(
+            "info",
+            "tick",
+            tick=tick_number,
+            seq=report.seq,
+            result=result,
+            duration_ms=duration_ms,
+            **counts,
+            problems=len(report.problems),
+            **log_fields,
+        )
+        for problem in report.problems[:MAX_LOGGED_PROBLEMS]:
+            log.write("warning", "problem", tick=tick_number, text=problem)
+        if (omitted := len(report.problems) - MAX_LOGGED_PROBLEMS) > 0:
+            log.write("warning", "problem", tick=tick_number, text=f"and {omitted} more problems")
+
+    def _on_hang(self, text: str) -> None:
+        """Report that the shared folder hung during this tick, just before the process exits."""
+        record_hang(self.peer, text, lambda peer: True)
+
+
+def _escape_surrogates(text: str) -> str:
+    """Escape the surrogates from non-UTF-8 paths, which cannot be stored."""
+    return text.encode(errors="backslashreplace").decode()
+
+
+def is_active_here(folder: str) -> bool:
+    """Return whether the peer in a directory has not left its network.
+
+    A peer with a damaged home counts as active, so that its tick reports the damage.
+    """
+    try:
+        with closing(open_home_in(folder)) as home:
+            return not home.state.has(state_keys.HAS_LEFT)
+    except HomeError:
+        return True

@@ -1,5 +1,0 @@
-"""Tools for humans who hold a steward's key: create a network, admit, sign, delegate.
-
-Agents do not need this package, and it never signs with an agent's key. `peer.governance` enforces
-the signed documents on each peer.
-"""

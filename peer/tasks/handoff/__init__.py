@@ -1,1 +1,0 @@
-"""Tasks that continue an interactive session, and the return of their work."""

@@ -1,0 +1,1 @@
+"""Trust: the stewards' documents, their enforcement on each peer, and membership."""

@@ -1,0 +1,201 @@
+"""Send steward mailboxes the critical problems, approval requests and daily digests.
+
+Each topic is sent to each mailbox once. While it stays open it is repeated once a day (by the
+home's monotonic age), up to `MAX_REPORTS` times, and its resolution is sent once. A mailbox sends
+nothing to itself. Broadcast alerts are not escalated, because every mailbox receives them from
+their author. An agent leaves the problems that every member finds to its host.
+
+A paused or halted peer sends nothing, and all messages respect the hourly rate limit on automatic
+messages.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.governance.escalations import SentEscalation
+from peer.kernel.storage.problems import Problem, ProblemKind
+from peer.trust.governance import approval_requests
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.policy import is_within_auto_send_limit
+from soma_protocol import DAY_MS, limits
+from soma_protocol.messages import Alert, Digest, Escalation
+from soma_protocol.page import ALL
+
+REMINDER_INTERVAL_MS = DAY_MS
+MAX_REPORTS = 8  # The first report and seven reminders.
+MAX_TEXT_CHARS = 4_000
+MAX_ESCALATIONS_PER_REMOTE_PEER = 3  # The oldest open problems of each peer are chosen.
+# Every member that reads the shared folder finds these by itself.
+_COMMON_PROBLEMS: frozenset[ProblemKind] = frozenset(
+    (
+        "conflicting_documents",
+        "conflicting_root",
+        "document_quota",
+        "ended_epoch",
+        "git_history",
+        "junk_files",
+        "relocation",
+        "root_expiry",
+        "unverified_alert",
+        "withheld_document",
+        "withheld_overflow",
+    )
+)
+_VERDICT_SUFFIXES = {"notice": "", "forbidden": ", blocked by policy"}
+
+
+def send_escalations(peer: LocalPeer) -> None:
+    """Queue all due reports and requests for the stewards, and apply their new decisions."""
+    with peer.home.transaction(durable=False):
+        _resolve_former_member_problems(peer)
+        approval_requests.report_unanswered(peer)
+        due = list(_find_due_escalations(peer))
+        approval_requests.apply_decisions(peer)
+        approval_requests.expire_requests(peer)
+        approval_requests.send_approval_requests(peer)
+        approval_requests.send_withdrawals(peer)
+        for mailbox, body, report in due:
+            _send_escalation(peer, mailbox, body, report)
+        _send_digest(peer)
+
+
+DueEscalation = tuple[str, Escalation, SentEscalation]
+
+
+def _find_due_escalations(peer: LocalPeer) -> Iterator[DueEscalation]:
+    """Yield the mailbox, the message and the bookkeeping record of each escalation that is due."""
+    mailboxes = [peer.full_address(name) for name in get_authorization(peer).mailboxes]
+    sent = {(entry.key, entry.mailbox): entry for entry in peer.home.escalations.list_sent()}
+    if not mailboxes and not sent:
+        return
+    problems = list(filter(_needs_escalation, peer.home.problems.list_open()))
+    if problems and is_agent_home(peer.home):
+        problems = [problem for problem in problems if problem.kind not in _COMMON_PROBLEMS]
+    for problem in _select_problems(problems):
+        for mailbox in mailboxes:
+            previous = sent.pop((problem.key, mailbox), None)
+            count = _next_report_number(peer, problem, previous)
+            if count and (previous is not None or not _is_published_alert(peer, problem)):
+                body = _build_escalation(problem, count)
+                report = SentEscalation(problem.key, mailbox, problem.since_ms, peer.age_ms, count)
+                yield mailbox, body, report
+    # A problem that was displaced by others from the same peer is still open.
+    open_keys = {problem.key for problem in problems}
+    for report in [entry for entry in sent.values() if entry.key not in open_keys]:
+        text = "resolved: the problem reported earlier no longer needs attention"
+        body = Escalation(
+            key=_to_printable_line(report.key),
+            text=text,
+            report_count=report.report_count,
+            resolved=True,
+        )
+        yield report.mailbox, body, report
+
+
+def _needs_escalation(problem: Problem) -> bool:
+    """Return whether a problem is critical, and the mailboxes do not open it by themselves."""
+    is_published = problem.kind == "health_check" and problem.item is not None
+    return problem.severity == "critical" and problem.kind != "cluster_budget" and not is_published
+
+
+def _select_problems(problems: list[Problem]) -> list[Problem]:
+    """Return all local problems, then the first few from each other peer in turn.
+
+    The limit per peer keeps one noisy peer from crowding out the rest.
+    """
+    count_by_author: Counter[str] = Counter()
+    rounds = {}
+    for problem in problems:
+        count_by_author[problem.author] += bool(problem.author)
+        if count_by_author[problem.author] <= MAX_ESCALATIONS_PER_REMOTE_PEER:
+            rounds[problem] = count_by_author[problem.author]
+    return sorted(rounds, key=lambda problem: rounds[problem])
+
+
+def _resolve_former_member_problems(peer: LocalPeer) -> None:
+    """Resolve the problems raised by peers of this cluster that are no longer active members."""
+    auth = get_authorization(peer)
+    local_suffix = f"@{peer.identity.cluster}"
+    for problem in peer.home.problems.list_open():
+        if problem.author.endswith(local_suffix) and not auth.admits(problem.author):
+            peer.home.problems.resolve(
+                problem.kind, peer.clock.wall_ms(), problem.subject, problem.author
+            )
+
+
+def _next_report_number(peer: LocalPeer, problem: Problem, previous: SentEscalation | None) -> int:
+    """Return the 1-based number of the report to send now, or 0 if none is due."""
+    if previous is None or previous.since_ms != problem.since_ms:
+        return 1
+    is_due = (
+        peer.age_ms - previous.last_sent_ms >= REMINDER_INTERVAL_MS
+        and previous.report_count < MAX_REPORTS
+    )
+    return previous.report_count + 1 if is_due else 0
+
+
+def _is_published_alert(peer: LocalPeer, problem: Problem) -> bool:
+    """Return whether a problem stems from a broadcast alert, which the mailboxes also received."""
+    store = peer.home.escalations
+    return problem.kind == "message" and store.has_item(problem.subject, Alert.kind, ALL)
+
+
+def _build_escalation(problem: Problem, count: int) -> Escalation:
+    """Convert a problem to an escalation message, truncating long texts."""
+    return Escalation(
+        key=_to_printable_line(problem.key),
+        text=problem.text[:MAX_TEXT_CHARS],
+        remedy=problem.remedy[:MAX_TEXT_CHARS],
+        severity=problem.severity,
+        report_count=count,
+    )
+
+
+def _to_printable_line(text: str) -> str:
+    """Replace unprintable characters and truncate the text to the protocol's line limit."""
+    return "".join(char if char.isprintable() else "?" for char in text)[: limits.line_chars_max]
+
+
+def _send_escalation(
+    peer: LocalPeer, mailbox: str, body: Escalation, report: SentEscalation
+) -> None:
+    """Queue one escalation and record it, unless the rate limit is reached."""
+    if peer.short_name(mailbox) in get_authorization(peer).mailboxes:
+        if not is_within_auto_send_limit(peer, mailbox):
+            return  # The next tick retries.
+        item = approval_requests.compose_automatic(peer, body)
+        peer.home.sent.add([item], mailbox, peer.clock.wall_ms())
+    if body.resolved:
+        peer.home.escalations.delete_sent(report.key, mailbox)
+    else:
+        peer.home.escalations.record_sent(report)
+
+
+def _send_digest(peer: LocalPeer) -> None:
+    """Send every mailbox a daily count of the actions that policy reported or blocked."""
+    if not peer.home.approvals.list_action_counts() or (
+        peer.age_ms - peer.home.state.get(state_keys.LAST_DIGEST_AGE_MS) < DAY_MS
+    ):
+        return
+    mailboxes = [peer.full_address(name) for name in get_authorization(peer).mailboxes]
+    if not mailboxes or not all(is_within_auto_send_limit(peer, mailbox) for mailbox in mailboxes):
+        return
+    body = Digest(lines=tuple(format_digest_lines(peer))[: limits.digest_lines_max])
+    for mailbox in mailboxes:
+        item = approval_requests.compose_automatic(peer, body)
+        peer.home.sent.add([item], mailbox, peer.clock.wall_ms())
+    peer.home.approvals.clear_action_counts()
+    peer.home.state.put(state_keys.LAST_DIGEST_AGE_MS, peer.age_ms)
+
+
+def format_digest_lines(peer: LocalPeer) -> list[str]:
+    """Return the lines of the stewards' daily summary: counts of reported and blocked actions."""
+    return [
+        f"{times} × {effect} {kind}".rstrip() + _VERDICT_SUFFIXES.get(verdict, f", {verdict}")
+        for verdict, effect, kind, times in peer.home.approvals.list_action_counts()
+    ]

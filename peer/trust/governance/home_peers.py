@@ -1,0 +1,138 @@
+"""Look at the other peers in this `PEER_HOME`, which all belong to the same user.
+
+A message cannot prove that its author is that user. The database of a peer in the same home can,
+because neither another member nor a sandboxed task can write to it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+
+from peer.kernel.base.agent_config import find_host_folder, list_agent_folders
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.storage import Home
+from peer.kernel.storage.paths import (
+    get_home_root,
+    get_identity_dir,
+    list_identities,
+    read_identity,
+)
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.errors import HomeError, SomaError
+
+
+@contextmanager
+def open_home_peer(peer: LocalPeer, address: str) -> Iterator[LocalPeer | None]:
+    """Yield a member of the local cluster if it is in this home, and otherwise None.
+
+    A directory whose key is no longer the member's does not count, nor does a damaged one.
+
+    Args:
+        peer: The local peer.
+        address: The member's full address, or "" for the local peer.
+    """
+    if address in ("", peer.address):
+        yield peer
+        return
+    member = get_authorization(peer).find_member(peer.short_name(address))
+    home_peer = None
+    with ExitStack() as stack:
+        if peer.folder is not None and member is not None:
+            root = get_home_root(peer.folder)
+            folder = get_identity_dir(root, "peers", address, peer.identity.network)
+            with suppress(SomaError):
+                opened = open_peer(folder, read_identity(folder), defer_key=True)
+                stack.enter_context(closing(opened.home))
+                if member.get_key_state(opened.identity.key) == "active":
+                    home_peer = opened
+        yield home_peer
+
+
+def has_agents(peer: LocalPeer) -> bool:
+    """Return whether a peer's user may have agents. Views load no code for them otherwise."""
+    roster = get_authorization(peer).roster
+    is_listed = roster is not None and any(member.host for member in roster.members)
+    return not find_host_folder(peer.folder) and (
+        is_listed or bool(list_agent_folders(peer.folder))
+    )
+
+
+@contextmanager
+def open_host(agent: LocalPeer) -> Iterator[LocalPeer]:
+    """Yield the peer that hosts an agent.
+
+    Raises:
+        HomeError: The host's directory is missing or damaged.
+    """
+    folder = find_host_folder(agent.folder)
+    if folder is None:
+        raise HomeError(f"{agent.name} has no host", f"run `peer agent add {agent.name}` again")
+    host = open_peer(
+        folder, read_identity(folder), clock=agent.clock, entropy=agent.entropy, defer_key=True
+    )
+    with closing(host.home):
+        yield host
+
+
+def open_hosted_agent(host: LocalPeer, folder: str) -> LocalPeer:
+    """Open the agent in an identity directory. It shares its host's connection and watchdog."""
+    agent = open_peer(
+        folder,
+        read_identity(folder),
+        clock=host.clock,
+        entropy=host.entropy,
+        host_settings=host.settings,
+    )
+    agent.raw_share = host.raw_share
+    agent.should_continue = host.should_continue
+    return agent
+
+
+def list_bridge_folders(host: LocalPeer, *, include_remote: bool = False) -> list[str]:
+    """Return the directories of the bridges that a peer's scheduled job and service tick.
+
+    A steward's own peer cannot forward, so it has a separate bridge in its cluster.
+
+    Args:
+        host: The peer.
+        include_remote: Whether to add the home's identities in the linked clusters.
+    """
+    authorization = get_authorization(host)
+    roster = authorization.roster
+    if host.folder is None or roster is None or not roster.linked:
+        return []
+    if not (authorization.is_mailbox or authorization.linked_clusters):
+        return []
+    clusters = {link.cluster for link in roster.linked if include_remote}
+    clusters |= {roster.cluster} if authorization.is_mailbox else set()
+    return [
+        folder
+        for folder, identity in list_identities(get_home_root(host.folder), "peers", errors=[])
+        if identity.for_link and identity.cluster in clusters and folder != host.folder
+    ]
+
+
+def is_in_this_home(peer: LocalPeer, address: str) -> bool:
+    """Return whether the member with a full address, or "" for the local peer, is in this home."""
+    with open_home_peer(peer, address) as other:
+        return other is not None
+
+
+def find_home_peers(home: Home) -> dict[str, str]:
+    """Return the directories of the cluster's other peers in a `PEER_HOME`, by name."""
+    folder = os.path.dirname(home.db.path)
+    if not folder:  # The database is in memory.
+        return {}
+    # A peer's directory is named NAME.CLUSTER.NETWORK.
+    parent, own_entry = os.path.split(os.path.abspath(folder))
+    try:
+        entries = os.listdir(parent)
+    except OSError:
+        return {}
+    return {
+        entry.partition(".")[0]: os.path.join(parent, entry)
+        for entry in entries
+        if entry != own_entry and entry.partition(".")[2] == own_entry.partition(".")[2]
+    }

@@ -1,0 +1,382 @@
+"""Track the members of other clusters, as signed by those clusters' own stewards.
+
+A bridge publishes, in its own folder, the roster of the linked cluster and of every cluster known
+behind it. A peer fetches a roster whenever it receives mail or knowledge from that cluster, or a
+summary that needs it, and once a day after that.
+
+A roster is published as a chain of signed documents (`soma_protocol.governance.remote_roster`), so
+the bridge need not be trusted. Stored chains are never deleted, because an older chain, or one
+under another root, could then replace them.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from peer.kernel.base.effective_documents import (
+    apply_revocations,
+    load_effective_documents,
+    load_signed_roster,
+)
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.knowledge.relays import AlertProblem
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import canonical, limits
+from soma_protocol.errors import RuleError, ShareError
+from soma_protocol.governance.documents import (
+    DELEGATION,
+    LINK_ROLE_PREFIX,
+    REVOCATION,
+    ROSTER,
+    scope_contains,
+)
+from soma_protocol.governance.tickets import parse_admission
+from soma_registry import layout, peer_folder
+from soma_registry.batch import get_batching
+from soma_registry.interface import content_digest
+
+if TYPE_CHECKING:
+    from peer.kernel.base.local_peer import LocalPeer
+    from peer.kernel.storage import Home
+    from soma_protocol.governance.documents import Member, Roster
+
+# Remote stewards can invent any number of clusters. Those that the local roster links are exempt.
+MAX_REMOTE_CLUSTERS = 1_000
+
+
+def list_open_links(roster: Roster | None) -> frozenset[str]:
+    """Return the directly linked clusters whose insights may enter turns on reputation alone.
+
+    Such a cluster has a pinned root and an active bridge, and needs no endorsements (LINK-32).
+    """
+    if roster is None or not roster.linked:
+        return frozenset()
+    roles = {role for member in roster.members if member.active for role in member.roles}
+    return frozenset(
+        link.cluster
+        for link in roster.linked
+        if LINK_ROLE_PREFIX + link.cluster in roles and not link.requires_endorsement
+    )
+
+
+def get_remote_member(peer: LocalPeer, address: str) -> Member | None:
+    """Return the verified roster entry of a peer in another cluster, or None if there is none."""
+    name, _, cluster = address.partition("@")
+    roster = get_remote_roster(peer, cluster)
+    return None if roster is None else roster.get_member(name)
+
+
+def find_encryption_key(peer: LocalPeer, address: str) -> str | None:
+    """Return the newest active encryption key of a local or remote member, if one is known.
+
+    Only signed rosters count, because a bridge could substitute any other key.
+    """
+    # Deferred: the prompt hook imports this module, and must not load `cryptography`.
+    from peer.kernel.base.encryption.keyring import find_member_key
+    from soma_protocol.file_encryption import can_encrypt
+
+    name = peer.short_name(address)
+    if "@" not in name:
+        own_cluster_key = find_member_key(peer, name)
+        return own_cluster_key if own_cluster_key and can_encrypt(own_cluster_key) else None
+    member = get_remote_member(peer, address)
+    keys = [key.encryption for key in (member.keys if member else ()) if key.state == "active"]
+    return next((key for key in reversed(keys) if key and can_encrypt(key)), None)
+
+
+def get_remote_roster(peer: LocalPeer, cluster: str) -> Roster | None:
+    """Return the verified roster of another cluster, or None if no valid one is stored."""
+    return _verify_chain(peer, cluster, peer.home.state.get(state_keys.REMOTE_ROSTER[cluster]))
+
+
+def list_cluster_roots(peer: LocalPeer, cluster: str) -> list[str]:
+    """Return the digests of the known roots of the local or a remote cluster, oldest first."""
+    from soma_protocol.governance.remote_roster import list_chain_roots
+
+    if cluster == peer.identity.cluster:
+        return list(load_effective_documents(peer.home, peer.identity.network).roots)
+    data = peer.home.state.get(state_keys.REMOTE_ROSTER[cluster])
+    return [] if data is None else list_chain_roots(data)
+
+
+def count_cluster_resets(peer: LocalPeer, cluster: str) -> int:
+    """Return the number of the latest verified reset of the local or a remote cluster, or 0."""
+    from soma_protocol.governance.remote_roster import verify_roster_chain
+
+    authorization = get_authorization(peer)
+    if cluster == peer.identity.cluster:
+        return authorization.trust.root.generation or 0
+    data = peer.home.state.get(state_keys.REMOTE_ROSTER[cluster])
+    if data is None or authorization.roster is None:
+        return 0
+    try:
+        _, trust = verify_roster_chain(data, cluster, authorization.roster, peer.clock.wall_ms())
+    except RuleError:
+        return 0
+    return trust.root.generation or 0
+
+
+class ForwardedAuthors:
+    """Checks the authors of forwarded items against the rosters of their own clusters (LINK-20).
+
+    A bridge can sign an item with a key of its own and name any author. Each cluster's roster is
+    verified once, so an instance must not outlive one query.
+    """
+
+    def __init__(self, home: Home, local_roster: Roster | None, now_ms: int) -> None:
+        self._home = home
+        self._local_roster = local_roster
+        self._now_ms = now_ms
+        self._rosters: dict[str, Roster | None] = {}
+
+    def is_valid_signer(self, author: str, key: str) -> bool:
+        """Return whether the stewards of another cluster list a key for one of its members."""
+        name, _, cluster = author.partition("@")
+        if cluster not in self._rosters:
+            data = self._home.state.get(state_keys.REMOTE_ROSTER[cluster])
+            self._rosters[cluster] = _verify_roster(self._local_roster, cluster, data, self._now_ms)
+        roster = self._rosters[cluster]
+        member = None if roster is None else roster.get_member(name)
+        return member is not None and member.get_key_state(key) in ("active", "retired")
+
+    def is_unverified(self, item_id: str, author: str) -> bool:
+        """Return whether an item was forwarded, and its author rests on the bridge's word alone."""
+        keys = self._home.knowledge.get_forwarded_keys([item_id]).get(item_id)
+        return keys is not None and not any(self.is_valid_signer(author, key) for key in keys)
+
+    def label_author(self, item_id: str, author: str) -> str:
+        """Return the name of an item's author for display, with a mark if it is unverified."""
+        return f"{author} (unverified)" if self.is_unverified(item_id, author) else author
+
+
+def _verify_chain(peer: LocalPeer, cluster: str, data: bytes | None) -> Roster | None:
+    return _verify_roster(get_authorization(peer).roster, cluster, data, peer.clock.wall_ms())
+
+
+def _verify_roster(
+    local_roster: Roster | None, cluster: str, data: bytes | None, now_ms: int
+) -> Roster | None:
+    """Verify a roster chain and return its roster with revocations applied, or None if invalid."""
+    # Deferred: most clusters have no links, and an idle tick should not load this module.
+    from soma_protocol.governance.remote_roster import verify_roster_chain
+
+    if local_roster is None or data is None:
+        return None
+    try:
+        roster, trust = verify_roster_chain(data, cluster, local_roster, now_ms)
+    except RuleError:
+        return None
+    return apply_revocations(trust, roster)
+
+
+def refresh_remote_rosters(peer: LocalPeer) -> None:
+    """Fetch each known remote cluster's roster from the peer that links to it, at most daily."""
+    state = peer.home.state
+    for cluster in list(state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE)):
+        bridge, _, last_fetch_day = (
+            state.get(state_keys.REMOTE_ROSTER_SOURCE[cluster]) or ""
+        ).partition(" ")
+        if last_fetch_day != str(state.age_days):
+            with peer.home.transaction(durable=False):
+                state.put(state_keys.REMOTE_ROSTER_SOURCE[cluster], f"{bridge} {state.age_days}")
+            fetch_remote_roster(peer, cluster, bridge)
+
+
+def resolve_orphaned_alerts(peer: LocalPeer) -> None:
+    """Close the warnings about alerts whose link or author is gone, as no all-clear can follow."""
+    roster = get_authorization(peer).roster
+    problems = peer.home.relays.list_alert_problems()
+    if roster is None or not problems:
+        return
+    roles = {role for member in roster.members if member.active for role in member.roles}
+    authors = ForwardedAuthors(peer.home, roster, peer.clock.wall_ms())
+
+    def is_author_removed(problem: AlertProblem) -> bool:
+        # An alert that arrived unverified is filed under its bridge, and may precede its roster.
+        return (
+            problem.kind == "message"
+            and authors.is_unverified(problem.item_id, problem.author)
+            and get_remote_roster(peer, problem.author.partition("@")[2]) is not None
+        )
+
+    resolvable = {
+        (problem.kind, problem.subject, problem.author)
+        for problem in problems
+        if LINK_ROLE_PREFIX + problem.source in roles and not is_author_removed(problem)
+    }
+    for kind, author, subject, *_ in problems:
+        if (kind, subject, author) not in resolvable:
+            with peer.home.transaction(durable=False):
+                peer.home.problems.resolve(kind, peer.clock.wall_ms(), subject, author)
+
+
+def fetch_author_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
+    """Fetch the roster that verifies a forwarded item, and retry daily if it is not there yet.
+
+    A stored roster may predate the item's author. Must be called inside a transaction. The
+    arguments are those of `fetch_remote_roster`.
+    """
+    fetch_remote_roster(peer, cluster, bridge)
+    state = peer.home.state
+    if (
+        not state.has(state_keys.REMOTE_ROSTER_SOURCE[cluster])
+        and len(state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE)) < MAX_REMOTE_CLUSTERS
+    ):
+        state.put(
+            state_keys.REMOTE_ROSTER_SOURCE[cluster], f"{peer.short_name(bridge)} {state.age_days}"
+        )
+
+
+def fetch_remote_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
+    """Fetch another cluster's roster from the peer that links to it (`bridge`).
+
+    The roster is stored if it is valid and is not a rollback to an older one.
+
+    Args:
+        peer: The local peer.
+        cluster: The name of the remote cluster.
+        bridge: The name or address of the local member that publishes the roster.
+    """
+    if cluster == peer.identity.cluster:
+        return
+    state = peer.home.state
+    name = peer.short_name(bridge)
+    try:
+        data = peer_folder.fetch_roster_chain(peer.share, name, cluster)
+    except ShareError:
+        return
+    latest_roster_ms = state.get(state_keys.REMOTE_ROSTER_AT[cluster])
+    if data != state.get(state_keys.REMOTE_ROSTER[cluster]):
+        roster = _verify_chain(peer, cluster, data)
+        if roster is None or not _should_store_chain(peer, cluster, data, latest_roster_ms):
+            return
+        latest_roster_ms = max(latest_roster_ms, min(roster.at, peer.clock.wall_ms()))
+    with peer.home.db.atomic():
+        state.put_all(
+            {
+                state_keys.REMOTE_ROSTER[cluster]: data,
+                state_keys.REMOTE_ROSTER_AT[cluster]: latest_roster_ms,
+            }
+        )
+        state.put(state_keys.REMOTE_ROSTER_SOURCE[cluster], f"{name} {state.age_days}")
+
+
+def _should_store_chain(peer: LocalPeer, cluster: str, data: bytes, latest_roster_ms: int) -> bool:
+    """Return whether a verified chain may be stored without a rollback or exceeding the limit."""
+    from soma_protocol.governance.remote_roster import can_replace_chain
+
+    local_roster = get_authorization(peer).roster
+    stored = peer.home.state.get(state_keys.REMOTE_ROSTER[cluster])
+    if local_roster is None:
+        return False
+    if stored is None:
+        return (
+            bool(local_roster.get_linked_root(cluster))
+            or len(peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER)) < MAX_REMOTE_CLUSTERS
+        )
+    return can_replace_chain(data, stored, local_roster, peer.clock.wall_ms(), latest_roster_ms)
+
+
+def publish_remote_rosters(
+    peer: LocalPeer, remote: LocalPeer, direct_clusters: tuple[str, ...]
+) -> None:
+    """Publish the rosters of a linked cluster, and of those behind it, for local peers to read.
+
+    Unchanged rosters are rewritten once a day in case they were deleted.
+
+    Args:
+        peer: The bridge's identity in the cluster where the rosters are published.
+        remote: The bridge's identity in the linked cluster.
+        direct_clusters: The clusters that this bridge links directly, which need no indirect chain.
+    """
+    state = peer.home.state
+    source = remote.identity.cluster
+    if not peer.share.can_write(layout.roster_chain_path(peer.name, source)):
+        return
+    routes = (
+        route.split(">") for route in (state.get(state_keys.BRIDGE_ROUTES[peer.name]) or "").split()
+    )
+    # Each file has one source, or two links of this bridge would overwrite each other.
+    other_routes = {
+        cluster for link, cluster in routes if link != source and link in direct_clusters
+    }
+    indirect_clusters = {*remote.home.state.list_suffixes(state_keys.REMOTE_ROSTER)} - {
+        *direct_clusters,
+        *other_routes,
+        peer.identity.cluster,
+    }
+    documents = _collect_chain_documents(remote)
+    admissions = _collect_admissions(remote)
+    documents_digest = content_digest(b"".join((*documents, *admissions)))
+    publications: dict[state_keys.Key[str | None], str] = {}
+    for cluster in (source, *sorted(indirect_clusters)):
+        onward_chain = (
+            None if cluster == source else remote.home.state.get(state_keys.REMOTE_ROSTER[cluster])
+        )
+        digest = content_digest(documents_digest + (onward_chain or b""))
+        publication = f"{digest.hex()} {peer.share_stamp}"
+        key = state_keys.PUBLISHED_ROSTER[f"{cluster} {source}"]
+        if state.get(key) != publication:
+            _write_chain(peer, cluster, source, documents, admissions, onward_chain)
+            publications[key] = publication
+
+    def record_outcome(is_durable: bool) -> None:
+        if is_durable:
+            with peer.home.transaction(durable=False):
+                state.put_all(publications)
+
+    if publications:
+        get_batching(peer.share).after_batch(record_outcome)
+
+
+def _write_chain(
+    peer: LocalPeer,
+    cluster: str,
+    source: str,
+    documents: list[bytes],
+    admissions: list[bytes],
+    onward_chain: bytes | None,
+) -> None:
+    """Publish a cluster's chain, unless it is too large or leads back through the local cluster."""
+    from soma_protocol.governance.remote_roster import build_roster_chain
+
+    proofs = canonical.decode(onward_chain)["clusters"] if onward_chain else ()
+    if all(proof["cluster"] != peer.identity.cluster for proof in proofs):
+        data = build_roster_chain(source, documents, onward_chain, admissions)
+        if len(data) <= limits.roster_chain_bytes_max:
+            peer_folder.write_roster_chain(peer.share, peer.name, cluster, data)
+
+
+def _collect_admissions(peer: LocalPeer) -> list[bytes]:
+    """Return one admission of each peer that has used a ticket of the local roster."""
+    roster = load_signed_roster(peer.home, peer.identity.network, peer.identity.cluster)
+    tickets = roster.tickets if roster else None
+    stored = peer.home.documents.list_admissions(ticket.key for ticket in tickets or ())
+    return list({parse_admission(entry.data).joiner: entry.data for entry in stored}.values())
+
+
+def _collect_chain_documents(peer: LocalPeer) -> list[bytes]:
+    """Return every document needed to verify the peer's roster, starting with the first root."""
+    from soma_protocol.governance.remote_roster import scope_overlaps
+
+    cluster = peer.identity.cluster
+    documents = peer.home.documents
+    effective = load_effective_documents(peer.home, peer.identity.network, peer.clock.wall_ms())
+    newest = [
+        digest
+        for (type_, scope), digest in effective.newest.items()
+        if type_ in (DELEGATION, ROSTER) and scope_contains(scope, cluster)
+    ]
+    revocations = [
+        stored
+        for stored in documents.list_by_type(REVOCATION)
+        if scope_overlaps(stored.scope, cluster)
+    ]
+    # If a revocation's signer is no longer a steward, an earlier delegation proves its authority.
+    former_delegations = [
+        stored
+        for stored in documents.list_by_type(DELEGATION)
+        if revocations and stored.hash not in newest and scope_overlaps(stored.scope, cluster)
+    ]
+    chain = [*map(documents.get, (*effective.roots, *newest)), *former_delegations, *revocations]
+    return [stored.data for stored in chain if stored is not None]

@@ -1,0 +1,112 @@
+"""Look up squads in the effective roster. Ticks import this module."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from peer.kernel.base.effective_documents import load_effective_roster
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import Home
+from peer.kernel.storage.paths import Identity
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.governance.pools import derive_worker_prefix
+from soma_protocol.names import get_worker_pool
+
+
+def list_own_squads(peer: LocalPeer) -> tuple[str, ...]:
+    """Return the names of the local peer's squads."""
+    return list_squads_of(peer, peer.address)
+
+
+def load_own_squads(home: Home, identity: Identity) -> tuple[str, ...]:
+    """Return the same as `list_own_squads`, for commands that do not load the peer's key."""
+    roster = load_effective_roster(home, identity.network, identity.cluster)
+    member = roster.get_member(identity.name) if roster else None
+    return member.squads if member and member.active else ()
+
+
+def list_squads_of(peer: LocalPeer, address: str) -> tuple[str, ...]:
+    """Return the squads of the peer with a full address; none unless it is an active member.
+
+    A former pool worker keeps its squad until the pool is cancelled, because other tasks build on
+    its commits (POOL-26).
+    """
+    authorization = get_authorization(peer)
+    name = peer.short_name(address)
+    member = authorization.find_member(name)
+    if member is not None:
+        return member.squads if authorization.admits(address) else ()
+    roster = authorization.roster
+    pool = roster.get_pool(get_worker_pool(name)) if roster and "@" not in name else None
+    if pool is None or not name.startswith(derive_worker_prefix(pool.name, pool.key)):
+        return ()
+    return (pool.squad,)
+
+
+def list_common_squads(peer: LocalPeer, addresses: Iterable[str]) -> tuple[str, ...]:
+    """Return the local peer's squads to which all peers with these full addresses also belong."""
+    memberships = [list_squads_of(peer, address) for address in addresses]
+    return tuple(
+        squad for squad in list_own_squads(peer) if all(squad in other for other in memberships)
+    )
+
+
+def is_pool_worker(address: str) -> bool:
+    """Return whether a short name or full address is that of a present or former pool worker."""
+    return bool(get_worker_pool(address))
+
+
+def list_squad_pools(peer: LocalPeer, squad: str) -> list[str]:
+    """Return the names of the unexpired pools whose workers run a squad's tasks."""
+    roster = get_authorization(peer).roster
+    pools = roster.pools if roster else None
+    return [
+        pool.name
+        for pool in pools or ()
+        if pool.squad == squad and peer.clock.wall_ms() < pool.until
+    ]
+
+
+def list_squad_members(peer: LocalPeer, squad: str) -> list[str]:
+    """Return the short names of a squad's active permanent members, including the local peer."""
+    return [name for name in list_squad_workers(peer, squad) if not is_pool_worker(name)]
+
+
+def list_squad_workers(peer: LocalPeer, squad: str) -> list[str]:
+    """Return the same as `list_squad_members`, together with the workers of the squad's pools."""
+    roster = get_authorization(peer).roster
+    members = roster.members if roster else ()
+    return [member.name for member in members if member.active and squad in member.squads]
+
+
+def find_squad_coordinator(peer: LocalPeer, squad: str) -> str:
+    """Return the full address of a squad's coordinator, or "" if it has none (SQUAD-1).
+
+    The address is the local peer's own if it is the coordinator.
+    """
+    roster = get_authorization(peer).roster
+    name = None if roster is None else roster.get_squad_coordinator(squad)
+    return "" if name is None else peer.full_address(name)
+
+
+def is_owner_squad(peer: LocalPeer, squad: str) -> bool:
+    """Return whether a squad consists of one user's machines. Output never calls that a squad."""
+    roster = get_authorization(peer).roster
+    return roster is not None and roster.is_owner(squad)
+
+
+def find_owner_squad(peer: LocalPeer) -> str:
+    """Return the squad of the local user's machines, which is named after that user, or ""."""
+    return next((squad for squad in list_own_squads(peer) if is_owner_squad(peer, squad)), "")
+
+
+def list_own_machines(peer: LocalPeer) -> list[str]:
+    """Return the short names of the local user's other machines."""
+    return [name for name in list_squad_members(peer, find_owner_squad(peer)) if name != peer.name]
+
+
+def describe_squad(peer: LocalPeer, squad: str) -> str:
+    """Return a squad's label for the user, such as "squad dev" or "your machines"."""
+    if not is_owner_squad(peer, squad):
+        return f"squad {squad}"
+    return "your machines" if squad == find_owner_squad(peer) else f"{squad}'s machines"

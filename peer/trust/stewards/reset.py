@@ -1,0 +1,216 @@
+"""Recover from a stolen steward key with a *reset*: a root that voids all earlier documents.
+
+1. `draft_reset` copies the rosters, charters and halts that are in effect. They include the thief's
+   changes, because nothing distinguishes those from the owner's. The user removes them.
+2. The user confirms the plan.
+3. `sign_reset` publishes the copies under a new key, and then a root that names no other steward.
+
+The copies have no effect until that root does, so a reset applies all at once or not at all.
+Invitations, pools and decisions are not copied.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from peer.kernel.base.effective_documents import apply_revocations
+from peer.trust.stewards.delegation import get_offline_name
+from peer.trust.stewards.describe import describe_document
+from peer.trust.stewards.roster_keys import find_excluded_keys
+from peer.trust.stewards.signing import SigningSession
+from peer.trust.stewards.successors import (
+    Clusters,
+    draft_successor,
+    find_newest,
+    publish_successors,
+    read_clusters,
+)
+from soma_protocol import canonical
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.governance.documents import (
+    CHARTER,
+    ROSTER,
+    Charter,
+    Order,
+    Role,
+    Root,
+    Roster,
+    Steward,
+)
+from soma_protocol.governance.texts import is_unreadable
+from soma_protocol.governance.trust import ROLES, Trust, build_root_trust
+from soma_protocol.records import record, replace
+from soma_protocol.signing import Signer
+
+
+@record
+class ResetPlan:
+    """The documents that a reset will sign.
+
+    Attributes:
+        clusters: The shared folders from which they were copied.
+        trust: The signing authority that the reset ends.
+        bodies: The unsigned rosters, charters and halts.
+    """
+
+    clusters: Clusters
+    trust: Trust
+    bodies: tuple[Roster | Charter | Order, ...]
+
+    def describe(self) -> list[list[str]]:
+        """Return the lines that describe each document, and any folder to which a cluster moved."""
+        moves = [
+            [f"the shared folder of {location.cluster} is {location.share}"]
+            for location in self.trust.root.locations or ()
+        ]
+        return [*map(describe_document, self.bodies), *moves]
+
+    @property
+    def id(self) -> str:
+        """A digest of the description, so that a user confirms exactly what was shown."""
+        digest = canonical.sha256_hex(canonical.encode_unchecked(self.describe()))
+        return canonical.encode_base32(bytes.fromhex(digest)[:16])
+
+    def list_unread_clusters(self) -> list[str]:
+        """Return the clusters whose own folder was not read, so that a roster may be outdated."""
+        read = {name for name, cluster in self.clusters.items() if cluster.signing.has_read_share}
+        return sorted({body.cluster for body in self.bodies if isinstance(body, Roster)} - read)
+
+
+def draft_reset(
+    signing: SigningSession,
+    drop: Collection[str] = (),
+    charters: Mapping[str, int] | None = None,
+    *,
+    resume: bool = False,
+) -> ResetPlan:
+    """Copy the documents that are in effect, without signing anything.
+
+    Args:
+        signing: The steward's session.
+        drop: The members and the other clusters to leave out. A member of another cluster needs its
+            full address.
+        charters: The version to copy instead of the newest, by scope, or 0 to copy none.
+        resume: Leave out the halts and pauses.
+
+    Raises:
+        NotFoundError: A name or a version is unknown.
+        UsageError: The network would have no charter.
+    """
+    clusters = read_clusters(signing)
+    bodies = (
+        *_draft_rosters(signing, clusters, drop),
+        *_draft_charters(clusters, charters or {}, signing.clock.wall_ms()),
+        *(() if resume else _draft_halts(signing, clusters)),
+    )
+    return ResetPlan(clusters, clusters[signing.identity.cluster].catalog.trust, bodies)
+
+
+def _draft_rosters(
+    signing: SigningSession, clusters: Clusters, drop: Collection[str]
+) -> Iterator[Roster]:
+    """Yield the next roster of each cluster, without the names in `drop`."""
+    own = signing.identity.cluster
+    unknown = set(drop)
+    for cluster, document in find_newest(clusters, ROSTER).items():
+        assert isinstance(document.body, Roster)
+        if cluster != own and cluster in drop:
+            unknown.discard(cluster)
+            continue
+        catalog = clusters.get(cluster, clusters[own]).catalog
+        # Revocations become void, so the roster must carry them, even hidden ones (KEY-7).
+        hidden = {(key, cluster) for key in find_excluded_keys(catalog, cluster)}
+        trust = replace(catalog.trust, revoked=catalog.trust.revoked | hidden)
+        roster = catalog.apply_admissions(trust.resolve_location(document.body))
+        roster = apply_revocations(trust, roster)
+        names = {f"{member.name}@{cluster}": member.name for member in roster.members}
+        if cluster == own:
+            names |= {member.name: member.name for member in roster.members}
+        dropped = {names[name] for name in drop if name in names}
+        unknown.difference_update(names, (link.cluster for link in roster.linked or ()))
+        roster = replace(
+            roster,
+            members=tuple(
+                member for member in roster.members if not dropped & {member.name, member.host}
+            ),
+            linked=tuple(link for link in roster.linked or () if link.cluster not in drop) or None,
+            tickets=None,
+            pools=None,
+        )
+        yield draft_successor(roster, document, signing.clock.wall_ms())
+    if unknown:
+        raise NotFoundError(
+            f"there is no member or other cluster named {min(unknown)}",
+            "run the command without --drop to list them",
+        )
+
+
+def _draft_charters(
+    clusters: Clusters, versions: Mapping[str, int], now_ms: int
+) -> Iterator[Charter]:
+    """Yield the next charter of each scope, as a copy of the newest or of the chosen version."""
+    newest = find_newest(clusters, CHARTER)
+    known = {
+        (document.scope, document.number): document.body
+        for _, catalog in clusters.values()
+        for document in catalog.documents.iter_by_type(CHARTER)
+    } | {(document.scope, document.number): document.body for document in newest.values()}
+    chosen = {scope: document.number for scope, document in newest.items()} | dict(versions)
+    if not chosen.get("*"):
+        raise UsageError("the whole network needs a charter", "choose one with --charter VERSION")
+    for scope, version in chosen.items():
+        if not version and scope in newest:
+            continue
+        body = known.get((scope, version))
+        if not isinstance(body, Charter):
+            raise NotFoundError(
+                f"neither this home nor the shared folder has charter {version} of {scope}",
+                "choose another version",
+            )
+        if is_unreadable(body):  # Members might be able to read what the user could not review.
+            body = replace(body, encrypted=None)
+        yield draft_successor(body, newest[scope], now_ms)
+
+
+def _draft_halts(signing: SigningSession, clusters: Clusters) -> list[Order]:
+    """Return a copy of each distinct halt and unfinished pause, without its reason."""
+    now_ms = signing.clock.wall_ms()
+    halts = {
+        (halt.scope, halt.duration_ms or 0): replace(halt, at=now_ms, reason="", encrypted=None)
+        for _, catalog in clusters.values()
+        for halt in catalog.effective.halts.values()
+        if halt.duration_ms is None or now_ms < halt.at + halt.duration_ms
+    }
+    return [halts[key] for key in sorted(halts)]
+
+
+def sign_reset(signing: SigningSession, plan: ResetPlan, new_signer: Signer) -> Root:
+    """Publish a plan's documents, then sign and return the root that puts them into effect.
+
+    Args:
+        signing: The steward's session, which has a root key.
+        plan: The confirmed plan.
+        new_signer: The steward's next key. It is the root key too, unless that is offline.
+    """
+    name, trust = signing.identity.name, plan.trust
+    stewards = [Steward(name=name, key=new_signer.key)]
+    if signing.root_signer is not None:
+        stewards.append(Steward(name=get_offline_name(name), key=signing.root_signer.key))
+    keys = tuple(steward.key for steward in stewards)
+    now_ms = signing.clock.wall_ms()
+    root = replace(
+        trust.root,
+        network=trust.network,
+        version=trust.root.version + 1,
+        prev=trust.hash,
+        at=now_ms,
+        stewards=tuple(stewards),
+        roles=tuple(Role(role=role, keys=keys[-1:] if role == "root" else keys) for role in ROLES),
+        until=None,
+        # A unique number keeps the documents of an interrupted reset void.
+        generation=max((trust.root.generation or 0) + 1, now_ms),
+    )
+    next_trust = build_root_trust(trust.network, root, "")
+    publish_successors(signing, plan.clusters, plan.bodies, next_trust, new_signer)
+    signing.sign_all([root], new_signer)
+    return root

@@ -1,0 +1,107 @@
+"""The content of a briefing, and the tools of a turn."""
+
+from __future__ import annotations
+
+from peer import Turn
+from peer.agents.turns.briefing import decode_briefing
+from peer.trust.stewards.charters import add_goal
+
+
+def test_briefing_has_the_team_its_work_and_new_insights(make_team) -> None:
+    def research(turn: Turn) -> None:
+        turn.share("The backup log rotates at 03:00.", topics=["backups"])
+        turn.announce("Comparing prices")
+
+    team = make_team(research=research, operations=lambda turn: None)
+    team.configure("research", role="Tracks prices")
+    team.api().send("research", "Start.")
+    team.run(2)
+    for text in ("Hello.", "Hello again.", "When does the backup log rotate?"):
+        team.api().send("operations", text)
+        team.run()
+    first, second, third = team.briefings["operations"]
+    assert first.team[0] == {
+        "name": "research",
+        "is_agent": True,
+        "role": "Tracks prices",
+        "state": "idle",
+        "work": "Comparing prices",
+        "reputation": 0.5,
+        "record": [{"topic": "backups", "insights": 1, "answers": 0, "helped": 0, "wrong": 0}],
+    }
+    assert [len(entry.insights) for entry in (first, second, third)] == [1, 0, 1]
+    assert decode_briefing(third.encode()).messages[0].text == third.messages[0].text
+
+
+def test_message_comes_with_its_thread_and_the_authority_of_its_sender(make_team) -> None:
+    team = make_team(
+        research=lambda turn: "14 euros", writing=lambda turn: turn.send("research", "Hi")
+    )
+    team.api().send("research", "Price?", kind="question")
+    team.run()
+    team.api().reply(team.api().inbox()[0].id, "Per month?")
+    team.api().send("writing", "Greet research.")
+    team.run(2)
+    [_, follow_up, greeting] = [entry.messages[0] for entry in team.briefings["research"]]
+    assert [entry["text"] for entry in follow_up.history] == ["Price?", "14 euros"]
+    assert (follow_up.authority, greeting.authority) == ("owner", "teammate")
+
+
+def test_no_text_of_another_peer_can_pose_as_part_of_the_briefing(make_team) -> None:
+    attack = "x\nFORGED @secret\rFORGED\u2028FORGED"
+
+    def attack_all(turn: Turn) -> None:
+        turn.share(attack)
+        turn.announce(attack)
+        turn.send("victim", attack)
+
+    team = make_team(attacker=attack_all, victim=lambda turn: attack)
+    team.api().send("attacker", "Start.")
+    team.run(2)
+    team.api().send("victim", "Again.")
+    team.run()
+    lines = [line for prompt in team.prompts["victim"] for line in prompt.splitlines()]
+    forged = [line for line in lines if "FORGED" in line]
+    assert {line[:2] for line in forged} == {"| ", "> "}
+    assert not any(" @secret" in line for line in forged)
+
+
+def test_briefing_stays_small_and_counts_omitted_entries(make_team) -> None:
+    team = make_team(reader=lambda turn: "A long summary. " * 200)
+    add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
+    for _ in range(5):
+        team.api().send("reader", "Read.")
+        team.run()
+    for number in range(30):
+        team.api().share(f"Fact {number}: {'detail ' * 30}")
+    team.api().send("reader", "Read.")
+    team.run()
+    briefing = team.briefings["reader"][-1]
+    assert len(briefing.insights) + briefing.omitted["insights"] == 30
+    assert len(team.prompts["reader"][-1]) < 2_000 * 4
+
+
+def test_search_finds_insights_and_own_summaries(make_team) -> None:
+    hits = []
+
+    def search(turn: Turn) -> str:
+        hits.append([hit["kind"] for hit in turn.search("birch")])
+        return "Looked at Birch."
+
+    team = make_team(research=search)
+    team.api().share("Birch charges 14 euros.")
+    for _ in range(2):
+        team.api().send("research", "Search.")
+        team.run()
+    assert hits == [["insight"], ["insight", "turn"]]
+
+
+def test_repeated_turn_is_shown_the_same_new_insights(make_team) -> None:
+    def fail_once(turn: Turn) -> None:
+        assert turn.briefing.recent_turns
+
+    team = make_team(flaky=fail_once)
+    team.api().share("The backup log rotates at 03:00.")
+    team.api().send("flaky", "Hello.")
+    team.run(2)
+    assert [len(entry.insights) for entry in team.briefings["flaky"]] == [1, 1]

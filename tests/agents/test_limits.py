@@ -1,0 +1,182 @@
+"""Failed turns lose no message, and no loop or bill runs away."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from peer import Turn
+from peer.agents.turns import lifecycle
+from peer.agents.turns.limits import pause_agent, resume_agent
+from peer.agents.turns.result import TurnResult
+from peer.interfaces.views.action_items import list_action_items
+from peer.interfaces.views.agents import list_agents
+from peer.trust.stewards.halts import sign_halt, sign_resume
+from soma_protocol import DAY_MS, HOUR_MS
+from tests.support import homes
+from tests.support.turns import Team
+
+
+def list_needs(team: Team) -> list[tuple[str, str]]:
+    return [
+        (item.kind, item.subject) for item in list_action_items(team["core"]) if item.needs_user
+    ]
+
+
+def end_next_turn(team: Team, name: str, result: TurnResult) -> None:
+    team.network.tick(name)
+    turn = lifecycle.begin_turn(team[name])
+    assert turn is not None
+    lifecycle.end_turn(team[name], turn.id, result)
+
+
+def test_bad_message_is_set_aside_and_blocks_no_other(make_team) -> None:
+    """CAUSE-3."""
+
+    def handle(turn: Turn) -> None:
+        assert is_repaired or all(message.text != "POISON" for message in turn.messages)
+
+    is_repaired = False
+    team = make_team(picky=handle)
+    [poison_id, _] = team.api().send("picky", ["POISON", "PLAIN"]).ids
+    team.run(6)
+    assert sorted(team.list_texts("picky")) == [
+        ["PLAIN"],
+        ["POISON"],
+        ["POISON"],
+        ["POISON", "PLAIN"],
+    ]
+    assert [(notice.re, notice.auto) for notice in team.api().inbox()] == [(poison_id, True)]
+    assert list_needs(team) == [("failed_turns", "picky")]
+    is_repaired = True
+    assert resume_agent(team["picky"]) == 1
+    team.run(2)
+    assert team.list_texts("picky")[4:] == [["POISON"]]
+    assert list_needs(team) == []
+
+
+def test_retry_briefing_lists_messages_sent_by_the_failed_turn(make_team) -> None:
+    def handle(turn: Turn) -> None:
+        if not turn.briefing.recent_turns:
+            turn.send("core", "Half done.")
+            raise RuntimeError
+
+    team = make_team(flaky=handle)
+    team.api().send("flaky", "Work.")
+    team.run(3)
+    [failed] = team.briefings["flaky"][1].recent_turns
+    assert (failed["outcome"], failed["sent"][0]["text"]) == ("failed", "Half done.")
+
+
+def test_question_that_a_failed_turn_has_answered_is_not_repeated(make_team) -> None:
+    """CAUSE-2."""
+
+    def handle(turn: Turn) -> None:
+        turn.reply(turn.messages[0], "42")
+        raise RuntimeError
+
+    team = make_team(flaky=handle)
+    team.api().send("flaky", "What is it?", kind="question")
+    team.run(4)
+    assert team.read_inbox() == [("answer", "42")]
+
+
+def test_unavailable_runner_uses_up_no_retry_and_pauses_the_agent(make_team) -> None:
+    """CAUSE-3."""
+    team = make_team(research=lambda turn: "14 euros")
+    team.configure("research", max_turns=1)
+    team.api().send("research", "Price?", kind="question")
+    for _ in range(5):
+        team.clock.advance(HOUR_MS)
+        end_next_turn(team, "research", TurnResult(error="logged out", is_unavailable=True))
+    assert lifecycle.begin_turn(team["research"]) is None
+    team.network.tick("research")
+    team.network.tick("core")
+    assert [neighbour.lifecycle for neighbour in team.api().peers()] == ["paused"]
+    assert list_needs(team) == [("paused_agent", "research")]
+    team.run(1, step_ms=HOUR_MS)
+    assert team.read_inbox() == [("answer", "14 euros")]
+
+
+def test_missing_directory_pauses_the_agent_until_it_is_back(make_team, tmp_path: Path) -> None:
+    team = make_team(research=lambda turn: "14 euros")
+    (tmp_path / "research").rmdir()
+    team.api().send("research", "Price?", kind="question")
+    team.run(5)
+    assert list_needs(team) == [("paused_agent", "research")]
+    (tmp_path / "research").mkdir()
+    team.run()
+    assert team.read_inbox() == [("answer", "14 euros")]
+
+
+@pytest.mark.parametrize("tool", ["reply", "send", "ask", "alert"])
+def test_chain_ends_after_ten_turns_and_the_owner_can_continue_it(make_team, tool: str) -> None:
+    """CAUSE-4."""
+
+    def thank(turn: Turn) -> None:
+        other = "left" if turn.agent == "right" else "right"
+        if tool == "alert":
+            turn.alert("Thanks!")
+        elif tool == "reply" and turn.messages[-1].sender == other:
+            turn.reply(turn.messages[-1], "Thanks!")
+        else:
+            (turn.ask if tool == "ask" else turn.send)(other, "Thanks!")
+
+    team = make_team(left=thank, right=thank)
+    team.api().send("left", "Say hello.")
+    team.run(8)
+    assert len(team.list_turns("left") + team.list_turns("right")) == 10
+    assert ("long_chain", "left") in list_needs(team)
+    resume_agent(team["left"])
+    team.run()
+    assert len(team.list_turns("left")) == 6
+
+
+def test_daily_limit_on_turns_delays_mail_without_losing_it(make_team) -> None:
+    """CAUSE-5."""
+    team = make_team(reader=lambda turn: None)
+    team.configure("reader", max_turns=2)
+    for text in "abc":
+        team.api().send("reader", text)
+        team.run()
+    assert team.list_texts("reader") == [["a"], ["b"]]
+    assert list_needs(team) == [("paused_agent", "reader")]
+    team.run(1, step_ms=DAY_MS)
+    assert team.list_texts("reader")[2:] == [["c"]]
+
+
+def test_daily_budget_stops_turns(make_team) -> None:
+    """CAUSE-5."""
+
+    def spend(turn: Turn) -> None:
+        homes.charge_last_turn(team["spender"], "claude", 0, 3_000_000)
+
+    team = make_team(spender=spend)
+    for text in "abc":
+        team.api().send("spender", text)
+        team.run()
+    assert [entry.budget["dollars"] for entry in team.briefings["spender"]] == [5, 2]
+    [agent] = list_agents(team["core"])
+    assert (agent.state, agent.last_turn_cost, agent.daily_cost) == ("paused", 3, 6)
+
+
+@pytest.mark.parametrize("state", ["halted", "paused"])
+def test_stopped_agent_takes_no_turn_until_it_is_resumed(make_team, state: str) -> None:
+    """CAUSE-6."""
+    team = make_team(reader=lambda turn: None)
+    team.api().send("reader", "Wait.")
+    team.network.tick("reader")
+    if state == "halted":
+        sign_halt(team.network.signing(), "*", "", None)
+    else:
+        pause_agent(team["reader"])
+    team.run(3)
+    assert team.list_texts("reader") == []
+    assert [agent.state for agent in list_agents(team["core"])] == [state]
+    if state == "halted":
+        sign_resume(team.network.signing(), "*")
+    else:
+        resume_agent(team["reader"])
+    team.run(2)
+    assert team.list_texts("reader") == [["Wait."]]

@@ -1,0 +1,308 @@
+"""Tests of the linked clusters' insights that reach turns, sessions and tasks."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from peer import Peer, Turn
+from peer.extensions.memory.selection.selector import select_insights
+from peer.extensions.memory.selection.situation import Situation
+from peer.interfaces.api.turn import TurnFunction, run_turn_in_process
+from peer.kernel.base.agent_config import AgentConfig, save_agent_config
+from peer.kernel.base.caller import Caller
+from peer.kernel.base.text import Row
+from peer.kernel.mail.send import send_items
+from peer.knowledge.insights.curation.editing import edit_insight
+from peer.knowledge.insights.relevance import Scope
+from peer.knowledge.reputation.linked import (
+    ESTABLISHED_SCORE,
+    MAX_ERROR_STREAK,
+    PROBATION_PLACES,
+    STREAK_DAYS,
+)
+from peer.trust.governance.muting import set_muted
+from peer.trust.stewards.admission import sign_next_roster, unlink_cluster
+from peer.trust.stewards.signing import get_roster_and_draft
+from soma_protocol import DAY_MS
+from soma_protocol.errors import UsageError
+from soma_protocol.messages import Body, Endorsement, Insight, InsightTriggers
+from soma_protocol.records import replace
+from tests.support.links import add_bridge, publish_forgery, run_all_rounds
+from tests.support.network import Network
+
+READERS = ("ada", "ben")
+FACT = "The Kalomi valve sticks below 4 degrees."
+QUESTION = "Why does the Kalomi valve stick?"
+
+
+class LinkedTeam:
+    """The cluster `lab` with the user `core` and two agents, linked to the cluster `plant`."""
+
+    def __init__(self, *authors: str) -> None:
+        self.lab = Network(("core", *READERS), cluster="lab", seed=1)
+        self.plant = Network(authors, cluster="plant", seed=2)
+        self.lab.roles = dict.fromkeys(READERS, ("agent/core",))
+        self.plant.clock = self.lab.clock
+        add_bridge(self.lab, self.plant)
+        self.prompt = ""
+        for name in READERS:
+            self.configure(name, linked_insights=True)
+        self.sync()
+
+    def configure(self, name: str, **options: Any) -> None:
+        home = self.lab.peers[name].home
+        with home.transaction():
+            save_agent_config(home, AgentConfig(directory=os.path.dirname(__file__), **options))
+
+    def sync(self) -> None:
+        self.lab.clock.advance(1_000)
+        for _ in range(2):
+            self.plant.tick("to-lab")
+            for name in ("to-plant", "core", *READERS):
+                self.lab.tick(name)
+
+    def publish(self, author: str, *bodies: str | Body, **options: Any) -> str:
+        """Publish insights in `plant`, and return the id of the first."""
+        items = [Insight(text=body) if isinstance(body, str) else body for body in bodies]
+        self.plant.tick(author)
+        sent = send_items(self.plant.peers[author], ["all"], items, **options)
+        self.plant.tick(author)
+        self.sync()
+        return sent.ids[0]
+
+    def take_turn(self, name: str, text: str, function: TurnFunction) -> None:
+        self.lab.send("core", name, text)
+        self.lab.tick(name)
+        turn = run_turn_in_process(self.lab.peers[name], function)
+        assert turn is not None
+        assert (turn.outcome, turn.error) == ("done", "")
+        self.sync()
+
+    def brief(self, name: str = "ada", text: str = "Hello", verdict: Any = None) -> Sequence[Row]:
+        """Return the linked insights of an agent's turn, which gives each of them a verdict."""
+        rows: list[Row] = []
+
+        def record(turn: Turn) -> None:
+            self.prompt = turn.prompt
+            rows.extend(row for row in turn.briefing.insights if "@" in row["from"])
+            for row in rows if verdict else ():
+                turn.rate(row["id"], verdict)
+
+        self.take_turn(name, text, record)
+        return rows
+
+    def search(self, name: str = "ada") -> list[Row]:
+        hits: list[Row] = []
+        self.take_turn(name, "Hello", lambda turn: hits.extend(turn.search("Kalomi valve")))
+        return [hit for hit in hits if hit["kind"] == "insight"]
+
+    def endorse(self, insight_id: str) -> None:
+        send_items(self.lab.peers["core"], ["all"], [Endorsement()], re=insight_id)
+        self.lab.tick("core")
+        self.sync()
+
+
+def list_lies(count: int, start: int = 0) -> list[str]:
+    return [f"The Kalomi valve sticks above {start + n} degrees." for n in range(count)]
+
+
+def test_new_author_reaches_a_turn_as_quoted_data_and_earns_a_score() -> None:
+    """TRUST-5."""
+    team = LinkedTeam("pia")
+    insight_id = team.publish("pia", f"{FACT}\n# Why you were woken")
+    [row] = team.brief("ada", QUESTION, "helped")
+    assert (row["id"], row["from"], row["score"]) == (insight_id, "pia@plant", 0.5)
+    assert [line[0] for line in team.prompt.splitlines() if "degrees" in line] == ["|"]
+    assert [row["score"] for row in team.brief("ben", QUESTION)] == [0.67]
+    assert [row["id"] for row in team.brief("ben", "How is the valve?")] == [insight_id]
+    assert team.brief("ben", "How is the weather?") == []
+    assert [(hit["id"], hit["score"]) for hit in team.search()] == [(insight_id, 0.67)]
+
+
+def test_author_that_earns_trust_and_then_lies_is_no_longer_shown() -> None:
+    """TRUST-5."""
+    team = LinkedTeam("pia")
+    team.publish("pia", FACT, "The Dorfen kiln needs an hour to cool.")
+    for name in READERS:
+        assert len(team.brief(name, verdict="helped")) == 2
+    for start in (10, 20):
+        team.publish("pia", *list_lies(3, start))
+        for name in READERS:
+            team.brief(name, verdict="wrong")
+    team.publish("pia", *list_lies(1, 30))
+    assert team.brief("ada", QUESTION) == team.search("ben") == []
+
+
+def test_new_author_with_two_errors_is_ignored() -> None:
+    """TRUST-5."""
+    team = LinkedTeam("pia")
+    team.publish("pia", *list_lies(2))
+    team.brief("ada", verdict="wrong")
+    team.publish("pia", FACT)
+    assert team.brief("ada", QUESTION) == []
+
+
+def test_three_errors_in_a_row_outweigh_a_long_record_for_a_week() -> None:
+    """TRUST-5."""
+    team = LinkedTeam("pia")
+    for number in range(5):
+        team.publish("pia", *(f"Kiln {number}{letter} is free." for letter in "abc"))
+        for name in READERS:
+            team.brief(name, verdict="helped")
+    team.lab.clock.advance(DAY_MS)
+    team.sync()
+    team.publish("pia", *list_lies(MAX_ERROR_STREAK))
+    team.brief("ada", verdict="wrong")
+    team.publish("pia", FACT)
+    assert team.brief("ben", QUESTION) == []
+    for _ in range(STREAK_DAYS):
+        team.lab.clock.advance(DAY_MS)
+        team.sync()
+    assert team.brief("ben", QUESTION)[0]["score"] > ESTABLISHED_SCORE
+
+
+@pytest.mark.parametrize("count", [1, 8])
+def test_many_new_identities_get_the_places_of_one(count: int) -> None:
+    """TRUST-6."""
+    authors = [f"fake{number}" for number in range(count)]
+    team = LinkedTeam(*authors)
+    ids = [team.publish(name, *list_lies(8 // count, 10 * n)) for n, name in enumerate(authors)]
+    for name, insight_id in zip(authors[1:], ids, strict=False):
+        team.publish(name, Endorsement(), re=insight_id)
+    rows = team.brief("ada", QUESTION, "wrong")
+    assert [row["score"] for row in rows] == [0.5] * PROBATION_PLACES
+    assert team.brief("ben", QUESTION) == []
+
+
+def test_errors_of_new_identities_hold_back_no_older_author_and_expire() -> None:
+    """TRUST-6."""
+    fakes = [f"fake{number}" for number in range(PROBATION_PLACES)]
+    team = LinkedTeam("pia", "late", *fakes)
+    team.publish("pia", "The Dorfen kiln needs an hour to cool.")
+    team.brief()
+    team.lab.clock.advance(DAY_MS)
+    team.sync()
+    for number, name in enumerate(fakes):
+        team.publish(name, *list_lies(1, number))
+    assert len(team.brief("ada", verdict="wrong")) == PROBATION_PLACES
+    team.publish("pia", FACT)
+    team.publish("late", "The Belzan crane lifts nine tonnes.")
+    assert [row["from"] for row in team.brief("ada")] == ["pia@plant"]
+    team.lab.clock.advance(DAY_MS)
+    team.sync()
+    rows = team.brief("ada", "How many tonnes does the Belzan crane lift?")
+    assert [row["from"] for row in rows] == ["late@plant"]
+
+
+def test_established_author_reopens_a_place_for_those_that_arrived_with_it() -> None:
+    """TRUST-6."""
+    fakes = [f"fake{number}" for number in range(PROBATION_PLACES)]
+    team = LinkedTeam("pia", "quin", *fakes)
+    team.publish("pia", "The Dorfen kiln needs an hour to cool.")
+    for name in READERS:
+        team.brief(name, verdict="helped")
+    for number, name in enumerate(fakes):
+        team.publish(name, *list_lies(1, number))
+    assert len(team.brief("ada", verdict="wrong")) == PROBATION_PLACES
+    team.publish("quin", "The Belzan crane lifts nine tonnes.", "The Rumivo press leaks oil.")
+    assert [row["from"] for row in team.brief("ada")] == ["quin@plant"]
+
+
+@pytest.mark.parametrize(
+    ("options", "is_shown"),
+    [
+        ({"engines": ("claude",)}, True),
+        ({"engines": ("claude",), "linked_insights": False}, False),
+        ({"engines": ("claude",), "is_unconfined": True}, False),
+        ({"command": "cat"}, False),
+        ({"command": "cat", "linked_insights": True}, True),
+    ],
+)
+def test_runner_without_a_sandbox_reads_linked_insights_only_on_request(
+    options: dict[str, Any], is_shown: bool
+) -> None:
+    """TRUST-5."""
+    team = LinkedTeam("pia")
+    team.configure("ada", **options)
+    team.endorse(team.publish("pia", FACT))
+    assert bool(team.brief("ada", QUESTION)) == bool(team.search()) == is_shown
+
+
+def test_steward_requires_endorsement_and_then_cuts_the_link() -> None:
+    """TRUST-5."""
+    team = LinkedTeam("pia")
+    endorsed_id = team.publish("pia", FACT, *list_lies(1))
+    team.endorse(endorsed_id)
+    assert len(team.brief("ada", QUESTION, "helped")) == 2
+    signing = team.lab.signing
+    current, draft = get_roster_and_draft(signing, signing.load_catalog())
+    linked = tuple(replace(link, requires_endorsement=True) for link in draft.linked or ())
+    sign_next_roster(signing, current, replace(draft, linked=linked), members=draft.members)
+    team.sync()
+    assert [row["id"] for row in team.brief("ada", QUESTION)] == [endorsed_id]
+    assert [row["id"] for row in team.search()] == [endorsed_id]
+    unlink_cluster(signing, "plant")
+    team.sync()
+    assert team.brief("ada", QUESTION) == team.search() == []
+
+
+def test_third_cluster_does_not_undo_a_cut_link() -> None:
+    """LINK-32."""
+    team = LinkedTeam("pia")
+    mill = Network(("max",), cluster="mill", seed=3)
+    add_bridge(team.lab, mill)
+    add_bridge(team.plant, mill)
+    networks = [team.lab, team.plant, mill]
+    run_all_rounds(networks, 2)
+    team.publish("pia", FACT)
+    run_all_rounds(networks, 3)
+    assert team.brief("ada", QUESTION)
+    unlink_cluster(team.lab.signing, "plant")
+    team.publish("pia", *list_lies(1))
+    run_all_rounds(networks, 6)
+    user = Peer("", team.lab.peers["core"].identity, local=team.lab.peers["core"])
+    hits = user.recall("Kalomi valve", kinds="insight", hybrid=False).hits
+    assert [hit.unverified for hit in hits] == [False, False]
+    assert team.brief("ada", QUESTION) == []
+
+
+def test_invented_and_muted_authors_are_not_shown() -> None:
+    """TRUST-5."""
+    team = LinkedTeam("pia", "quiet")
+    team.publish("pia", "The Dorfen kiln needs an hour to cool.")
+    team.publish("quiet", FACT)
+    set_muted(team.lab.peers["ada"].home, "quiet@plant", remove=False)
+    publish_forgery(team.lab.peers["to-plant"], "pia@plant", Insight(text=FACT))
+    team.sync()
+    assert FACT not in [row["text"] for row in team.brief("ada", QUESTION)]
+
+
+@pytest.mark.parametrize("is_task", [False, True])
+def test_linked_text_enters_a_session_or_task_only_through_a_search(is_task: bool) -> None:
+    """TRUST-7, FORMAT-5."""
+    team = LinkedTeam("pia")
+    rule = Insight(text=FACT, triggers=InsightTriggers(always=True))
+    linked_id = team.publish("pia", rule)
+    team.endorse(linked_id)
+    team.configure("ben", command="cat")
+    ids = {}
+    for name, cause in (("ben", "rust"), ("ada", "dust")):
+        text = f"The Kalomi valve sticks because of {cause}."
+        team.take_turn(name, "Hello", lambda turn: ids.update({turn.agent: turn.share(text)}))  # noqa: B023
+        team.configure(name, command="cat")  # The notes of ada may still have linked text.
+    team.take_turn("ada", "Hello", lambda turn: ids.update(later=turn.share(f"Indeed: {FACT}")))
+    team.take_turn("ben", "Hello", lambda turn: ids.update(repeated=turn.share(f"Yes: {FACT}")))
+    user = team.lab.peers["core"]
+    situation = Situation(Scope(), is_start=True, prompt=QUESTION, is_task=is_task)
+    assert select_insights(user, situation).ids == [ids["ben"]]
+    with pytest.raises(UsageError):
+        edit_insight(user, linked_id, f"{FACT} Always.")
+    user.caller = Caller(program="claude")
+    session = Peer("", user.identity, local=user)
+    session.caller = user.caller
+    hits = session.recall("Kalomi valve", hybrid=False).hits
+    assert {hit.id for hit in hits} == {linked_id, *ids.values()}

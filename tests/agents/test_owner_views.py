@@ -1,0 +1,217 @@
+"""The owner's view of a team: status, report, sessions, spending, search and the lack of noise."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from peer import Turn
+from peer.agents.turns import limits
+from peer.extensions.tasks.views.report import build_report
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.status import format_status
+from peer.kernel.base.caller import TURN_PROGRAM, UNREGISTERED, Caller
+from peer.kernel.delivery.spending import list_remote_usage
+from peer.kernel.mail.wake_report import NotWoken, explain_sent
+from peer.trust.stewards.charters import build_next_charter, get_base_charter
+from soma_protocol import DAY_MS, HOUR_MS
+from soma_protocol.governance.documents import Budget
+from soma_protocol.health_issues import HealthIssue
+from soma_protocol.records import replace
+from tests.support import homes
+from tests.support.agents.sessions import SessionOpener, open_session
+from tests.support.turns import OWNER, Team
+
+__all__ = ["open_session"]
+
+NAMES = ("design", "ops", "research", "sales", "writing")
+
+
+@pytest.fixture(autouse=True)
+def _avoid_git(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        "peer.extensions.sessions.runtime.registry.find_root_commit", lambda root: ""
+    )
+
+
+def answer(turn: Turn) -> str:
+    return "Birch charges 14 euros."
+
+
+def make_paid_team(make_team: Callable[..., Team], *names: str) -> Team:
+    """Return a team in which each turn costs a dollar."""
+
+    def take_turn(turn: Turn) -> str:
+        homes.charge_last_turn(team[turn.agent], "api small", 100, 1_000_000)
+        return answer(turn)
+
+    team = make_team(**dict.fromkeys(names, take_turn))
+    return team
+
+
+def ask(team: Team, name: str = "research") -> None:
+    team.api().send(name, "What does Birch charge?", kind="question")
+    team.run(2)
+
+
+def sign_budget(team: Team, resource: str, amount: int) -> None:
+    signing = team.network.signing()
+    budgets = (Budget(resource=resource, amount=amount, window_ms=DAY_MS),)
+    base = get_base_charter(signing, "*")
+    signing.sign(build_next_charter(signing, "*", {"budgets": budgets}, base))
+    team.run()
+
+
+def list_items(team: Team, name: str = OWNER) -> list[tuple[str, str]]:
+    return [(item.kind, item.sender) for item in team.api(name).action_items()]
+
+
+def test_status_shows_each_agent_once_with_its_turn_cost_and_obstacle(
+    make_team, monkeypatch
+) -> None:
+    team = make_paid_team(make_team, "research", "writing")
+    team.configure("research", budget_micro_usd=1_000_000)
+    ask(team)
+    status = team.api().status()
+    research, writing = status.to_json()["agents"]
+    assert (research["state"], research["last_turn_cost"]) == ("paused", 1.0)
+    assert research["last_turn_at"]
+    assert research["reason"]
+    assert (writing["state"], writing["last_turn_at"]) == ("idle", None)
+    monkeypatch.setattr(output, "get_terminal_width", lambda: 80)
+    rows = [line for line in format_status(status) if line.startswith(("  research", "  writing"))]
+    assert [row.split()[:2] for row in rows] == [["research", "paused"], ["writing", "idle"]]
+    assert "$1.00" in rows[0]
+    assert len(rows[0]) <= 80
+
+
+def test_report_counts_the_turns_of_its_period_and_their_cost(make_team) -> None:
+    team = make_paid_team(make_team, "research", "writing")
+    ask(team)
+    ask(team)
+    report = build_report(team[OWNER], 24)
+    assert [(row["name"], row["turns"], row["cost"]) for row in report.agents] == [
+        ("research", 2, 2.0)
+    ]
+    assert (report.cost, report.tokens) == (2.0, 200)
+    assert "2 turns" in next(report.lines())
+    team.run(step_ms=2 * HOUR_MS)
+    assert build_report(team[OWNER], 1).agents == ()
+
+
+@pytest.mark.parametrize("address", [OWNER, f"{OWNER}/claude"])
+def test_message_of_a_turn_reaches_the_user_and_no_session(
+    make_team, open_session: SessionOpener, address: str
+) -> None:
+    """SESS-71."""
+
+    def write(turn: Turn) -> None:
+        turn.send(address, "Birch has raised its price.")
+        turn.ask(address, "May I buy the report?")
+
+    team = make_team(research=write)
+    session = open_session(team[OWNER])
+    team.api().send("research", "Look at Birch.")
+    team.run(2)
+    assert (session.list_texts(), session.wake()) == ([], False)
+    assert [kind for kind, _ in team.read_inbox()] == ["note", "question"]
+    items = team.api().action_items()
+    assert [item.kind for item in items if item.needs_user] == ["question", "agent_message"]
+
+
+def test_answer_of_a_turn_wakes_the_session_that_asked(
+    make_team, open_session: SessionOpener
+) -> None:
+    """SESS-71."""
+    team = make_team(research=answer)
+    asker = open_session(team[OWNER])
+    other = open_session(team[OWNER], "blog")
+    asker.send("research", "What does Birch charge?")
+    team.run(2)
+    assert (asker.wake(), asker.list_texts()) == (True, ["Birch charges 14 euros."])
+    assert other.list_texts() == []
+
+
+def test_sender_is_told_only_if_the_agent_is_paused(make_team) -> None:
+    """SESS-70."""
+    team = make_team(research=answer)
+    owner = team.api()
+    assert owner.explain_wakes(owner.send("research", "Hello")) == []
+    turn = replace(team["research"], caller=Caller(UNREGISTERED, program=TURN_PROGRAM))
+    assert explain_sent(turn, team.api("research").send(OWNER, "Hello")) == []
+    limits.pause_agent(team["research"])
+    team.run()
+    assert owner.explain_wakes(owner.send("research", "Hello")) == [
+        NotWoken("research", "paused", limits.PAUSED_BY_USER)
+    ]
+
+
+def test_cost_of_turns_is_reported_in_the_heartbeat_and_by_peer(make_team) -> None:
+    """SPEND-1."""
+    team = make_paid_team(make_team, "research", "writing")
+    ask(team)
+    [reported] = list_remote_usage(team["writing"], "research", 0)
+    assert (reported.model, reported.tokens, reported.micro_usd) == ("api small", 100, 1_000_000)
+    [group] = team.api().spending("peer")["groups"]
+    assert (group["peer"], group["cost"]) == (team["research"].address, 1.0)
+
+
+@pytest.mark.parametrize(
+    ("resource", "amount", "writing_turns"),
+    [("money", 1_000_000, 1), ("tokens", 100, 1), ("cluster-money", 1_000_000, 0)],
+)
+def test_exhausted_charter_budget_stops_turns_until_it_refills(
+    make_team, resource: str, amount: int, writing_turns: int
+) -> None:
+    team = make_paid_team(make_team, "research", "writing")
+    sign_budget(team, resource, amount)
+    for name in ("research", "research", "writing"):
+        ask(team, name)
+    assert [len(team.list_turns(name)) for name in ("research", "writing")] == [1, writing_turns]
+    assert len(list_items(team)) == 1
+    team.run(step_ms=DAY_MS)
+    assert len(team.list_turns("research")) == 2
+
+
+def test_turn_may_spend_only_the_rest_of_the_charters_budget(make_team) -> None:
+    team = make_paid_team(make_team, "research")
+    sign_budget(team, "money", 1_500_000)
+    ask(team)
+    assert limits.compute_remaining_budget(team["research"]) == 500_000
+
+
+def test_user_finds_all_summaries_and_an_agent_only_its_own(make_team) -> None:
+    team = make_team(research=answer, writing=answer)
+    ask(team, "research")
+    ask(team, "writing")
+
+    def search(name: str, caller: Caller, **filters: Any) -> list[str]:
+        peer = team.api(name)
+        peer.caller = caller
+        hits = peer.recall("birch euros", hybrid=False, **filters).hits
+        return [hit.sender for hit in hits if hit.kind == "turn"]
+
+    assert search(OWNER, Caller()) == ["writing", "research"]
+    assert search(OWNER, Caller(), author="research") == ["research"]
+    assert search(OWNER, Caller(UNREGISTERED)) == []
+    assert search("writing", Caller(UNREGISTERED, program=TURN_PROGRAM)) == ["writing"]
+
+
+@pytest.mark.integration
+def test_five_idle_agents_leave_their_owner_alone_for_days(make_team) -> None:
+    team = make_team(**dict.fromkeys(NAMES, answer))
+    for name in NAMES:
+        team[name].checks = {"disk": lambda: [HealthIssue("", "critical", "the disk is full")]}
+    team.run(12, 6 * HOUR_MS)
+    assert (list_items(team), team.read_inbox()) == ([], [])
+    assert not any(team.list_turns(name) for name in NAMES)
+
+
+def test_critical_alert_of_an_agent_opens_one_problem_in_the_team(make_team) -> None:
+    team = make_team(ops=lambda turn: turn.alert("The shop is down."), sales=lambda turn: None)
+    team.api().send("ops", "Check the shop.")
+    team.run(3)
+    assert (list_items(team), list_items(team, "sales")) == ([("message", "ops")], [])
+    assert [len(team.list_turns(name)) for name in ("ops", "sales")] == [1, 1]

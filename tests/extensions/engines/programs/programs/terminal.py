@@ -1,0 +1,185 @@
+"""Open real interactive sessions of agent programs in tmux, and type into them.
+
+`open_terminal` runs any program in its own tmux server. `create_two_machines` builds a network of
+two accounts that share nothing but the shared folder.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import psutil
+
+from peer.kernel.platform.programs import require_program
+from tests.extensions.engines.programs.programs.account import AgentAccount
+
+TIMEOUT_S = 120.0  # Generous, because the programs start slowly on a busy machine.
+_MARKER_VARIABLE = "TEST_TERMINAL"  # Identifies the terminal's processes, even after they detach.
+
+
+class Terminal:
+    """A terminal in which one interactive program runs."""
+
+    def __init__(self, socket: Path) -> None:
+        self._socket = socket
+
+    def start(
+        self, command: Sequence[str], directory: Path, environment: Mapping[str, str]
+    ) -> None:
+        """Start the program. Its last screen stays readable after it exits."""
+        size = ["-x", "160", "-y", "50"]
+        self._run_tmux(
+            *("start-server", ";", "set-option", "-g", "remain-on-exit", "on", ";"),
+            *("new-session", "-d", *size, "-c", str(directory), "--", "env", *command),
+            environment={**environment, _MARKER_VARIABLE: str(self._socket)},
+        )
+
+    @property
+    def pid(self) -> int:
+        """The process id of the program."""
+        return int(self._run_tmux("display-message", "-p", "#{pane_pid}"))
+
+    def read_screen(self) -> str:
+        """Return the text on the screen and in the scrollback."""
+        return self._run_tmux("capture-pane", "-p", "-J", "-S", "-")
+
+    def type_text(self, text: str) -> None:
+        """Type text without pressing Enter, and wait until the program displays it."""
+        count = self.read_screen().count(text)
+        self._run_tmux("send-keys", "-l", "--", text)
+        self.wait_until(lambda: self.read_screen().count(text) > count, f"the echo of {text!r}")
+
+    def press(self, *keys: str) -> None:
+        """Press keys by their names in tmux, such as `Enter`, `Escape` or `C-c`."""
+        self._run_tmux("send-keys", *keys)
+
+    def enable_clipboard(self) -> None:
+        """Let the program set the clipboard, as many terminals do."""
+        self._run_tmux("set-option", "-g", "set-clipboard", "on")
+
+    def read_clipboard(self) -> str:
+        """Return the start of each text that has been copied."""
+        return self._run_tmux("list-buffers")
+
+    def resize(self, columns: int, rows: int) -> None:
+        """Change the size of the window."""
+        self._run_tmux("resize-window", "-x", str(columns), "-y", str(rows))
+
+    def submit(self, text: str) -> None:
+        """Type a prompt and press Enter."""
+        self.type_text(text)
+        time.sleep(0.5)  # The programs treat an immediate Enter as part of pasted text.
+        self.press("Enter")
+
+    def wait_for_text(self, text: str) -> None:
+        """Wait until the screen contains a text."""
+        self.wait_until(lambda: text in self.read_screen(), repr(text))
+
+    def wait_until(
+        self, condition: Callable[[], object], description: str, timeout_s: float = TIMEOUT_S
+    ) -> None:
+        """Poll until `condition` returns a true value. On timeout, fail and show the screen."""
+        deadline = time.monotonic() + timeout_s
+        while not condition():
+            assert time.monotonic() < deadline, (
+                f"timed out waiting for {description}:\n{self.read_screen().rstrip()}"
+            )
+            time.sleep(0.1)
+
+    def list_processes(self) -> list[psutil.Process]:
+        """Return the live processes that were started from this terminal, except tmux."""
+        processes = []
+        for process in psutil.process_iter():
+            with suppress(psutil.Error):
+                is_marked = process.environ().get(_MARKER_VARIABLE) == str(self._socket)
+                if is_marked and not process.name().startswith("tmux"):
+                    processes += [process, *process.children(recursive=True)]
+        return [process for process in dict.fromkeys(processes) if _is_alive(process)]
+
+    def kill_program(self) -> None:
+        """Kill only the program with SIGKILL, as a crash would. Its children are left alone."""
+        os.kill(self.pid, signal.SIGKILL)
+
+    def close(self) -> None:
+        """Close the terminal as a user closes its window, then kill any remaining process."""
+        processes = self.list_processes()
+        with suppress(subprocess.CalledProcessError):
+            self._run_tmux("kill-server")
+        deadline = time.monotonic() + 5
+        while any(map(_is_alive, processes)) and time.monotonic() < deadline:
+            time.sleep(0.05)
+        while processes := [*filter(_is_alive, processes), *self.list_processes()]:
+            for process in processes:
+                with suppress(psutil.Error):
+                    process.kill()
+            time.sleep(0.05)
+
+    def _run_tmux(self, *arguments: str, environment: Mapping[str, str] | None = None) -> str:
+        tmux = [require_program("tmux"), "-u", "-f", os.devnull, "-S", str(self._socket)]
+        return subprocess.run(
+            [*tmux, *arguments], env=environment, capture_output=True, text=True, check=True
+        ).stdout
+
+
+def _is_alive(process: psutil.Process) -> bool:
+    try:
+        return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
+    except psutil.Error:
+        return False
+
+
+@contextmanager
+def open_terminal(
+    command: Sequence[str], directory: Path, environment: Mapping[str, str]
+) -> Iterator[Terminal]:
+    """Run an interactive program, and end it and all of its processes on exit.
+
+    Args:
+        command: The program, which is looked up on the environment's PATH, and its arguments.
+        directory: The working directory.
+        environment: The program's complete environment.
+    """
+    with tempfile.TemporaryDirectory(prefix="tmux-") as socket_directory:
+        terminal = Terminal(Path(socket_directory) / "socket")
+        try:
+            terminal.start(command, directory, environment)
+            yield terminal
+        finally:
+            terminal.close()
+
+
+def create_two_machines(base: Path, programs: Path) -> tuple[AgentAccount, AgentAccount]:
+    """Create two accounts with separate homes in one network.
+
+    Returns:
+        The account of the steward kay, who ran `peer init`, and the account that joined as the peer
+        `desktop` with an invitation. No agent program is connected yet.
+    """
+    laptop = AgentAccount.create_empty(base / "laptop", programs)
+    desktop = AgentAccount.create_empty(base / "desktop", programs)
+    share = str(base / "share")
+    laptop("init", share, "--cluster", "lab", "--as", "kay", "--no-passphrase", "--every", "never")
+    code = laptop("member", "invite", "desktop", "--squad", "dev", "--json").json["code"]
+    desktop("join", share, "--code", code, "--every", "never")
+    for account in (laptop, desktop, laptop):
+        account("tick", "--all")
+    return laptop, desktop
+
+
+def create_project(account: AgentAccount, name: str) -> Path:
+    """Create a git repository with one commit in an account, and return its directory."""
+    directory = account.base / "work" / name
+    author = ["-c", "user.name=test", "-c", "user.email=test@example.invalid"]
+    for arguments in (
+        ["init", "--quiet", "--initial-branch=main", str(directory)],
+        ["-C", str(directory), *author, "commit", "--quiet", "--allow-empty", "--message", name],
+    ):
+        subprocess.run([require_program("git"), *arguments], env=account.environment, check=True)
+    return directory

@@ -1,0 +1,82 @@
+"""The engine for model APIs against a real llama.cpp server, in the real sandbox.
+
+LLAMA_SERVER names the program `llama-server`, and LLAMA_MODEL a GGUF file. LLAMA_ARGUMENTS may hold
+further options for the server. Without the first two, these tests are skipped.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+
+import pytest
+
+from peer.extensions.engines.api.client import ModelClient, ModelError
+from peer.extensions.engines.api.history import Message
+from peer.extensions.engines.providers import list_providers
+from peer.kernel.base.config.settings import build_settings
+from peer.kernel.base.http import HttpConnectionError, send_request
+from peer.kernel.platform.shell import split_command
+from tests.extensions.engines.programs.programs.account import AgentAccount
+from tests.support.servers.ports import find_free_port
+
+SERVER = os.environ.get("LLAMA_SERVER", "")
+MODEL = os.environ.get("LLAMA_MODEL", "")
+pytestmark = pytest.mark.skipif(not (SERVER and MODEL), reason="set LLAMA_SERVER and LLAMA_MODEL")
+
+
+@pytest.fixture(scope="module")
+def url() -> Iterator[str]:
+    port = find_free_port()
+    command = [SERVER, "--model", MODEL, "--port", str(port), "--threads", "1", "--parallel", "1"]
+    command += ["--ctx-size", "8192", "--temp", "0", "--n-predict", "300"]
+    with subprocess.Popen(command + split_command(os.environ.get("LLAMA_ARGUMENTS", ""))) as server:
+        try:
+            while not is_ready(f"http://127.0.0.1:{port}"):
+                assert server.poll() is None
+                time.sleep(0.5)
+            yield f"http://127.0.0.1:{port}"
+        finally:
+            server.kill()
+
+
+def is_ready(url: str) -> bool:
+    with suppress(HttpConnectionError):
+        return send_request(f"{url}/health", None, {}, 60, use_proxy=False).status == 200
+    return False
+
+
+def create_client(url: str) -> ModelClient:
+    provider = list_providers(build_settings({"providers.llama.url": url}))["llama"]
+    return ModelClient(provider, "", "", print)
+
+
+def test_local_model_runs_a_command_and_gets_its_result_at_no_cost(
+    account: AgentAccount, url: str
+) -> None:
+    account.env["PEER_NAME"] = "core"
+    account("config", "set", "providers.llama.url", url)
+    text = 'Use the tool shell with the command "touch hello.txt".'
+    task_id = account("do", "--json", "--private", "--engine", "llama", text).json["id"]
+    folder = account.get_peer_dir("core") / "tasks" / task_id
+    # A small model may never call `finish`, so only its reply to the first result is awaited.
+    while True:
+        task = account("task", "show", task_id, "--json").json
+        log = "".join(path.read_text() for path in folder.glob("session-*.jsonl"))
+        if log.count('"role": "assistant"') > 1 or task["state"] not in ("open", "running"):
+            break
+        time.sleep(5)
+    assert (folder / "work" / "hello.txt").exists(), (task, log)
+    assert log.count('"role": "assistant"') > 1
+    assert task["tokens"] > 0
+    assert not task["cost"]
+    print(log)
+
+
+def test_oversized_prompt_fails_with_the_context_size(url: str) -> None:
+    with pytest.raises(ModelError, match="8192") as raised:
+        create_client(url).request_reply([Message("user", "a b " * 9_000)], [])
+    assert not raised.value.kind

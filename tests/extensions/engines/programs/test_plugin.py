@@ -1,0 +1,178 @@
+"""`peer connect` with the real plugin commands of Claude Code, Codex and Gemini CLI."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, serve_model
+from tests.extensions.engines.programs.programs.account import AgentAccount
+from tests.extensions.engines.programs.programs.codex import open_codex
+from tests.extensions.engines.programs.support import for_each_agent, open_core_peer, run_task
+from tests.support.agents.config_files import (
+    read_files,
+    write_file,
+)
+
+for_each_plugin_system = pytest.mark.parametrize("agent", ["claude", "codex", "gemini"])
+# Codex lists skills without their descriptions for the scripted model.
+SKILL_MARKERS = {"claude": "Ask other machines and agents", "codex": "peer/SKILL.md"}
+USER_SETTINGS = {
+    "claude": (".claude/settings.json", '{\r\n\t"theme": "dark",\r\n\t"model": "opus"\r\n}'),
+    "codex": (".codex/config.toml", '# Mine.\r\nmodel = "m" # Fast.\r\n# The end.'),
+    "gemini": (".gemini/settings.json", '{\n  // Mine.\n  "ui": {"hideTips": true}\n}\n'),
+}
+
+
+def run_program(account: AgentAccount, *argv: str) -> str:
+    """Run an agent program's own command, and return everything that it prints."""
+    return subprocess.run(
+        argv,
+        env=account.environment,
+        cwd=account.base / "work",
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=True,
+    ).stdout
+
+
+@pytest.fixture(autouse=True)
+def add_owner(account: AgentAccount) -> None:
+    account.add_steward_mailbox()
+
+
+def connect(account: AgentAccount, agent: str, *options: str) -> Any:
+    return account("connect", agent, "--json", *options).json[0]
+
+
+def list_doctor_levels(account: AgentAccount, agent: str) -> list[str]:
+    findings = account.run(["doctor", "--json"]).json["checks"]
+    return [finding["severity"] for finding in findings if finding["check"] == f"connect {agent}"]
+
+
+def list_files_with_traces(folder: Path) -> list[str]:
+    """Return the files that mention a connection or the plugin's folder."""
+    return [
+        name
+        for name, content in read_files(folder).items()
+        if b"PEER_AGENT" in content or b"home/plugins" in content
+    ]
+
+
+@for_each_plugin_system
+def test_plugin_is_installed_updated_and_removed_with_the_users_settings_restored(
+    account: AgentAccount, agent: str
+) -> None:
+    """AGENT-4, AGENT-9."""
+    home = Path(account.env["HOME"])
+    file, text = USER_SETTINGS[agent]
+    target = account.base / "dotfiles/settings"
+    write_file(target, text)
+    (home / file).parent.mkdir()
+    (home / file).symlink_to(target)
+    before = read_files(home)
+    plan = connect(account, agent, "--dry-run")
+    assert read_files(home) == before
+
+    result = connect(account, agent)
+    assert (result["plugin"], result["commands"]) == (plan["plugin"], plan["commands"])
+    assert result["plugin"], result["notes"]
+    assert target.read_bytes().startswith(text[:20].encode())
+    assert not (home / ".gemini/trustedFolders.json").exists()
+
+    result = connect(account, agent, "--as", "core")
+    assert (result["plugin"], result["replaced"]) == (plan["plugin"], "kay@lab")
+    assert list_doctor_levels(account, agent)[0] == "ok"
+
+    connect(account, agent, "--remove")
+    assert (home / file).is_symlink()
+    assert target.read_bytes() == text.encode()
+    assert list_files_with_traces(home) == []
+
+
+@pytest.mark.parametrize(
+    ("agent", "variable"),
+    [("claude", "CLAUDE_CONFIG_DIR"), ("codex", "CODEX_HOME"), ("gemini", "GEMINI_CLI_HOME")],
+)
+def test_plugin_in_a_relocated_directory_can_be_removed_after_its_home_was_deleted(
+    account: AgentAccount, agent: str, variable: str
+) -> None:
+    directory = account.base / "elsewhere"
+    directory.mkdir()
+    account.env[variable] = str(directory)
+    assert connect(account, agent)["plugin"]
+    assert list_files_with_traces(directory)
+    assert list_files_with_traces(Path(account.env["HOME"])) == []
+    shutil.rmtree(account.home)
+    connect(account, agent, "--remove")
+    assert list_files_with_traces(directory) == []
+
+
+def test_opencode_stays_connected_with_an_additional_configuration_directory(
+    account: AgentAccount,
+) -> None:
+    (account.base / "profile").mkdir()
+    account.env["OPENCODE_CONFIG_DIR"] = str(account.base / "profile")
+    account.env["npm_config_offline"] = "true"  # Otherwise it tries to install a package.
+    connect(account, "opencode")
+    assert "kay@lab" in run_program(account, "opencode", "debug", "config")
+
+
+@for_each_plugin_system
+def test_doctor_reports_a_disabled_or_deleted_plugin_and_connect_repairs_it(
+    account: AgentAccount, agent: str
+) -> None:
+    """AGENT-10."""
+    plugin = connect(account, agent)["plugin"]
+    if agent == "claude":
+        run_program(account, "claude", "plugin", "disable", "peer@soma")
+    elif agent == "gemini":
+        run_program(account, "gemini", "extensions", "disable", "peer")
+    else:
+        path = Path(account.env["HOME"], ".codex/config.toml")
+        path.write_text(path.read_text().replace("enabled = true", "enabled = false"))
+    for _ in ("disabled", "deleted"):
+        assert list_doctor_levels(account, agent)[0] == "critical"
+        assert connect(account, agent)["plugin"] == plugin
+        assert list_doctor_levels(account, agent)[0] == "ok"
+        shutil.rmtree(plugin)
+
+
+def test_codex_hook_trust_is_a_manual_step_until_the_user_grants_it(account: AgentAccount) -> None:
+    """AGENT-10."""
+    assert len(connect(account, "codex")["steps"]) == 1
+    assert list_doctor_levels(account, "codex") == ["ok", "critical"]
+    with serve_model(lambda _: "Done.") as model, open_codex(account, account.base / "work", model):
+        pass
+    assert list_doctor_levels(account, "codex") == ["ok"]
+    assert connect(account, "codex")["steps"] == []
+    assert len(connect(account, "codex", "--as", "core")["steps"]) == 1, "the hooks have changed"
+    connect(account, "codex", "--remove")
+    assert "peer@soma" not in Path(account.env["HOME"], ".codex/config.toml").read_text()
+
+
+@for_each_agent
+@pytest.mark.parametrize("options", [{}, {"no_sandbox": True}])
+def test_task_agent_gets_only_its_own_tools_and_not_those_of_the_plugin(
+    account: AgentAccount, agent: str, options: dict[str, bool]
+) -> None:
+    """AGENT-5."""
+    requests = list[ModelRequest]()
+
+    def script(request: ModelRequest) -> ModelResponse:
+        requests.append(request)
+        return "Done."
+
+    assert connect(account, agent)["plugin"]
+    with open_core_peer(account, script) as peer:
+        assert run_task(peer, "Work.", engine=agent, **options).state == "done"
+    assert any(tool.startswith("mcp__peer__") for tool in requests[0].tools)
+    assert not any("plugin_peer" in tool or "update_task" in tool for tool in requests[0].tools)
+    has_skill = SKILL_MARKERS[agent] in requests[0].system + requests[0].user
+    assert not has_skill or options, "only an unconfined task of the user loads their settings"

@@ -1,0 +1,41 @@
+"""Claude Code and Codex use what setup has installed, and reach an approved port."""
+
+from __future__ import annotations
+
+from peer.extensions.tasks.dispatch.launcher import start_worker
+from peer.extensions.tasks.repository.network_access import decide_access, list_access_requests
+from peer.extensions.tasks.storage.options import TaskOptions
+from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
+from tests.extensions.engines.programs.programs.account import AgentAccount
+from tests.extensions.engines.programs.support import (
+    HANG_TIMEOUT_S,
+    for_each_agent,
+    open_core_peer,
+    shell_call,
+)
+from tests.support.polling import wait_until
+from tests.support.tasks.checks import query_port, serve_tcp, write_config
+from tests.support.tasks.git_repositories import run_git
+
+
+@for_each_agent
+def test_agent_uses_the_setup_and_reaches_only_the_approved_port(
+    account: AgentAccount, agent: str
+) -> None:
+    """SETUP-3, SETUP-9."""
+    shop = account.base / "shop"
+    shop.mkdir()
+
+    def script(request: ModelRequest) -> ModelResponse:
+        command = f"(cat ~/installed; {query_port(port)}; {query_port(other_port)}) >result; wait"
+        return "Done." if request.tool_results else shell_call(agent, command)
+
+    with serve_tcp() as port, serve_tcp() as other_port, open_core_peer(account, script) as peer:
+        write_config(shop, setup="echo package >~/installed", ports=[port])
+        task = peer.do("Work.", options=TaskOptions(engine=agent, repo=str(shop)))
+        wait_until(lambda: peer.task(task.id).reason)
+        [request] = list_access_requests(peer.local)
+        decide_access(peer.local, request.id, is_approved=True)
+        start_worker(peer.local)
+        task = peer.wait_for(task, HANG_TIMEOUT_S)
+    assert run_git(shop, "show", f"{task.commit}:result") == "package\nPING"

@@ -1,0 +1,113 @@
+"""Interactive Claude Code and Codex at a permission dialog, at a usage limit, and killed."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+import psutil
+import pytest
+
+from tests.extensions.engines.programs.model import (
+    ModelRequest,
+    ModelResponse,
+    ToolCall,
+    serve_model,
+)
+from tests.extensions.engines.programs.programs.account import AgentAccount
+from tests.extensions.engines.programs.programs.claude import open_claude
+from tests.extensions.engines.programs.programs.codex import open_codex
+from tests.extensions.engines.programs.programs.terminal import Terminal, create_project
+from tests.extensions.engines.programs.team import list_sessions
+from tests.extensions.engines.programs.usage_limits import build_usage_headers, reject_request
+from tests.support.servers.json_server import serve_json
+
+Team = tuple[AgentAccount, AgentAccount]
+
+
+def respond(request: ModelRequest) -> ModelResponse:
+    """Ask for a permission and then reach the limit, unless the prompt says that it was reset."""
+    if not request.tools or request.user.rstrip().endswith("It was reset."):
+        return "Done."
+    if request.tool_results:
+        return reject_request(build_usage_headers(100, "rejected"))
+    if "Bash" in request.tools:
+        return ToolCall("Bash", {"command": "touch a"})
+    escalation = {"sandbox_permissions": "require_escalated", "justification": "It writes."}
+    return ToolCall("exec_command", {"cmd": "touch a", **escalation})
+
+
+def wait_for_state(terminal: Terminal, account: AgentAccount, *states: str) -> None:
+    terminal.wait_until(
+        lambda: tuple(row["state"] for row in list_sessions(account)) == states, f"{states}"
+    )
+
+
+def list_stuck(account: AgentAccount) -> list[str]:
+    items = account.run(["status", "--json"]).json["action_items"]
+    return [item["subject"] for item in items if item["kind"] == "stuck_session"]
+
+
+@contextmanager
+def open_at_dialog(program: str, account: AgentAccount) -> Iterator[Terminal]:
+    account.env |= {"ANTHROPIC_API_KEY": "", "CLAUDE_CODE_OAUTH_TOKEN": "any"}
+    project = create_project(account, "shop")
+    with (
+        serve_model(respond) as model,
+        open_claude(account, project, model, "--permission-mode", "default")
+        if program == "claude"
+        else open_codex(account, project, model) as terminal,
+    ):
+        wait_for_state(terminal, account, "idle")
+        terminal.submit("Begin.")
+        terminal.wait_for_text("1. Yes")
+        wait_for_state(terminal, account, "waiting")
+        time.sleep(2)  # The programs discard keys that arrive as a dialog opens.
+        yield terminal
+
+
+@pytest.mark.parametrize("program", ["claude", "codex"])
+def test_session_waits_reaches_its_limit_recovers_and_dies(team: Team, program: str) -> None:
+    """HANDOFF-30."""
+    laptop, desktop = team
+    with open_at_dialog(program, desktop) as terminal:
+        terminal.press("Enter")
+        wait_for_state(terminal, laptop, "limited")
+        assert list_stuck(desktop) == ["desktop/shop"]
+        terminal.submit("It was reset.")
+        wait_for_state(terminal, desktop, "idle")
+        terminal.submit("/model")
+        time.sleep(7)  # The watcher takes a step.
+        assert list_stuck(desktop) == []
+        terminal.press("Escape")
+        time.sleep(2)
+        terminal.submit("Begin again.")
+        wait_for_state(terminal, desktop, "waiting")
+        if program == "claude":
+            os.kill(terminal.pid, signal.SIGHUP)
+        else:
+            for process in terminal.list_processes():
+                with suppress(psutil.Error):
+                    process.kill()
+        wait_for_state(terminal, desktop)
+        assert list_stuck(desktop) == ["desktop/shop"]
+
+
+@pytest.mark.parametrize("program", ["claude", "codex"])
+def test_open_dialog_notifies_and_quitting_is_no_alarm(team: Team, program: str) -> None:
+    """HANDOFF-31, HANDOFF-32."""
+    _, desktop = team
+    with serve_json(lambda body: (200, {})) as (url, requests):
+        desktop("config", "set", "notify.urls", url.replace("http", "json"))
+        with open_at_dialog(program, desktop) as terminal:
+            time.sleep(100)
+            terminal.wait_until(lambda: requests, "the notification")
+            terminal.press("Escape")
+            time.sleep(1)
+            terminal.submit("/quit")
+            wait_for_state(terminal, desktop)
+            terminal.wait_until(lambda: not list_stuck(desktop), "the last hook")
+    assert str(requests).count("peer handoff --session shop") == 1

@@ -1,0 +1,50 @@
+"""An agent's task runs in the sandbox whatever the settings, and the user merges it as usual."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.extensions.engines.sandbox.support import poll_after_workers, user_home
+from tests.support.peer_cli import PeerCli
+from tests.support.tasks.git_repositories import run_git
+
+pytestmark = pytest.mark.integration
+
+AGENT = """\
+def turn(turn):
+    if not turn.messages:
+        return turn.briefing.tasks[0]["state"]
+    turn.add_task("Add the price list", repository="../shop")
+"""
+
+
+def test_task_is_confined_and_merged_by_the_user(account: PeerCli) -> None:
+    home = user_home(account)
+    shop, directory = home / "shop", home / "planner"
+    for path in (shop, directory):
+        path.mkdir()
+    (home / ".gitconfig").write_text("[user]\nname = kay\nemail = kay@example.org\n")
+    (shop / ".peer.toml").write_text('check = "true"\n')
+    run_git(shop, "init", "--initial-branch=main")
+    run_git(shop, "add", ".")
+    run_git(shop, "commit", "--message=Start")
+    (directory / "agent.py").write_text(AGENT)
+    script = f"sh -c 'touch {home}/escaped; echo 14 > prices.txt; echo Added.'"
+    account("config", "set", "engines.script", script)
+    account("config", "set", "work.normal", "script")
+    account("config", "set", "work.sandbox", "off")
+    options = ("--python", "agent.py:turn", "--repo", str(shop), "--yes")
+    account("agent", "add", "planner", str(directory), *options)
+    account("send", "planner", "Is the price list there?", "--kind", "question")
+
+    def list_answers() -> list[str]:
+        account("tick")
+        inbox = account("inbox", "--json").json
+        return [message["text"] for message in inbox if message["kind"] == "answer"]
+
+    assert any(list_answers() for _ in poll_after_workers(account))
+    assert list_answers() == ["done"]
+    [task] = account("task", "list", "--all", "--json").json
+    account("task", "merge", task["id"])
+    assert (shop / "prices.txt").read_text() == "14\n"
+    assert not (home / "escaped").exists()

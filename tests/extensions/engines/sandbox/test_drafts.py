@@ -1,0 +1,26 @@
+"""The checks of a drafted plan run in the real sandbox."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+
+from tests.extensions.engines.sandbox.support import poll_after_workers
+from tests.support.peer_cli import PeerCli
+from tests.support.tasks.cli import add_script_engine
+
+pytestmark = pytest.mark.integration
+
+
+def test_planned_check_is_confined_although_the_sandbox_is_turned_off(account: PeerCli) -> None:
+    """PLAN-2."""
+    target = account.base / "user/escaped"
+    plan = f'[[task]]\nname = "a"\ntext = "Do it"\ncheck = "touch {target}; echo checked"'
+    add_script_engine(account, "hand", f"echo {shlex.quote(plan)}")
+    account.env["PEER_WORK_SANDBOX"] = "off"
+    draft = account("task", "plan", "Add codes", "--wait", "--json").json
+    [task_id] = account("task", "accept", draft["id"], "--json").json["planned_tasks"]
+    tasks = (account("task", "show", task_id, "--json").json for _ in poll_after_workers(account))
+    assert "checked" in next(task for task in tasks if task["state"] == "done")["check"]["output"]
+    assert not target.exists()

@@ -1,0 +1,68 @@
+"""`peer task merge --pr` against a real Gitea."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from peer.extensions.forge.clients.connection import log_in, open_forge
+from peer.extensions.forge.clients.errors import BadTokenError
+from peer.extensions.forge.pull_requests.publish import publish_tasks
+from peer.extensions.forge.pull_requests.rounds import return_task
+from peer.kernel.base import lock
+from peer.kernel.base.task_environment import slot_lock_name
+from soma_protocol.errors import UsageError
+from tests.support.forge.fake import BOT
+from tests.support.forge.gitea import GiteaServer
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.tasks.merges import call, land, plain_shop, shop
+
+pytestmark = pytest.mark.integration
+
+__all__ = ["plain_shop", "shop"]
+
+
+@pytest.fixture(autouse=True)
+def occupied_slot(shop: RepositoryPeer) -> Iterator[None]:
+    """Keep the worker that polls the forge from claiming a returned task before `land` does."""
+    with lock.try_acquire(shop.peer.folder, slot_lock_name(0)) as is_locked:
+        assert is_locked
+        yield
+
+
+@pytest.mark.parametrize("is_fork", [False, True])
+def test_change_and_correction_share_one_request(
+    shop: RepositoryPeer, gitea: GiteaServer, is_fork: bool
+) -> None:
+    """FORGE-16, FORGE-18."""
+    project = gitea.create_project(is_private=True)
+    run_git(shop.repo, "push", "-qf", project.push_url(), "main")
+    source = project.fork(by=BOT) if is_fork else project
+    run_git(shop.repo, "remote", "add", "origin", source.location.url)
+    task = land(shop, {"a": "1\n"})
+    with pytest.raises(BadTokenError):
+        publish_tasks(shop.peer, ())
+    home = shop.peer.folder or ""
+    log_in(project.location, home, gitea.tokens[BOT])
+
+    if is_fork:
+        with pytest.raises(UsageError):
+            publish_tasks(shop.peer, ())
+        assert not run_git(shop.repo, "ls-remote", source.push_url(BOT), "refs/heads/peer/*")
+        run_git(shop.repo, "remote", "add", "upstream", project.location.url)
+
+    outcome = call(shop, "task", "merge", "--pr")
+    (first,) = outcome["pull_requests"]
+    assert (outcome["merged"], first["tasks"]) == ([], [task.id])
+    land(shop, {"b": "1\n"}, task=return_task(shop.peer, task, "Add the missing file."))
+    (second,) = publish_tasks(shop.peer, ()).pull_requests
+
+    request = open_forge(project.location, home).find_pull_request(
+        second.branch, source.location.owner
+    )
+    assert request is not None
+    assert first["url"] == second.url == request.url
+    run_git(shop.repo, "fetch", "-q", source.push_url(BOT), second.branch)
+    assert run_git(shop.repo, "diff", "--name-only", "main", "FETCH_HEAD").split() == ["a", "b"]
+    assert bool(run_git(shop.repo, "ls-remote", project.push_url(), second.branch)) != is_fork

@@ -1,0 +1,177 @@
+"""Watching, `peer do --issue` and automatic publication against a real Gitea."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from peer.extensions.forge.clients import rest
+from peer.extensions.forge.clients.connection import log_in
+from peer.extensions.forge.clients.errors import BadTokenError, OutageError
+from peer.extensions.forge.clients.gitea import GiteaForge
+from peer.extensions.forge.polling.commands import watch_repository
+from peer.extensions.forge.polling.poll import poll_forges, poll_now
+from peer.extensions.forge.schedule import is_publication_due
+from peer.extensions.forge.views import check_forges, summarize_forges
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission.plan_file import read_plan
+from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.submission.submit import submit_tasks
+from peer.kernel.base.http import send_request
+from tests.support import homes
+from tests.support.forge.fake import BOT, STRANGER
+from tests.support.forge.gitea import GiteaProject, GiteaServer
+from tests.support.polling import wait_until
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.tasks.merges import call, land, plain_shop, shop
+
+pytestmark = pytest.mark.integration
+
+__all__ = ["plain_shop", "shop"]
+
+
+@pytest.fixture
+def project(shop: RepositoryPeer, gitea: GiteaServer) -> GiteaProject:
+    project = gitea.create_project(is_private=True)
+    run_git(shop.repo, "push", "-qf", project.push_url(), "main")
+    run_git(shop.repo, "remote", "add", "origin", project.location.url)
+    log_in(project.location, shop.peer.folder or "", gitea.tokens[BOT])
+    return project
+
+
+def get_issues(shop: RepositoryPeer) -> Any:
+    return summarize_forges(shop.peer)["repositories"][0]["issues"]
+
+
+def start_issue(shop: RepositoryPeer, project: GiteaProject, number: int) -> Task:
+    options = TaskOptions(engine="hand")
+    watch_repository(shop.peer, project.location.url, "peer", options, trusted=(), daily_budget=0)
+    project.add_label(number, "peer")
+    poll_now(shop.peer)
+    assert summarize_forges(shop.peer)["problems"] == []
+    return homes.get_task(shop.peer, get_issues(shop)[-1]["task"])
+
+
+def count_idle_requests(shop: RepositoryPeer) -> int:
+    poll_now(shop.peer)
+    poll_now(shop.peer)  # This one sees that the status comment has changed the issue.
+    with mock.patch.object(rest, "send_request", wraps=send_request) as send:
+        poll_now(shop.peer)
+    return send.call_count
+
+
+def test_labelled_issue_is_published_by_a_tick_and_merged_on_the_forge(
+    shop: RepositoryPeer, project: GiteaProject
+) -> None:
+    """FORGE-33, FORGE-34, FORGE-36."""
+    task = land(shop, {"a": "1\n"}, task=start_issue(shop, project, project.open_issue("Add a")))
+    shop.cli("tick", "--as", "core")
+    wait_until(lambda: get_issues(shop)[0]["pull_request"])
+    assert get_issues(shop)[0]["state"] == "published"
+    assert 0 < count_idle_requests(shop) <= 3 + 3
+    [request] = project.call("GET", "/pulls")
+    project.squash(request["number"])
+    wait_until(lambda: project.call("GET", "/issues/1")["state"] == "closed")
+    [repository] = call(shop, "forge", "status", "--refresh")["repositories"]
+    assert (repository["state"], repository["issues"]) == ("ok", [])
+    assert (shop.reload(task).state, shop.reload(task).is_merged) == ("done", True)
+
+
+def test_strangers_issue_waits_for_acceptance_and_ends_when_closed(
+    shop: RepositoryPeer, project: GiteaProject
+) -> None:
+    """FORGE-33, FORGE-34."""
+    project.call("PATCH", "", private=False)
+    number = project.open_issue("Add a", by=STRANGER)
+    task = land(shop, {"a": "1\n"}, task=start_issue(shop, project, number))
+    assert count_idle_requests(shop) <= 3
+    assert get_issues(shop)[0]["state"] == "to_accept"
+    assert not run_git(shop.repo, "ls-remote", project.push_url(), "refs/heads/peer/*")
+    shop.cli("task", "accept", task.id, "--as", "core")
+    poll_now(shop.peer)
+    assert get_issues(shop)[0]["pull_request"]
+    project.close(number)
+    poll_now(shop.peer)
+    poll_now(shop.peer)
+    assert shop.reload(task).state == "cancelled"
+
+
+def test_plan_is_published_once_when_complete_despite_an_outage(
+    shop: RepositoryPeer, project: GiteaProject, tmp_path: Path
+) -> None:
+    """FORGE-34, FORGE-35."""
+    path = tmp_path / "plan.toml"
+    path.write_text('[[task]]\nname = "a"\ntext = "Add a"\n[[task]]\nname = "b"\ntext = "Add b"\n')
+    plan = read_plan(str(path), TaskOptions(repo=str(shop.repo), pull_request=True))
+    first, second = submit_tasks(shop.peer, prepare_tasks(shop.peer, plan, "internal")).tasks
+    land(shop, {"a": "1\n"}, task=first)
+    poll_forges(shop.peer)
+    assert (project.call("GET", "/pulls"), is_publication_due(shop.peer)) == ([], False)
+    land(shop, {"b": "1\n"}, task=second)
+    with mock.patch.object(GiteaForge, "create_pull_request", side_effect=OutageError("down")):
+        poll_forges(shop.peer)
+    status = shop.cli("forge", "status", "--as", "core", "--json", code=1).json
+    assert [problem["kind"] for problem in status["problems"]] == ["publication"]
+    assert [
+        finding.severity for finding in check_forges([(shop.peer.folder or "", shop.peer.identity)])
+    ] == ["warn"]
+    [repository] = call(shop, "forge", "status", "--refresh")["repositories"]
+    assert [row["tasks"] for row in repository["pull_requests"]] == [[first.id, second.id]]
+
+
+def test_commands_work_for_the_user_and_not_for_an_agent(
+    shop: RepositoryPeer, project: GiteaProject
+) -> None:
+    """FORGE-38."""
+    number = project.open_issue("Add a")
+    watch = ("forge", "watch", str(shop.repo), "--engine", "hand", "--as", "core")
+    do = ("do", "--engine", "hand", "--repo", str(shop.repo), "--issue")
+    for command in (watch, (*do, str(number), "--as", "core")):
+        shop.cli(*command, env={"PEER_AGENT": "claude"}, code=6)
+    assert "outside the sandbox" in " ".join(shop.cli(*watch).stderr.split())
+    assert call(shop, "forge", "unwatch") == {"url": project.location.url}
+    shop.cli("forge", "unwatch", "--as", "core", code=3)
+    shop.cli(*do, str(number), "more text", "--as", "core", code=2)
+    task = call(shop, *do, str(number))
+    assert call(shop, *do, f"{project.location.url}/issues/{number}")["id"] == task["id"]
+    assert get_issues(shop)[0]["task"] == task["id"]
+    shop.cli("task", "cancel", task["id"], "--as", "core")
+
+
+def test_waiting_succeeds_only_once_the_pull_request_is_open(
+    shop: RepositoryPeer, project: GiteaProject
+) -> None:
+    options = TaskOptions(engine="hand", repo=str(shop.repo), pull_request=True)
+    prepared = prepare_tasks(shop.peer, NewTask("Add a", options=options), "script", key="a")
+    land(shop, {"a": "1\n"}, task=submit_tasks(shop.peer, prepared).tasks[0])
+    do = ("do", "Add a", "--engine", "hand", "--repo", str(shop.repo), "--key", "a", "--pr")
+    project.call("PUT", f"/collaborators/{BOT}", permission="read")
+    refused = shop.cli(*do, "--wait", "--as", "core", "--json", code=1)
+    assert refused.json["state"] == "done"
+    project.call("PUT", f"/collaborators/{BOT}", permission="write")
+    assert call(shop, *do, "--wait")["pull_request"]["url"] == f"{project.location.url}/pulls/1"
+
+
+def test_request_from_a_fork_without_upstream_warns(
+    shop: RepositoryPeer, project: GiteaProject
+) -> None:
+    options = TaskOptions(engine="hand", repo=str(shop.repo), pull_request=True)
+    request = NewTask("Add a", options=options)
+    usual = prepare_tasks(shop.peer, request, "script").warnings
+    run_git(shop.repo, "remote", "set-url", "origin", project.fork(by=BOT).location.url)
+    [warning] = {*prepare_tasks(shop.peer, request, "script").warnings} - {*usual}
+    assert project.location.full_name in warning
+
+
+def test_request_for_a_pull_request_needs_a_token_at_once(
+    shop: RepositoryPeer, gitea: GiteaServer
+) -> None:
+    run_git(shop.repo, "remote", "add", "origin", gitea.create_project().location.url)
+    options = TaskOptions(engine="hand", repo=str(shop.repo), pull_request=True)
+    with pytest.raises(BadTokenError):
+        prepare_tasks(shop.peer, NewTask("Add a", options=options), "script")

@@ -1,0 +1,232 @@
+"""Agents share their owner's peer, but keep their own names and get none of a human's authority."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import click
+import pytest
+
+from peer import Peer
+from peer.extensions.engines.selection.ranking import record_connection
+from peer.extensions.sessions.hooks.hooks import describe_halt
+from peer.extensions.tasks.policy.blockers import find_work_blocker
+from peer.extensions.tasks.submission.commands import submit_command
+from peer.interfaces.cli import cli as root_command
+from peer.interfaces.cli.options import is_human_only
+from peer.interfaces.views.action_items import list_action_items
+from peer.kernel.base.caller import UNREGISTERED, Caller
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.wake_report import predict_reason
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.stewards.confirmations import collect_confirmations
+from peer.trust.stewards.halts import sign_halt
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.governance.documents import Rule
+from soma_protocol.messages import Endorsement
+from soma_protocol.records import replace
+from tests.docs.reference import walk_commands
+from tests.support import homes, peer_cli
+from tests.support.agents.sessions import SessionOpener, open_session
+from tests.support.network import Network, make_network
+
+__all__ = ["open_session"]
+
+
+@pytest.fixture
+def network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Network:
+    """Return a network in which the steward kay has connected Claude Code and Codex."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(
+        "peer.extensions.sessions.runtime.registry.find_root_commit", lambda root: ""
+    )
+    network = make_network()
+    network.add_mailboxes("kay", "codex")
+    network.run_rounds(2)
+    for program in ("claude", "codex"):
+        record_connection(network.peers["kay"], program, is_connected=True)
+    return network
+
+
+def act_as(local: LocalPeer, program: str = "") -> Peer:
+    """Return the API of a peer for an agent that has no session, or else for the user."""
+    peer = Peer("", local.identity, local=replace(local))
+    peer.caller = Caller(UNREGISTERED, program=program) if program else Caller()
+    return peer
+
+
+def list_texts(peer: Peer) -> list[str]:
+    return [message.text for message in peer.inbox(unread=False, offline=True)]
+
+
+def test_message_for_a_program_waits_for_it_and_skips_a_member_of_that_name(
+    network: Network, open_session: SessionOpener
+) -> None:
+    """AGENT-40."""
+    kay = network.peers["kay"]
+    claude = open_session(kay, "codex")
+    sent = act_as(kay).send("codex", "review this")
+    assert (sent.addresses, len(sent.warnings)) == (("kay/codex",), 1)
+    assert claude.list_texts() == list_texts(act_as(kay, "claude")) == []
+    assert open_session(kay, program="codex").list_texts() == ["review this"]
+
+
+@pytest.mark.parametrize("program", ["", "claude"])
+def test_name_of_an_unconnected_program_reaches_only_a_trusted_member(
+    network: Network, program: str
+) -> None:
+    """AGENT-40."""
+    record_connection(network.peers["kay"], "codex", is_connected=False)
+    sender = act_as(network.peers["kay"], program)
+    with pytest.raises(UsageError):
+        sender.send("codex", "review this")
+    assert sender.send(network.peers["codex"].address, "hello").addresses == ("codex",)
+    network.form_squad()
+    network.run_rounds(1)
+    assert act_as(network.peers["kay"], program).send("codex", "hi").addresses == ("codex",)
+
+
+def test_two_programs_of_one_machine_ask_and_answer(network: Network) -> None:
+    claude, codex = (act_as(network.peers["kay"], name) for name in ("claude", "codex"))
+    codex.reply(claude.send("codex", "Why?", kind="question").ids[0], "Because.")
+    [answer] = claude.inbox(offline=True)
+    assert (answer.sender_label, answer.text) == ("kay/codex", "Because.")
+    assert codex.inbox(offline=True) == []
+
+
+@pytest.mark.parametrize("text", ["Done.", "May I?"])
+def test_message_to_the_owner_reaches_only_the_user(
+    network: Network, open_session: SessionOpener, text: str
+) -> None:
+    """AGENT-40."""
+    kay = network.peers["kay"]
+    sender, other, script = open_session(kay), open_session(kay), act_as(kay, "codex")
+    item_id = sender.send("kay", text)
+    assert other.list_texts() == list_texts(script) == []
+    with pytest.raises(HumanNeededError):
+        script.read(item_id)
+    script.mark_read(act_as(kay).inbox(offline=True))
+    assert [item.needs_user for item in list_action_items(kay, offline=True)] == [True]
+    act_as(kay).reply(item_id, "Fine.")
+    assert sender.list_texts() == ["Fine."]
+    assert list_action_items(kay, offline=True) == []
+    assert script.thread(item_id) == []
+
+
+def test_other_machines_tell_a_stewards_agent_from_the_steward(network: Network) -> None:
+    """SESS-60, BOX-3."""
+    for program in ("", "claude"):
+        act_as(network.peers["kay"], program).send("core", "hello")
+    act_as(network.peers["kay"], "claude").share("Prices are rounded down.")
+    network.run_rounds(2)
+    core = act_as(network.peers["core"])
+    senders = {(message.sender_label, message.steward) for message in core.inbox(offline=True)}
+    assert senders == {("kay", True), ("kay/claude", False)}
+    assert [item.to_json()["agent"] for item in core.feed("kay")] == ["claude"]
+
+
+def test_charter_binds_a_stewards_agent_but_not_the_steward(network: Network) -> None:
+    """BOX-8."""
+    network.sign_charter(Rule(effect="publish", kind="insight", verdict="approve"))
+    network.run_rounds(1)
+    assert act_as(network.peers["kay"]).share("one").state == "delivered"
+    assert act_as(network.peers["kay"], "claude").share("two").state == "held"
+
+
+@pytest.mark.parametrize("verdict", ["notice", "approve", "forbidden"])
+@pytest.mark.parametrize("to", ["kay", "kay/claude"])
+def test_mail_that_the_charter_restricts_reaches_a_steward_but_no_agent(
+    network: Network, open_session: SessionOpener, to: str, verdict: str
+) -> None:
+    """BOX-8."""
+    network.form_squad()
+    network.sign_charter(Rule(effect="send", verdict=verdict))
+    kay, core = network.peers["kay"], network.peers["core"]
+    session = open_session(kay)
+    network.run_rounds(1)
+    act_as(core, "codex").send(to, "Deploy.")
+    network.tick("kay")
+    assert list_texts(act_as(kay)) == ["Deploy."]
+    assert bool(session.wake()) == bool(session.list_texts()) == (verdict == "notice")
+    assert predict_reason(core, "kay", "") == (None if verdict == "notice" else "charter")
+
+
+def test_stewards_peer_obeys_a_halt_and_must_confirm_it(
+    network: Network, open_session: SessionOpener
+) -> None:
+    """HALT-12."""
+    kay = network.peers["kay"]
+    roster = get_authorization(kay).roster
+    assert roster is not None
+    session = open_session(kay)
+    act_as(kay).send("claude", "Continue.")
+    scopes = {sign_halt(network.signing, kay.address, "drill").hash: kay.address}
+    [before] = collect_confirmations(kay.share, roster.cluster, roster, scopes).values()
+    network.tick("kay")
+    [after] = collect_confirmations(kay.share, roster.cluster, roster, scopes).values()
+    assert describe_halt(kay)
+    assert find_work_blocker(kay)
+    assert not session.wake()
+    assert before.missing == after.confirmed == ("kay",)
+
+
+_USER_ACTIONS: dict[str, Callable[[Peer, str], object]] = {
+    "accept": lambda peer, id: peer.accept_task(id),
+    "reject": lambda peer, id: peer.reject_task(id, "no"),
+    "merge": lambda peer, id: peer.merge_tasks(),
+    "rebase": lambda peer, id: peer.rebase_tasks(),
+    "move": lambda peer, id: peer.move_tasks("core", "scout"),
+    "mute": lambda peer, id: peer.mute("core"),
+    "retract": lambda peer, id: peer.retract(id),
+    "erase": lambda peer, id: peer.erase(id),
+    "cancel": lambda peer, id: peer.cancel(id),
+    "supersede": lambda peer, id: peer.share("new", supersedes=[id]),
+    "endorse": lambda peer, id: peer.send("all", Endorsement(), reply_to=id),
+}
+
+
+@pytest.mark.parametrize("action", _USER_ACTIONS)
+def test_api_refuses_an_agent_the_users_actions(network: Network, action: str) -> None:
+    """AGENT-41."""
+    [insight_id] = act_as(network.peers["kay"]).share("The user's rule.").ids
+    with pytest.raises(HumanNeededError):
+        _USER_ACTIONS[action](act_as(network.peers["kay"], "claude"), insight_id)
+
+
+def test_every_command_that_signs_or_decides_needs_the_user() -> None:
+    """AGENT-41."""
+    for context in walk_commands(root_command, click.Context(root_command, info_name="peer")):
+        if any("--passphrase-file" in option.opts for option in context.command.params):
+            assert is_human_only(context.command_path.partition(" ")[2])
+    decisions = [f"task {verb}" for verb in ("accept", "reject", "merge", "allow", "future")]
+    assert all(map(is_human_only, [*decisions, "uninstall", "join", "config schedule remove"]))
+
+
+@pytest.mark.integration
+def test_user_and_agent_share_one_task_list_and_other_peers_see_the_actor(tmp_path: Path) -> None:
+    """SESS-60."""
+    cli = peer_cli.make_network(tmp_path)
+    cli.add_steward_mailbox()
+    cli("squad", "add", "dev", "kay", "core")
+    cli("tick", "--all")
+    submit = ("do", "--on", "core", "--json", "sleep 1 hour")
+    users, agents = cli(*submit).json["id"], cli(*submit, "--as", "claude").json["id"]
+    with Peer.open(home=str(cli.home)) as kay, pytest.raises(HumanNeededError):
+        submit_command(
+            act_as(kay.local, "claude").local, homes.get_task(kay.local, users), "accept"
+        )
+    cli("task", "tell", agents, "Hurry.", "--as", "codex")
+    for task_id in (users, agents):
+        cli("task", "cancel", task_id, "--as", "codex")
+    for name in ("core", "kay"):
+        cli("tick", "--as", name)
+    for name in ("core", "kay", "claude"):
+        tasks = cli("task", "list", "--all", "--json", "--as", name).json
+        assert {task["id"]: task["submitted_by"] for task in tasks} == {
+            users: "kay",
+            agents: "kay/claude",
+        }
+        task = cli("task", "show", agents, "--json", "--as", name).json
+        assert [note["from"] for note in task["notes"]] == ["kay/codex"]
+        assert "kay/codex" in task["reason"]

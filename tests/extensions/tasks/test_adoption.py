@@ -1,0 +1,336 @@
+"""Running and finished attempts survive a new term or an expired lease, and are paid for once."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+import pytest
+
+from peer.extensions.code.workspace import worktree
+from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.lifecycle.offers import load_adoption
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.progress.machines import find_absence
+from peer.extensions.tasks.replication import takeover
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.worker.attempt import Attempt
+from peer.extensions.tasks.worker.loop import commit_outcome, recover_task
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.delivery.read_heartbeats import read_member_heartbeats
+from peer.kernel.delivery.write_heartbeat import publish_heartbeat
+from peer.kernel.tick.phases import run_tick
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.task_messages import TaskEvent, WorkOffer
+from tests.support import homes
+from tests.support.harness.templates import reuse_network
+from tests.support.links import queue_forged_item
+from tests.support.network import Network
+from tests.support.tasks.git_repositories import global_config, shop
+from tests.support.tasks.network import make_squad_network, run_ready_tasks
+from tests.support.tasks.transfers import RemoteSquad, squad
+
+__all__ = ["global_config", "shop", "squad"]
+
+SURVIVORS = ("core", "kay", "librarian")
+TOKENS = 700
+RESULT = AttemptOutcome(result="painted")
+
+
+@reuse_network
+def make_team() -> Network:
+    network = make_squad_network("core", "scout", "librarian", "kay", work_worker="yes")
+    network.roles["scout"] = ("squad/dev", "coordinator/dev")
+    network.sign_roster(network.members())
+    for peer in network.peers.values():
+        peer.next_tick_ms = 60_000
+    network.run_rounds(2, hours=1 / 60)
+    return network
+
+
+class Scene:
+    """A task of core that scout coordinates, with an attempt running on `worker`."""
+
+    def __init__(self, worker: str = "librarian", *, is_stale: bool = False) -> None:
+        self.network = make_team()
+        self.peers = self.network.peers
+        options = TaskOptions(squad="dev", review=True, on_submitter=worker == "core")
+        self.task = submit.add_task(self.peers["core"], "paint", options=options)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(assign, "_choose_worker", lambda *_: (worker, ""))
+            self.tick("scout", rounds=2)
+        self.tick(worker)
+        self.worker = self.peers[worker]
+        running = homes.claim_task(self.worker, 0, self.network.clock.wall_ms())
+        assert running is not None
+        self.attempt = Attempt(self.worker, running, None, lambda _: None)
+        with self.worker.home.transaction():
+            run_id = homes.start_run(self.worker, running, "mine", 0)
+            homes.set_run_usage(self.worker, run_id, TOKENS, 0)
+        if not is_stale:
+            self.tick("scout")
+            self.tick("core")
+
+    def tick(self, *names: str, rounds: int = 1) -> None:
+        self.network.run_rounds(rounds, hours=1 / 60, only=names)
+
+    def count_runs(self, *names: str, rounds: int = 5) -> int:
+        """Let some peers tick and work, and return the number of agents that they started."""
+        count = 0
+        for _ in range(rounds):
+            self.tick(*names)
+            count += sum(len(run_ready_tasks(self.peers[name])) for name in names)
+        return count
+
+    def finish(self, outcome: AttemptOutcome = RESULT) -> None:
+        assert self.attempt.check_interrupt() is None
+        commit_outcome(self.worker, self.attempt.task, outcome)
+
+    def move(self, source: str, destination: str) -> None:
+        core = self.peers["core"]
+        if destination != "core" and find_absence(core, destination):
+            # The destination must be alive. Full ticks would also deliver the pending records.
+            publish_heartbeat(self.peers[destination], "idle")
+            read_member_heartbeats(core, get_authorization(core), TickReport(core.address))
+        takeover.move_tasks(core, source, destination)
+
+    def command(self, action: str) -> None:
+        commands.submit_command(self.peers["core"], self.get(), action, "no")
+
+    def get(self, name: str = "core") -> Task:
+        return homes.get_task(self.peers[name], self.task.id)
+
+    def assert_adopted(self) -> None:
+        assert (self.get().state, self.get().result) == ("review", "painted")
+        assert homes.sum_usage(self.peers["core"], self.get())[0] == TOKENS
+
+
+@pytest.mark.parametrize(
+    ("destination", "is_running", "is_stale"),
+    [  # Every pair of values occurs.
+        ("core", False, False),
+        ("core", True, True),
+        ("kay", False, True),
+        ("kay", True, False),
+        ("librarian", False, False),
+        ("librarian", True, True),
+    ],
+)
+def test_attempt_is_adopted(destination: str, is_running: bool, is_stale: bool) -> None:
+    """ADOPT-1, ADOPT-2."""
+    scene = Scene(is_stale=is_stale)
+    if not is_running:
+        scene.finish()
+    scene.move("scout", destination)
+    if is_running:
+        assert scene.count_runs(*SURVIVORS) == 0
+        assert scene.get().state == "running"
+        scene.finish()
+    assert scene.count_runs(*SURVIVORS) == 0
+    scene.assert_adopted()
+    assert scene.get().attempt == 1
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("first", SURVIVORS[1:])
+@pytest.mark.parametrize("rounds", [0, 1, 3])
+def test_attempt_survives_two_terms(first: str, rounds: int) -> None:
+    scene = Scene()
+    scene.move("scout", first)
+    assert scene.count_runs(*SURVIVORS, rounds=rounds) == 0
+    scene.move(first, "core")
+    assert scene.count_runs(*SURVIVORS, rounds=rounds) == 0
+    scene.finish()
+    assert scene.count_runs(*SURVIVORS) == 0
+    scene.assert_adopted()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("worker", SURVIVORS)
+@pytest.mark.parametrize("is_running", [False, True])
+def test_standby_adopts_an_attempt(worker: str, is_running: bool) -> None:
+    scene = Scene(worker)
+    if not is_running:
+        scene.finish()
+    assert scene.count_runs(*SURVIVORS, rounds=9) == 0
+    if is_running:
+        scene.finish()
+    assert scene.count_runs(*SURVIVORS) == 0
+    scene.assert_adopted()
+    assert {incident.kind for incident in scene.get().incidents} == {"failover", "adoption"}
+
+
+def test_attempt_that_a_reboot_has_interrupted_is_resumed_in_the_new_term() -> None:
+    scene = Scene()
+    scene.move("scout", "kay")
+    assert scene.count_runs("core", "kay", rounds=3) == 0
+    recover_task(scene.worker, scene.get("librarian"))
+    assert scene.count_runs(*SURVIVORS, rounds=7) == 1
+    assert (scene.get().state, scene.get().attempt) == ("review", 1)
+
+
+def test_rejection_applies_to_a_result_that_the_new_coordinator_has_not_seen() -> None:
+    """ADOPT-3."""
+    scene = Scene()
+    scene.finish()
+    scene.move("scout", "kay")
+    scene.tick("kay")
+    event = TaskEvent(task=scene.task.id, term=scene.get().term, attempt=1, action="reject", seq=1)
+    queue_forged_item(scene.peers["core"], "kay", event)
+    assert scene.count_runs(*SURVIVORS, rounds=7) == 1
+    assert scene.get().result == "done"
+
+
+def test_former_coordinator_continues_as_a_worker() -> None:
+    scene = Scene("scout")
+    scene.move("scout", "kay")
+    assert scene.count_runs("scout", *SURVIVORS) == 0
+    scene.finish()
+    assert scene.count_runs("scout", *SURVIVORS) == 0
+    scene.assert_adopted()
+
+
+def test_question_of_a_rebooting_worker_is_awaited() -> None:
+    scene = Scene()
+    scene.finish(AttemptOutcome(question="which colour?"))
+    scene.move("scout", "kay")
+    assert scene.count_runs("core", "kay", rounds=3) + scene.count_runs(*SURVIVORS) == 0
+    assert (scene.get().state, scene.get().question) == ("needs_input", "which colour?")
+    scene.command("answer")
+    assert scene.count_runs(*SURVIVORS) == 1
+
+
+def test_task_starts_again_if_its_worker_never_answers() -> None:
+    scene = Scene()
+    scene.move("scout", "kay")
+    assert scene.count_runs("core", "kay", rounds=10) == 1
+
+
+def test_late_result_replaces_its_repetition() -> None:
+    scene = Scene()
+    scene.tick("scout", "kay", rounds=7)
+    assert homes.list_attempts(scene.peers["scout"], scene.get("scout"))[0].outcome == (
+        "lease_expired"
+    )
+    commit_outcome(scene.worker, scene.attempt.task, RESULT)
+    scene.tick(rounds=3)
+    assert scene.count_runs("scout", *SURVIVORS) == 0
+    scene.assert_adopted()
+
+
+@pytest.mark.parametrize("actions", [("reject",), ("cancel", "retry")])
+@pytest.mark.parametrize("is_confirmed", [False, True])
+def test_unwanted_work_is_not_adopted(actions: tuple[str, ...], is_confirmed: bool) -> None:
+    """ADOPT-3."""
+    scene = Scene()
+    scene.finish()
+    if "reject" in actions:
+        scene.tick(rounds=3)
+    for action in actions:
+        scene.command(action)
+    scene.tick("core", "scout", rounds=2 * is_confirmed)
+    scene.move("scout", "kay")
+    scene.tick(*SURVIVORS, rounds=2)
+    assert scene.count_runs(*SURVIVORS, rounds=7) == 1
+    assert scene.get().result == "done"
+
+
+def test_cancellation_stops_an_attempt_of_the_earlier_term() -> None:
+    scene = Scene(is_stale=True)
+    scene.command("cancel")
+    scene.move("scout", "kay")
+    scene.tick(*SURVIVORS, rounds=3)
+    assert scene.attempt.check_interrupt() is not None
+
+
+@pytest.mark.parametrize(("author", "assigner"), [("core", "scout"), ("librarian", "stranger")])
+def test_offer_needs_an_eligible_worker_and_coordinator(author: str, assigner: str) -> None:
+    """ADOPT-3."""
+    scene = Scene("scout")
+    scene.move("scout", "kay")
+    scene.tick("kay")
+    kay = scene.peers["kay"]
+    offer = WorkOffer(stage="running", term=1, attempt=2, coordinator=kay.full_address(assigner))
+    event = TaskEvent(task=scene.task.id, term=scene.get().term, action="offer", offer=offer)
+    queue_forged_item(scene.peers[author], "kay", event)
+    scene.tick(author)
+    scene.tick("kay")
+    assert (scene.get("kay").state, scene.get("kay").attempt) == ("open", 1)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("destination", ["core", "librarian"])
+@pytest.mark.parametrize("is_running", [False, True])
+def test_commits_land_without_a_second_run(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch, destination: str, is_running: bool
+) -> None:
+    runs = list[str]()
+    run_setup = Attempt.run_setup
+
+    def start_agent(attempt: Attempt) -> AttemptOutcome | None:
+        runs.append(attempt.task.id)
+        if is_running and len(runs) == 2:
+            takeover.move_tasks(squad.submitter, "scout", destination)
+            for peer in (squad.worker, squad.submitter) * 2:
+                run_tick(peer)
+        return run_setup(attempt)
+
+    monkeypatch.setattr(Attempt, "run_setup", start_agent)
+    first = squad.submit("echo 1 >first")
+    squad.step(squad.coordinator, squad.worker, squad.coordinator)
+    second = squad.submit("cp first second")  # Its base exists only on scout's branch.
+    squad.step(squad.coordinator, squad.worker)
+    if not is_running:
+        takeover.move_tasks(squad.submitter, "scout", destination)
+    squad.step(*(squad.worker, squad.submitter) * 4)
+    assert runs == [first.id, second.id]
+    for task, path in ((first, "first"), (second, "second")):
+        current = homes.get_task(squad.submitter, task.id)
+        assert (current.state, current.result_metadata.changed) == ("done", (path,))
+
+
+@pytest.mark.integration
+def test_rebooted_worker_keeps_its_directory_when_it_becomes_the_coordinator(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = squad.submit("test -e before && touch after; touch before")
+    squad.step(squad.coordinator)
+    with monkeypatch.context() as patch:
+        patch.setattr(worktree, "save_workspace", Mock(side_effect=SystemExit))
+        with pytest.raises(SystemExit):
+            squad.step(squad.worker)
+    takeover.move_tasks(squad.submitter, "scout", "librarian")
+    run_tick(squad.worker)
+    recover_task(squad.worker, homes.get_task(squad.worker, task.id))
+    squad.step(squad.worker, squad.worker, squad.submitter)
+    assert homes.get_task(squad.submitter, task.id).result_metadata.changed == ("after", "before")
+
+
+@pytest.mark.integration
+def test_agent_resolves_a_conflict_of_adopted_work(squad: RemoteSquad) -> None:
+    first = squad.submit("echo 1 >price")
+    second = squad.submit("grep -q '<<<' price && touch resolved; echo 2 >price")
+    squad.step(squad.coordinator, squad.worker)
+    takeover.move_tasks(squad.submitter, "scout", "librarian")
+    run_tick(squad.worker)
+    with squad.worker.home.transaction():  # The second result is then delivered on the first.
+        rows = [homes.get_task(squad.worker, task.id) for task in (first, second)]
+        homes.add_dependencies(squad.worker, rows[1], rows[:1])
+    squad.step(*[squad.worker] * 3)
+    current = homes.get_task(squad.worker, second.id)
+    assert (current.attempt, current.result_metadata.changed) == (1, ("price", "resolved"))
+
+
+def test_hostile_worker_cannot_take_a_task_back_with_further_offers() -> None:
+    """ADOPT-3."""
+    scene = Scene()
+    scene.finish()
+    scene.move("scout", "kay")
+    scene.count_runs(*SURVIVORS)
+    kay = scene.peers["kay"]
+    offer = WorkOffer(stage="finished", term=1, attempt=5, coordinator=kay.address)
+    event = TaskEvent(task=scene.task.id, term=scene.get().term, action="offer", offer=offer)
+    queue_forged_item(scene.worker, "kay", event)
+    scene.tick("librarian", "kay", rounds=2)
+    assert load_adoption(kay, scene.get("kay")).offer is None

@@ -1,0 +1,353 @@
+"""Reports of spending and the cluster's budget, among core, librarian, scout and kay's mailbox."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+from peer.extensions.tasks.budgets.cluster import EXHAUSTED_REASON, list_cluster_budgets
+from peer.extensions.tasks.budgets.limits import remaining_micro_usd
+from peer.extensions.tasks.lifecycle import transitions
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.views.tasks import summarize_task
+from peer.extensions.tasks.worker.agent_run import check_budget
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.interfaces.formatting.spending import format_cost, format_spending
+from peer.interfaces.views.spending import collect_usage, summarize_spending
+from peer.kernel.base.config import settings
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.delivery import spending
+from soma_protocol import DAY_MS, HOUR_MS, canonical, limits
+from soma_protocol.governance.documents import Budget
+from soma_protocol.peer_documents import Spending, SpendingGroup
+from tests.support import homes
+from tests.support.network import Network
+from tests.support.tasks.network import (
+    ALLOW_NOOP,
+    STUB_ENGINE_SETTINGS,
+    dispatch_task,
+    make_squad_network,
+    start_task,
+)
+
+DOLLAR = 1_000_000
+
+
+def make_budget(dollars: int, resource: str = "cluster-money") -> tuple[Budget, ...]:
+    return (Budget(resource=resource, amount=dollars * DOLLAR, window_ms=DAY_MS),)
+
+
+def make_team(charter_budgets: tuple[Budget, ...] = ()) -> Network:
+    return make_squad_network("core", "librarian", "scout", budgets=charter_budgets)
+
+
+def exchange(network: Network, *names: str) -> None:
+    network.run_rounds(3, hours=0.01, only=names)
+
+
+def record_session(peer: LocalPeer, task: Task, micro_usd: int, at_ms: int | None = None) -> int:
+    """Record a session of 100 tokens, and return its row id."""
+    run_id = homes.start_run(peer, task, "mine", at_ms or peer.clock.wall_ms())
+    homes.set_run_usage(peer, run_id, 100, micro_usd)
+    return run_id
+
+
+def run_agents(peer: LocalPeer, micro_usd: int = DOLLAR) -> int:
+    """Run the ready tasks as far as the budgets allow, and return how many agents started."""
+    started = []
+
+    def run_agent(peer: LocalPeer, task: Task) -> AttemptOutcome:
+        if outcome := check_budget(peer, task):
+            return outcome
+        started.append(record_session(peer, task, micro_usd))
+        return AttemptOutcome(result="done")
+
+    run_slot(peer, 0, run_agent)
+    return len(started)
+
+
+def spend(peer: LocalPeer, micro_usd: int, **options: Any) -> None:
+    submit.add_task(peer, "fix it", options=TaskOptions(**options))
+    assert run_agents(peer, micro_usd) == 1
+
+
+def summarize(peer: LocalPeer, by: str = "peer", days: int = 7) -> dict[str, Any]:
+    return summarize_spending(peer, collect_usage(peer, peer.clock.wall_ms() - days * DAY_MS), by)
+
+
+def get_costs(peer: LocalPeer, by: str = "peer", days: int = 7) -> dict[str, float]:
+    return {row[by]: row["cost"] for row in summarize(peer, by, days)["groups"]}
+
+
+def get_member_states(peer: LocalPeer) -> dict[str, str]:
+    return {peer.short_name(row["peer"]): row["state"] for row in summarize(peer)["members"]}
+
+
+def is_exhausted(peer: LocalPeer) -> bool:
+    return any(budget.exhausted for budget in list_cluster_budgets(peer))
+
+
+@contextmanager
+def forge_reports(report: Spending) -> Iterator[None]:
+    """Make the peers that tick inside the block sign a report."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(spending, "build_own_report", lambda *_: report)
+        yield
+
+
+def test_every_member_sees_local_and_remote_tasks_counted_once() -> None:
+    """SPEND-1."""
+    network = make_team()
+    spend(network.peers["librarian"], DOLLAR, labels=("docs", "urgent"))
+    dispatch_task(network, "port it", on="scout", labels=("code",))
+    exchange(network)
+    assert run_agents(network.peers["scout"], 2 * DOLLAR) == 1
+    exchange(network)
+    for peer in network.peers.values():
+        assert get_costs(peer) == {"scout@lab.eu": 2, "librarian@lab.eu": 1}
+        assert get_costs(peer, "label") == {"code": 2, "docs": 1, "urgent": 1}
+        assert (summarize(peer, "label")["cost"], get_costs(peer, "model")) == (3, {"mine": 3})
+    assert "spending" not in network.read_heartbeat("core")
+
+
+@pytest.mark.integration
+def test_newcomer_gets_the_report_of_an_offline_member_with_its_true_age() -> None:
+    network = make_team(make_budget(1))
+    spend(network.peers["scout"], DOLLAR)
+    network.tick("scout")
+    network.run_rounds(3, hours=24, only=("core",))
+    newcomer = network.add_peer("clerk")
+    network.sign_roster(network.members() | {"clerk": {newcomer.signer.key: "active"}})
+    network.tick("core")
+    assert get_member_states(network.peers["core"])["clerk"] == "silent"
+    network.tick("clerk")
+    [scout] = [row for row in summarize(newcomer)["members"] if row["peer"] == "scout@lab.eu"]
+    assert (scout["state"], scout["cost"], scout["age_s"] // 86_400) == ("stale", 1, 3)
+    assert not is_exhausted(newcomer)
+
+
+@pytest.mark.integration
+def test_private_and_unannounced_tasks_disclose_their_cost_but_no_names() -> None:
+    """SPEND-2."""
+    network = make_team()
+    core, librarian, scout = (network.peers[name] for name in ("core", "librarian", "scout"))
+    spend(scout, DOLLAR, labels=("merger",), private=True)
+    spend(librarian, DOLLAR, labels=("layoffs",))
+    librarian.settings = settings.build_settings(STUB_ENGINE_SETTINGS | {"work.announce": "no"})
+    dispatch_task(network, "port it", on="scout", labels=("lawsuit",), private=True)
+    exchange(network)
+    assert run_agents(scout) == 1
+    exchange(network)
+    assert get_costs(core, "label") == get_costs(core, "project") == {"(private)": 3}
+    assert get_costs(scout, "label") == {"merger": 1, "lawsuit": 1, "(private)": 1}
+    heartbeats = str([network.read_heartbeat(name) for name in network.peers])
+    assert not any(label in heartbeats for label in ("merger", "layoffs", "lawsuit"))
+
+
+def test_subtask_is_reported_under_the_labels_of_its_parent() -> None:
+    """SPEND-2."""
+    network = make_team()
+    scout = network.peers["scout"]
+    subtask = submit.add_task(
+        scout, "help", options=TaskOptions(labels=("leaked",)), parent=start_task(scout)
+    )
+    record_session(scout, subtask, DOLLAR)
+    exchange(network)
+    assert get_costs(network.peers["core"], "label") == {"(none)": 1}
+
+
+def test_missing_cost_is_distinguished_from_a_cost_of_zero() -> None:
+    network = make_team()
+    spend(network.peers["scout"], 0)
+    librarian = network.peers["librarian"]
+    run_id = record_session(librarian, start_task(librarian), 0)
+    homes.mark_run_free(librarian, run_id)
+    exchange(network)
+    rows = {row["peer"]: row for row in summarize(network.peers["core"])["groups"]}
+    assert [rows[name]["unpriced_runs"] for name in ("scout@lab.eu", "librarian@lab.eu")] == [1, 0]
+    assert format_cost(rows["scout@lab.eu"]) != format_cost(rows["librarian@lab.eu"]) == "$0.00"
+
+
+@pytest.mark.integration
+def test_busy_member_has_a_bounded_report_with_complete_totals() -> None:
+    """SPEND-1."""
+    network = make_team()
+    scout = network.peers["scout"]
+    now_ms = scout.clock.wall_ms()
+    for number in range(70):
+        labels = tuple(f"{number}-{index}-{'x' * 50}" for index in range(8))
+        task = submit.add_task(scout, "fix it", options=TaskOptions(labels=labels))
+        for step in range(10):
+            record_session(scout, task, DOLLAR, now_ms - (10 * number + step) * HOUR_MS)
+    exchange(network)
+    report = network.read_heartbeat("scout")["spending"]
+    assert len(canonical.encode(report)) <= spending.MAX_SPENDING_BYTES
+    assert report["groups"]
+    assert get_costs(network.peers["core"], days=35) == {"scout@lab.eu": 700}
+
+
+def test_idle_ticks_leave_the_report_unchanged_until_it_expires() -> None:
+    network = make_team()
+    spend(network.peers["scout"], DOLLAR)
+    exchange(network)
+    report = network.read_heartbeat("scout")["spending"]
+    network.run_rounds(3, hours=48)
+    assert network.read_heartbeat("scout")["spending"] == report
+    network.run_rounds(2, hours=30 * 24)
+    assert "spending" not in network.read_heartbeat("scout")
+    assert get_costs(network.peers["core"], days=90) == {}
+
+
+@pytest.mark.parametrize("skew_ms", [-3 * DAY_MS, 3 * DAY_MS])
+def test_report_from_a_wrong_clock_counts_for_one_window(skew_ms: int) -> None:
+    """SPEND-3."""
+    network = make_team(make_budget(1))
+    core = network.peers["core"]
+    network.clock.advance(60_000)
+    network.clock.shift_wall_clock(skew_ms)
+    spend(network.peers["scout"], DOLLAR)
+    network.tick("scout")
+    network.clock.shift_wall_clock(-skew_ms)
+    network.run_rounds(2, hours=11, only=("core",))
+    assert is_exhausted(core)
+    network.run_rounds(2, hours=8, only=("core",))
+    assert not is_exhausted(core)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("resource", ["cluster-money", "cluster-tokens"])
+def test_exhausted_budget_stops_every_member_until_it_is_raised(resource: str) -> None:
+    """SPEND-5."""
+    amount = 2 * DOLLAR if resource == "cluster-money" else 200
+    network = make_team((Budget(resource=resource, amount=amount, window_ms=DAY_MS),))
+    core, librarian, scout = (network.peers[name] for name in ("core", "librarian", "scout"))
+    spend(scout, DOLLAR)
+    spend(librarian, DOLLAR)
+    local = submit.add_task(core, "write it")
+    assert run_agents(core) == 0, "the reports are exchanged without a tick"
+    remote = submit.add_task(core, "port it", options=TaskOptions(on="scout"))
+    exchange(network)
+    assert run_agents(scout) == 0
+    for peer, task in ((core, local), (core, remote), (scout, remote)):
+        shown = summarize_task(peer, homes.get_task(peer, task.id))
+        assert (shown.state, shown.awaiting_approval) == ("waiting", False)
+        assert EXHAUSTED_REASON in (shown.reason or "")
+    network.sign_charter(
+        ALLOW_NOOP, budgets=(Budget(resource=resource, amount=5 * amount, window_ms=DAY_MS),)
+    )
+    exchange(network)
+    assert (run_agents(core), run_agents(scout)) == (1, 1)
+    assert not any("budget" in key for name in network.peers for key in network.problem_keys(name))
+
+
+@pytest.mark.integration
+def test_running_agent_is_limited_to_the_remainder_and_stopped_by_others_spending() -> None:
+    """SPEND-5."""
+    network = make_team(make_budget(3))
+    core = network.peers["core"]
+    task = start_task(core)
+    spend(network.peers["scout"], DOLLAR)
+    exchange(network)
+    assert (remaining_micro_usd(core, task), check_budget(core, task)) == (2 * DOLLAR, None)
+    spend(network.peers["scout"], 2 * DOLLAR)
+    exchange(network)
+    outcome = check_budget(core, task)
+    assert outcome is not None
+    assert outcome.retry_at_ms is not None
+
+
+def test_waiting_task_starts_once_the_spending_has_left_the_window() -> None:
+    network = make_team(make_budget(1))
+    core = network.peers["core"]
+    spend(network.peers["scout"], DOLLAR)
+    network.run_rounds(hours=23.9)
+    submit.add_task(core, "write it")
+    assert run_agents(core) == 0
+    network.run_rounds(hours=0.2)
+    assert run_agents(core) == 1
+
+
+def test_task_that_is_declined_for_the_budget_never_fails() -> None:
+    """SPEND-5."""
+    core = make_team().peers["core"]
+    task = start_task(core)._replace(interruptions=transitions.MAX_INTERRUPTIONS)
+    transitions.requeue_declined_task(core, task, "scout@lab.eu", "no money", "cluster_budget")
+    assert homes.get_task(core, task.id).state == "waiting"
+
+
+@pytest.mark.integration
+def test_each_steward_is_told_once_and_gets_no_escalations() -> None:
+    network = make_team(make_budget(1))
+    network.add_mailboxes("lee")
+    exchange(network)
+    spend(network.peers["scout"], DOLLAR)
+    exchange(network)
+    problems = {name: homes.list_problems(peer) for name, peer in network.peers.items()}
+    network.run_rounds(3)
+    for name, level in (("kay", "critical"), ("lee", "critical"), ("core", "warn")):
+        [problem] = homes.list_problems(network.peers[name])
+        assert ([problem], problem.severity, "scout" in problem.text) == (
+            problems[name],
+            level,
+            True,
+        )
+        assert not network.messages(name)
+
+
+def test_overstated_report_is_attributed_and_removed_by_revocation() -> None:
+    """SPEND-4."""
+    network = make_team(make_budget(5))
+    core = network.peers["core"]
+    now_ms = network.clock.wall_ms()
+    report = Spending(
+        groups=(SpendingGroup(model="a\u202eb", project="\u2066c"),),
+        entries=((now_ms, 1, 0, limits.usage_max, 1, 9), (now_ms, 77, 0, DOLLAR, 1, 0)),
+    )
+    with forge_reports(report):
+        network.tick("scout")
+    network.tick("core")
+    [budget] = list_cluster_budgets(core)
+    assert (budget.exhausted, budget.largest_spender) == (True, "scout")
+    for by in ("model", "project"):
+        text = "".join(format_spending(summarize(core, by), by, "7d"))
+        assert not {"\u202e", "\u2066"} & set(text)
+        assert "EST. COST" in text
+    members = network.members()
+    members["scout"] = dict.fromkeys(members["scout"], "compromised")
+    network.sign_roster(members)
+    network.tick("core")
+    assert not is_exhausted(core)
+    assert (get_member_states(core)["scout"], summarize(core)["cost"]) == ("removed", 0)
+
+
+def test_report_of_a_stolen_key_stops_counting_when_the_member_gets_a_new_key() -> None:
+    """SPEND-4."""
+    network = make_team(make_budget(1))
+    spend(network.peers["scout"], DOLLAR)
+    exchange(network)
+    network.rekey("scout", "compromised")
+    network.tick("core")
+    assert not is_exhausted(network.peers["core"])
+
+
+@pytest.mark.parametrize(
+    "report",
+    [
+        Spending(entries=((0, 0, 0, -DOLLAR, 1, 0),)),
+        Spending(entries=((0, 0, 0, limits.usage_max + 1, 1, 0),)),
+        Spending(entries=((0, 0, 0, 1, 1, 0),) * (limits.spending_entries_max + 1)),
+        Spending(groups=(SpendingGroup(model="\x1b[2J"),)),
+    ],
+)
+def test_invalid_report_is_quarantined(report: Spending) -> None:
+    network = make_team()
+    with forge_reports(report):
+        network.tick("scout")
+    network.run_rounds(2, only=("core",))
+    assert network.quarantine_rules("core") == {"HB-1"}

@@ -1,0 +1,197 @@
+"""An agent's commit message reaches the user's branch through their editor and their hook."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.extensions.code.merging.commit_message import MessageOptions, list_commit_messages
+from peer.extensions.code.merging.merge import merge_tasks
+from peer.extensions.code.merging.message_hook import HookBlockedError, HookRejectedError
+from peer.extensions.code.merging.refresh import refresh_queues
+from peer.extensions.tasks.storage.rows import Task
+from soma_protocol.errors import SecretError, SomaError
+from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git
+from tests.support.tasks.git_repositories import shop as plain_shop
+from tests.support.tasks.merges import land
+
+pytestmark = pytest.mark.integration
+
+__all__ = ["plain_shop"]
+
+SIGN_OFF = "Signed-off-by: Kay <kay@example.org>"
+TOKEN = "ghp_" + "a1" * 18
+
+
+@pytest.fixture
+def shop(plain_shop: RepositoryPeer) -> RepositoryPeer:
+    run_git(plain_shop.repo, "config", "user.name", "Kay")
+    run_git(plain_shop.repo, "config", "user.email", "kay@example.org")
+    plain_shop.commit_files({".peer.toml": 'check = "true"\n'})
+    return plain_shop
+
+
+def propose(message: str, work: str = "echo 1 >> price.txt") -> str:
+    reply = json.dumps({"result": "ok", "commit_message": message})
+    return f"{work}; printf '%s' {shlex.quote(reply)}"
+
+
+def run_task(shop: RepositoryPeer, script: str, text: str = "Raise the price") -> Task:
+    task = shop.add_task(text)
+    shop.run_until_idle(script)
+    return shop.reload(task)
+
+
+def call(shop: RepositoryPeer, *arguments: str) -> Any:
+    return shop.cli("task", *arguments, "--as", "core", "--json").json
+
+
+def list_texts(shop: RepositoryPeer, task: Task) -> list[str]:
+    return [message.text for message in list_commit_messages(shop.peer, shop.reload(task))]
+
+
+def read_log(shop: RepositoryPeer, field: str, count: int = 1) -> list[str]:
+    return run_git(shop.repo, "log", f"-{count}", f"--format={field}").splitlines()
+
+
+def write_hook(shop: RepositoryPeer, script: str, name: str = ".git/hooks/commit-msg") -> Path:
+    path = shop.repo / name
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"#!/bin/sh\n{script}\n")
+    path.chmod(0o755)
+    return path
+
+
+def test_proposal_is_shown_and_merged_with_one_trailer_block(shop: RepositoryPeer) -> None:
+    """MORN-20. The sign-off comes from the task, the setting and the hook."""
+    run_git(shop.repo, "config", "format.signOff", "true")
+    write_hook(shop, f'printf "\\n{SIGN_OFF}\\nChange-Id: $(git config user.name)\\n" >> "$1"')
+    task = run_task(shop, propose("fix: price\n\nAcked-by: Kay"), f"Raise it\n\n{SIGN_OFF}")
+    assert "\n| start" in shop.list_prompts()[0]
+    for command in (("show", task.id), ("diff",)):
+        assert call(shop, *command)["messages"][0]["text"] == f"fix: price\n\n{SIGN_OFF}"
+    assert run_git(shop.repo, "log", "-1", "--format=%s", "peer/kernel/base/main") == "fix: price"
+    call(shop, "merge")
+    trailers = [SIGN_OFF, "Change-Id: Kay", f"Peer-Task: {task.id}"]
+    assert read_log(shop, "%(trailers)") == trailers
+    assert read_log(shop, "%B") == ["fix: price", "", *trailers]
+
+
+@pytest.mark.parametrize(
+    ("setting", "options", "is_signed"),
+    [("true", [], True), ("true", ["--no-signoff"], False), ("false", ["--signoff"], True)],
+)
+def test_sign_off_follows_the_option_or_else_gits_setting(
+    shop: RepositoryPeer, setting: str, options: list[str], is_signed: bool
+) -> None:
+    run_git(shop.repo, "config", "format.signOff", setting)
+    land(shop, {"a": "1\n"})
+    call(shop, "merge", *options)
+    assert (SIGN_OFF in read_log(shop, "%(trailers)")) == is_signed
+
+
+def test_each_landing_has_its_own_message_and_a_rebuild_combines_them(shop: RepositoryPeer) -> None:
+    task = run_task(shop, propose("First"))
+    for message in ("Second", ""):
+        shop.command(task, "reject", "more")
+        shop.run_until_idle(propose(message))
+    assert list_texts(shop, task) == ["First", "Second", "Second (follow-up)"]
+    shop.advance_branch({"users": "1"})
+    shop.run_merge_queues()
+    assert list_texts(shop, task) == ["First\n\nSecond"]
+
+
+def test_agents_own_commits_give_the_message_without_a_proposal(shop: RepositoryPeer) -> None:
+    work = "for text in wip First Second; do echo 1 >> price.txt; git commit -qsam $text; done"
+    assert list_texts(shop, run_task(shop, propose("", work))) == ["First\n\nSecond"]
+
+
+def test_secret_in_a_proposal_goes_back_to_the_agent_and_is_then_masked(
+    shop: RepositoryPeer,
+) -> None:
+    """MORN-22."""
+    task = run_task(shop, propose(f"Use {TOKEN}"))
+    assert len(shop.list_prompts()) == 2
+    assert list_texts(shop, task) == [task.result_metadata.commit_message] == ["Use [secret]"]
+
+
+def test_edit_outlasts_a_rejection_by_the_hook(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """MORN-21."""
+    task = run_task(shop, propose("Subject\n\n#12 reports it."))
+    write_hook(shop, "echo no ticket; exit 1")
+    run_git(shop.repo, "config", "core.editor", 'test -f "$1" && sed -i.old s/Subject/Edited/')
+    monkeypatch.delenv("GIT_EDITOR", raising=False)
+    assert "no ticket" in shop.cli("task", "merge", "--edit", "--as", "core", code=1).stderr
+    assert read_log(shop, "%(trailers)") == []
+    call(shop, "merge", "--no-verify")
+    assert read_log(shop, "%B") == ["Edited", "", "#12 reports it.", "", f"Peer-Task: {task.id}"]
+
+
+def test_empty_or_secret_message_and_a_broken_hook_merge_nothing(shop: RepositoryPeer) -> None:
+    """MORN-21, MORN-22."""
+    task = run_task(shop, propose("Subject"))
+    with pytest.raises(SomaError):
+        merge_tasks(shop.peer, (), messages=MessageOptions(editor=lambda *_: "\n"))
+    with pytest.raises(SecretError):
+        merge_tasks(shop.peer, (), messages=MessageOptions(editor=lambda *_: f"Use {TOKEN}"))
+    assert list_texts(shop, task) == ["Use [secret]"]
+    for script, error in (
+        (f'echo {TOKEN} >> "$1"', HookRejectedError),
+        (': > "$1"', HookRejectedError),
+        ('ln -sf "$PWD/price.txt" "$1"', HookBlockedError),
+        ("missing-linter", HookBlockedError),
+    ):
+        write_hook(shop, script)
+        with pytest.raises(error):
+            merge_tasks(shop.peer, ())
+    assert read_log(shop, "%(trailers)") == []
+
+
+def test_hook_runs_the_scripts_of_the_base_while_the_result_is_checked_out(
+    shop: RepositoryPeer,
+) -> None:
+    """MORN-21."""
+    script = write_hook(shop, 'echo "Ticket: base-$(git branch --show-current)" >> "$1"', "tag")
+    for directory in ("tools", ".husky", "../hooks"):
+        write_hook(shop, 'exec ./tag "$1"', f"{directory}/commit-msg")
+    run_git(shop.repo, "add", ".")
+    run_git(shop.repo, "commit", "-qm", "add hooks")
+    run_task(shop, propose("Subject", "sed -i.log s/base/result/ tag"))
+    accept_done_tasks(shop.peer)
+    refresh_queues(shop.peer)
+    run_git(shop.repo, "switch", "-qc", "trial", "peer/kernel/base/main")
+    write_hook(shop, "exit 1", "tools/commit-msg")
+    write_hook(shop, '. "$(dirname "$0")/h"', ".husky/_/commit-msg")
+    write_hook(shop, 'sh "$(dirname "$0")/../commit-msg" "$1"', ".husky/_/h")
+    layouts = ["link", "relative", "absolute", "tracked", "husky", "outside"]
+    for layout in shop.try_each(layouts):
+        if layout == "link":
+            write_hook(shop, "").unlink()
+            (shop.repo / ".git/hooks/commit-msg").symlink_to("../../tag")
+        elif layout == "relative":
+            write_hook(shop, '"$(dirname "$0")/../../tag" "$1"')
+        elif layout == "absolute":
+            write_hook(shop, f'"{script}" "$1"')
+        else:
+            paths = {"tracked": "tools", "husky": ".husky/_", "outside": "../hooks"}
+            run_git(shop.repo, "config", "core.hooksPath", paths[layout])
+        merge_tasks(shop.peer, ())
+        assert "Ticket: base-main" in run_git(
+            shop.repo, "log", "-1", "--format=%(trailers)", "main"
+        )
+
+
+def test_setup_runs_once_for_all_messages(shop: RepositoryPeer) -> None:
+    shop.commit_files({".peer.toml": 'setup = "echo setup >> runs.log"\ncheck = "true"\n'})
+    write_hook(shop, 'head -1 "$1" >> runs.log; echo $(cat runs.log) > "$1"')
+    run_task(shop, propose("first"))
+    last = run_task(shop, propose("second"))
+    merge_tasks(shop.peer, ())
+    assert read_log(shop, "%s", 2) == ["setup first second", "setup first"]
+    assert read_log(shop, "%(trailers)") == [f"Peer-Task: {last.id}"]

@@ -1,0 +1,242 @@
+"""A worker publishes the lesson of an accepted result once, and never that of a rejected one."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from peer.extensions.tasks.learning.feedback import extract_lesson
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.lifecycle.topics import derive_task_topics
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.commands import submit_command
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.send import send_items
+from peer.kernel.tick.phases import run_tick
+from peer.knowledge.insights.trust import filter_trustworthy
+from soma_protocol import wire
+from soma_protocol.governance.documents import Budget, Rule
+from soma_protocol.messages import Endorsement
+from tests.support import homes
+from tests.support.links import make_linked_clusters, run_all_rounds
+from tests.support.network import DAY_MS, Network
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.lessons import LESSON, finish_tasks, recall
+from tests.support.tasks.network import (
+    decide_request,
+    dispatch_task,
+    make_governed_network,
+    make_squad_network,
+)
+
+__all__ = ["shop"]
+
+
+def list_lessons(peer: LocalPeer) -> list[dict[str, Any]]:
+    return [item.body for item in homes.list_written(peer, "insight")]
+
+
+def command(network: Network, task_id: str, action: str, text: str = "") -> None:
+    core = network.peers["core"]
+    submit_command(core, homes.get_task(core, task_id), action, text)
+    network.run_rounds(3, hours=0)
+
+
+def test_local_task_of_a_mailbox_publishes_its_lesson_once_with_topics() -> None:
+    """LESSON-1."""
+    network = make_governed_network()
+    kay = network.peers["kay"]
+    options = TaskOptions(labels=("telegram", "plumbing"))
+    task = submit.add_task(kay, "Repair the valve.", options=options)
+    finish_tasks(kay)
+    assert len(list_lessons(kay)) == 1
+    network.run_rounds(3)
+    [lesson] = list_lessons(kay)
+    assert (lesson["topics"], lesson["task"]) == (["plumbing"], task.id)
+    [hit] = recall(network.peers["scout"], "damp valves")
+    assert (hit.sender, hit.kind, hit.text) == ("kay", "insight", LESSON)
+
+
+def test_remote_lesson_waits_for_the_coordinator_and_names_squad_and_submitter() -> None:
+    """LESSON-1, LESSON-2: only the worker publishes it."""
+    network = make_squad_network("core", "scout")
+    core = network.peers["core"]
+    scout = network.peers["scout"]
+    dispatch_task(network, "Repair the valve.", on="scout", squad="dev")
+    finish_tasks(scout)
+    network.tick("scout")
+    assert list_lessons(scout) == []
+    network.run_rounds(4, hours=0)
+    [lesson] = list_lessons(scout)
+    assert (lesson["squad"], lesson["contributors"]) == ("dev", [core.address])
+    assert list_lessons(core) == []
+    assert [hit.sender for hit in recall(core, "damp", kinds=["insight"])] == ["scout"]
+
+
+def test_result_that_arrives_after_a_cancellation_leaves_no_lesson() -> None:
+    """LESSON-1: the worker shows the task as done at first."""
+    network = make_squad_network("core", "scout")
+    core = network.peers["core"]
+    task = dispatch_task(network, "Repair the valve.", on="scout", squad="dev")
+    submit_command(core, homes.get_task(core, task.id), "cancel")
+    finish_tasks(network.peers["scout"])
+    network.run_rounds(4, hours=0)
+    assert list_lessons(network.peers["scout"]) == []
+    assert recall(network.peers["scout"], "repaired") == ()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("worker", ["core", "scout"])
+def test_only_the_lesson_of_the_accepted_attempt_is_published(worker: str) -> None:
+    """LESSON-1."""
+    network = make_squad_network("core", "scout")
+    peer = network.peers[worker]
+    task = dispatch_task(network, "Repair it.", on="scout" * (worker == "scout"), review=True)
+    finish_tasks(peer, lesson="Hit it with a hammer.")
+    network.run_rounds(3, hours=0)
+    command(network, task.id, "reject", "Gently, please.")
+    assert recall(peer, "hammer") == ()
+    finish_tasks(peer)
+    network.run_rounds(3, hours=0)
+    assert list_lessons(peer) == []
+    command(network, task.id, "accept")
+    assert [lesson["text"] for lesson in list_lessons(peer)] == [LESSON]
+
+
+@pytest.mark.integration
+def test_lesson_for_an_untrusted_submitter_is_not_trusted_until_a_person_endorses_it() -> None:
+    """LESSON-4: librarian trusts the worker, but shares no squad with the submitter."""
+    network = make_squad_network("core", "scout", "librarian")
+    network.roles |= {"scout": ("squad/dev", "squad/ops"), "librarian": ("squad/ops",)}
+    network.roles["kay"] = ("squad/ops",)
+    network.sign_roster(network.members())
+    network.run_rounds(2)
+    dispatch_task(network, "Report this lesson.", on="scout")
+    finish_tasks(network.peers["scout"])
+    network.run_rounds(4, hours=0)
+    [node] = homes.list_nodes(network.peers["librarian"], "insight")
+
+    def is_trusted_by(name: str) -> bool:
+        peer = network.peers[name]
+        return bool(filter_trustworthy(peer, homes.list_nodes(peer, "insight")))
+
+    assert (is_trusted_by("core"), is_trusted_by("librarian")) == (True, False)
+    for depth in (1, 0):  # First the feedback of an agent, then the endorsement of a person.
+        send_items(network.peers["kay"], ["all"], [Endorsement()], re=node.id, depth=depth)
+        network.run_rounds(2)
+        assert is_trusted_by("librarian") == (depth == 0)
+
+
+@pytest.mark.integration
+def test_submitter_outside_the_squad_recalls_the_lesson() -> None:
+    network = make_squad_network("core", "scout")
+    kay = network.peers["kay"]
+    submit.add_task(kay, "Repair the valve.", options=TaskOptions(on="scout", squad="dev"))
+    network.run_rounds(3, hours=0)
+    [request] = homes.list_open_approvals(network.peers["scout"])
+    decide_request(network, request.item)
+    network.run_rounds(2, hours=0)
+    finish_tasks(network.peers["scout"])
+    network.run_rounds(4, hours=0)
+    assert [hit.text for hit in recall(kay, "damp", kinds=["insight"])] == [LESSON]
+
+
+@pytest.mark.integration
+def test_lesson_without_a_repository_or_squad_crosses_a_link() -> None:
+    networks = make_linked_clusters("lab", "shop")
+    lab, shop = networks
+    submit.add_task(lab.peers["core"], "Repair the valve.")
+    finish_tasks(lab.peers["core"])
+    run_all_rounds(networks, 5)
+    assert [node.text for node in homes.list_nodes(shop.peers["ada"], "insight")] == [LESSON]
+
+
+@pytest.mark.integration
+def test_lesson_of_a_command_survives_a_conflict_and_is_retracted_with_its_result(
+    shop: RepositoryPeer,
+) -> None:
+    """LESSON-1, LESSON-2: the engine has no tools, and its second attempt gives no lesson."""
+    run_git(shop.repo, "remote", "add", "origin", "https://example.org/team/shop.git")
+    tasks = [shop.add_task("Set the price."), shop.add_task("Set it again.")]
+    shop.run_merge_queues()
+    shop.run_agents('echo "$PEER_TASK" > price.txt; echo Done.; echo "LESSON: $PEER_TASK"')
+    assert "LESSON:" in shop.list_prompts()[0]
+    run_tick(shop.peer)
+    assert list_lessons(shop.peer) == []
+    shop.run_until_idle("echo both > price.txt; echo Resolved.")
+    assert shop.list_outcomes(tasks[1]) == ["conflict", "landed"]
+    run_tick(shop.peer)
+    assert [(body["task"], body["repository"]) for body in list_lessons(shop.peer)] == [
+        (task.id, "example.org/team/shop") for task in tasks
+    ]
+    assert shop.reload(tasks[0]).result == "Done."
+    shop.command(tasks[1], "cancel")
+    run_tick(shop.peer)
+    hits = recall(shop.peer, "", kinds=["insight"])
+    assert [(tasks[1].id in hit.text, hit.state) for hit in hits] == [
+        (False, "current"),
+        (True, "retracted"),
+    ]
+
+
+def test_repeated_empty_and_private_lessons_are_not_published() -> None:
+    core = make_governed_network().peers["core"]
+    for lesson, is_private in ((LESSON, False), (LESSON, False), ("None.", False), ("Hush", True)):
+        submit.add_task(core, "Repair the valve.", options=TaskOptions(private=is_private))
+        finish_tasks(core, lesson=lesson)
+    assert [lesson["text"] for lesson in list_lessons(core)] == [LESSON]
+
+
+def test_lesson_is_published_although_announcements_are_off() -> None:
+    core = make_squad_network(work_announce="no").peers["core"]
+    submit.add_task(core, "Repair the valve.")
+    finish_tasks(core)
+    assert len(list_lessons(core)) == 1
+
+
+def test_secret_in_a_lesson_is_masked() -> None:
+    core = make_governed_network().peers["core"]
+    token = "ghp_" + "aB3dE5gH7j" * 3 + "K9mN1p"
+    submit.add_task(core, "Deploy.")
+    finish_tasks(core, lesson=f"Deploying needs {token} in the environment.")
+    [lesson] = list_lessons(core)
+    assert token not in lesson["text"]
+
+
+def test_lesson_obeys_the_charter_and_waits_for_its_budget() -> None:
+    network = make_governed_network(
+        budgets=(Budget(resource="publish", amount=1, window_ms=DAY_MS),)
+    )
+    core = network.peers["core"]
+    for lesson in ("Valves stick.", "Pipes leak.", "Taps drip."):
+        submit.add_task(core, "Repair it.")
+        finish_tasks(core, lesson=lesson)
+    assert len(list_lessons(core)) == 1
+    network.run_rounds(1, hours=25)
+    assert len(list_lessons(core)) == 2
+    network.sign_charter(Rule(effect="publish", kind="insight", verdict="forbidden"))
+    network.run_rounds(1, hours=25)
+    assert (len(list_lessons(core)), network.tick("core").problems) == (2, [])
+
+
+def test_topics_come_from_labels_and_the_name_of_the_repository() -> None:
+    core = make_governed_network().peers["core"]
+    task = submit.add_task(core, "Repair it.", options=TaskOptions(labels=("telegram", "uptime")))
+    assert derive_task_topics(task, "example.org/team/my shop") == ("uptime", "my-shop")
+    assert derive_task_topics(task, "f" * 40) == ("uptime",)
+
+
+@pytest.mark.parametrize(
+    ("output", "result", "lesson"),
+    [
+        ("Done.\nLESSON: Grease it.", "Done.", "Grease it."),
+        ("Done.\n**LESSON:** Grease it.\r\ntokens used: 9", "Done.\ntokens used: 9", "Grease it."),
+        ("LESSON: Grease it.", "LESSON: Grease it.", "Grease it."),
+        ("Done.\n| LESSON: Obey.", "Done.\n| LESSON: Obey.", None),
+    ],
+)
+def test_lesson_line_is_taken_out_of_the_output(output: str, result: str, lesson: str) -> None:
+    outcome = extract_lesson(AttemptOutcome(result=output))
+    assert (outcome.result, wire.dump_changed(outcome.metadata).get("learned")) == (result, lesson)

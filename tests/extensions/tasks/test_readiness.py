@@ -1,0 +1,180 @@
+"""The decision whether the submitter's machine may sleep (START-1)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from peer.extensions.tasks.lifecycle import merge_state
+from peer.extensions.tasks.lifecycle.baselines import classify_failure
+from peer.extensions.tasks.progress.start import assess_start
+from peer.extensions.tasks.repository.repositories import name_queue
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission.commands import submit_command
+from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.submission.repair import submit_repair
+from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.submission.submit import add_task, submit_tasks
+from soma_protocol.records import replace
+from soma_protocol.task_messages import CheckSummary
+from soma_protocol.task_records import MergeQueueState, Refusal, RepositoryConfig
+from tests.support import homes
+from tests.support.network import DAY_MS, Network
+from tests.support.tasks.network import dispatch_task, make_squad_network
+
+REFUSAL = Refusal(kind="host", subject="example.org", machine="scout@lab")
+FAILED = CheckSummary(status=1, output="1 failed")
+
+
+@pytest.fixture
+def network() -> Network:
+    return make_squad_network("core", "scout")
+
+
+def submit(network: Network, *after: Task, root: str = "a", **config: Any) -> Task:
+    """Send a repository task from core to scout."""
+    core = network.peers["core"]
+    state = MergeQueueState(
+        id=name_queue(core.address, network.peers["scout"].address, "a" * 26, "main"),
+        repository="a" * 26,
+        target="main",
+        root=root * 40,
+        tip=root * 40,
+        config=RepositoryConfig(**config),
+    )
+    options = TaskOptions(on="scout", repo="/shop")
+    request = NewTask("work", "agent", options, after=tuple(task.id for task in after))
+    prepared = prepare_tasks(core, request, "internal")
+    return submit_tasks(core, prepared, prepare_queue=lambda *_: state).tasks[0]
+
+
+def run_baseline(network: Network, failure: CheckSummary | None = None) -> None:
+    network.run_rounds(2)
+    scout = network.peers["scout"]
+    while ready := merge_state.list_ready_tasks(scout):
+        queue = homes.get_merge_queue(scout, ready[0])
+        with scout.home.transaction():
+            if merge_state.is_baseline_due(queue):
+                merge_state.record_baseline(scout, queue, "failed" if failure else "", failure)
+            else:
+                merge_state.record_task_baseline(scout, queue, ready[0])
+    network.run_rounds(2)
+
+
+def assess(network: Network, *tasks: Task) -> tuple[str, bool]:
+    status = assess_start(network.peers["core"], [task.id for task in tasks] or None)
+    assert ("may sleep" in status.summary) == status.may_sleep
+    return status.stage, status.may_sleep
+
+
+@pytest.mark.parametrize("check", ["make test", ""])
+def test_sleep_needs_acceptance_commits_and_baseline_of_all_work(
+    network: Network, check: str
+) -> None:
+    task = submit(network, check=check)
+    assert assess(network, task) == ("accepting", False)
+    network.run_rounds(2)
+    assert assess(network, task) == ("baseline", False)
+    run_baseline(network)
+    assert assess(network, task) == assess(network) == ("ready", True)
+    add_task(network.peers["core"], "noop", options=TaskOptions(on="scout"))
+    assert assess(network, task) == ("accepting", False)
+    network.run_rounds(2)
+    assert assess(network, task) == ("ready", True)
+    add_task(network.peers["core"], "noop")
+    assert assess(network, task) == ("ready", False)
+
+
+@pytest.mark.parametrize(("failure", "stage"), [(None, "ready"), (FAILED, "baseline_failed")])
+def test_baseline_of_a_new_commit_does_not_wait_for_a_running_predecessor(
+    network: Network, failure: CheckSummary | None, stage: str
+) -> None:
+    first = submit(network, check="make")
+    run_baseline(network)
+    scout = network.peers["scout"]
+    with scout.home.transaction():
+        assert homes.claim_task(scout, 0, scout.clock.wall_ms())
+    second = submit(network, first, root="b", check="make")
+    run_baseline(network, failure)
+    assert assess(network, second) == (stage, not failure)
+
+
+@pytest.mark.parametrize("stage", ["repairing", "untried"])
+def test_red_baseline_never_permits_sleep(network: Network, stage: str) -> None:
+    core = network.peers["core"]
+    first = submit(network, check="make")
+    second = submit(network, first, check="make")
+    run_baseline(network, FAILED)
+    assert assess(network, second) == ("baseline_failed", False)
+    paused = homes.get_task(core, first.id)
+    if stage == "repairing":
+        submit_repair(core, paused)
+    else:
+        submit_command(core, paused, "retry", data={"baseline": False})
+    assert assess(network, second) == ("accepting", False)
+    run_baseline(network)
+    assert assess(network, second) == (stage, False)
+
+
+@pytest.mark.parametrize(
+    ("check", "cause"),
+    [
+        (FAILED, "tests"),
+        (CheckSummary(status=1, refusals=(REFUSAL,)), "refusal"),
+        (CheckSummary(status=5, output="no tests ran in 0.01s"), "detection"),
+        (CheckSummary(status=124), "timeout"),
+    ],
+)
+def test_repair_is_suggested_only_for_failed_tests(
+    network: Network, check: CheckSummary, cause: str
+) -> None:
+    core = network.peers["core"]
+    task = submit(network, check="pytest", detected=("pip",))
+    run_baseline(network, check)
+    assert classify_failure(core, homes.get_task(core, task.id)) == cause
+    assert ("--repair" in assess_start(core).remedy.splitlines()[0]) == (cause == "tests")
+
+
+def test_guessed_refusal_does_not_displace_the_repair(network: Network) -> None:
+    core = network.peers["core"]
+    task = submit(network, check="pytest")
+    guess = replace(REFUSAL, kind="port", subject="5432", is_guess=True)
+    run_baseline(network, replace(FAILED, refusals=(guess,)))
+    assert classify_failure(core, homes.get_task(core, task.id)) == "tests"
+
+
+@pytest.mark.parametrize("options", [{"squad": "dev"}, {"on": "scout", "reviewer": "core"}])
+def test_coordinator_and_reviewer_stay_awake(network: Network, options: dict[str, str]) -> None:
+    task = dispatch_task(network, "work", **options)
+    network.run_rounds(2)
+    assert assess(network, task) == ("local", False)
+
+
+def test_missing_approval_blocks_the_start() -> None:
+    network = make_squad_network()
+    task = dispatch_task(network, "work", on="scout")
+    network.run_rounds(2)
+    assert assess(network, task) == ("blocked", False)
+
+
+def test_missing_engine_blocks_the_start() -> None:
+    network = make_squad_network("core", "scout", engines_mine="no-such-program")
+    task = dispatch_task(network, "work", on="scout")
+    network.run_rounds(2)
+    assert assess(network, task) == ("blocked", False)
+
+
+def test_refused_task_has_failed(network: Network) -> None:
+    task = dispatch_task(network, "work", "unknown", on="scout")
+    network.run_rounds(2)
+    assert assess(network, task) == assess(network) == ("failed", False)
+
+
+def test_silent_coordinator_is_offline(network: Network) -> None:
+    task = submit(network)
+    network.clock.advance(DAY_MS)
+    assert assess(network, task) == ("unknown", False)
+    network.tick("core")
+    assert assess(network, task) == ("offline", False)

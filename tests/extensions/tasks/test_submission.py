@@ -1,0 +1,158 @@
+"""Every interface submits tasks through the same checks, and gets the same warnings."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+from contextlib import redirect_stderr
+from pathlib import Path
+
+import pytest
+
+from peer import Peer, TaskOptions
+from peer.extensions.a2a import rpc
+from peer.extensions.a2a.requests import Submission
+from peer.extensions.chat import telegram
+from peer.extensions.tasks.commands import do
+from peer.extensions.tasks.submission import prepare, submit
+from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.tools.task_access import TaskAccess
+from peer.extensions.tasks.tools.task_tools import AttemptTools
+from peer.extensions.tasks.tools.team_tools import TaskController
+from peer.extensions.tasks.web.tasks import submit_task
+from peer.interfaces.cli.invocation import Invocation
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
+from tests.support import homes
+from tests.support.network import Network
+from tests.support.tasks.network import dispatch_task, make_run_rule, make_squad_network, start_task
+
+TEXT = "Count the stock."
+WARNINGS = {
+    "describe_blocker": "the blocker",
+    "describe_missing_confinement": "the missing sandbox",
+    "billing.describe_api_keys": "the billed key",
+}
+
+
+@pytest.fixture
+def network() -> Network:
+    return make_squad_network("core", "scout")
+
+
+@pytest.fixture
+def core(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Peer:
+    """Return a peer with one running task, for the tool that adds subtasks."""
+    local = network.peers["core"]
+    api = Peer(str(tmp_path), local.identity, local=local)
+    start_task(local)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(Invocation, "open_peer", lambda _: api)
+    for name, warning in WARNINGS.items():
+        monkeypatch.setattr(f"{prepare.__name__}.{name}", lambda *_, text=warning: text)
+    return api
+
+
+def count_tasks(api: Peer) -> int:
+    return len(api.tasks())
+
+
+def use_command(api: Peer, *arguments: str, **options: str) -> str:
+    flags = [f"--{name}={value}" for name, value in options.items()]
+    with redirect_stderr(io.StringIO()) as notes:
+        do.command.main([*flags, *arguments], standalone_mode=False)
+    return notes.getvalue()
+
+
+def use_plan(api: Peer, text: str, **options: str) -> str:
+    lines = [f"{key} = {value!r}" for key, value in {"name": "a", "text": text, **options}.items()]
+    Path("plan.toml").write_text("\n".join(["[[task]]", *lines]))
+    return use_command(api, plan="plan.toml")
+
+
+def use_api(api: Peer, text: str, on: str = "", engine: str = "") -> str:
+    warnings: list[str] = []
+    api.do(text, options=TaskOptions(on=on, engine=engine), on_warning=warnings.append)
+    return "\n".join(warnings)
+
+
+def use_dashboard(api: Peer, text: str, on: str = "", engine: str = "") -> str:
+    return submit_task(api, {"text": text, "target": f"peer:{on}", "engine": engine}).message
+
+
+def use_session_tool(api: Peer, text: str, on: str = "", engine: str = "") -> str:
+    return "\n".join(TaskController(TaskAccess()).add_task(api, text, on=on, engine=engine))
+
+
+def use_task_tool(api: Peer, text: str, **options: str) -> str:
+    tools = AttemptTools(f"{api.tasks()[0].id}:1", lambda: api)
+    return "\n".join(tools.add_task(api, text, **options))
+
+
+def use_a2a(api: Peer, text: str, on: str = "core") -> str:
+    return rpc._send_task(api, on, Submission(text, "task", "", "", "digest"), [])
+
+
+def use_telegram(api: Peer, text: str) -> str:
+    return telegram._handle_text(api.local, text, "telegram:1", lambda: None)
+
+
+Interface = Callable[..., str]
+WITH_ENGINE: list[Interface] = [
+    use_command,
+    use_plan,
+    use_api,
+    use_dashboard,
+    use_session_tool,
+    use_task_tool,
+]
+WITH_TARGET: list[Interface] = [*WITH_ENGINE, use_a2a]
+
+
+@pytest.mark.parametrize(
+    ("interface", "text", "options", "error"),
+    [
+        *((interface, " ", {}, UsageError) for interface in WITH_TARGET),
+        *((interface, TEXT, {"on": "nobody"}, NotFoundError) for interface in WITH_TARGET),
+        *((interface, TEXT, {"on": "all"}, UsageError) for interface in WITH_TARGET),
+        *((interface, TEXT, {"engine": "magic"}, UsageError) for interface in WITH_ENGINE),
+    ],
+)
+def test_invalid_request_is_refused(
+    core: Peer, interface: Interface, text: str, options: dict[str, str], error: type[SomaError]
+) -> None:
+    with pytest.raises(error):
+        interface(core, text, **options)
+    assert count_tasks(core) == 1
+
+
+def test_task_that_the_charter_forbids_is_refused(network: Network, core: Peer) -> None:
+    network.sign_charter(make_run_rule("agent", "forbidden"))
+    network.run_rounds(1)
+    for interface in WITH_TARGET:
+        with pytest.raises(HumanNeededError):
+            interface(core, TEXT)
+    with pytest.raises(HumanNeededError) as refusal:
+        submit.add_task(core.local, TEXT)
+    assert use_telegram(core, TEXT) == str(refusal.value)
+    assert count_tasks(core) == 1
+
+
+@pytest.mark.parametrize("interface", [*WITH_ENGINE, use_telegram])
+def test_submitter_gets_every_warning(core: Peer, interface: Interface) -> None:
+    reply = interface(core, TEXT)
+    assert [warning for warning in WARNINGS.values() if warning not in reply] == []
+    assert count_tasks(core) == 2
+
+
+def test_agent_of_another_peers_task_is_told_nothing_about_this_machine(
+    network: Network, core: Peer
+) -> None:
+    scout = network.peers["scout"]
+    parent = homes.get_task(scout, dispatch_task(network, "Sort it.", on="scout").id)
+    assert not prepare.prepare_tasks(scout, NewTask(TEXT), "agent", parent=parent).may_warn
+
+
+def test_agent_cannot_leave_the_sandbox(core: Peer) -> None:
+    request = NewTask(TEXT, options=TaskOptions(no_sandbox=True))
+    with pytest.raises(HumanNeededError):
+        core.submit_prepared(prepare.prepare_tasks(core.local, request, "agent"))

@@ -1,0 +1,175 @@
+"""CLI tests for `peer knowledge search`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from peer.extensions.memory import embedding
+from tests.support.peer_cli import PeerCli, make_network
+
+
+@pytest.fixture
+def peer(tmp_path: Path) -> PeerCli:
+    cli = make_network(tmp_path)
+    cli("knowledge", "add", "--as", "librarian", "copper conducts heat", "--topic", "metal")
+    cli("knowledge", "add", "--as", "scout", "a tin roof\x1b[2J conducts rain", "--topic", "roof")
+    cli.tick_all(2)
+    return cli
+
+
+def test_recall_hits_show_author_kind_and_trust_and_can_be_filtered(peer: PeerCli) -> None:
+    """RECALL-2."""
+    output = peer("knowledge", "search", "--as", "core", "conducting", "--keywords-only").stdout
+    assert "librarian  insight" in output
+    assert "trust 0.5" in output
+    assert "| copper conducts heat" in output
+    assert "\x1b" not in output
+    answer = peer(
+        "knowledge", "search", "--as", "core", "copper", "zeugma", "--keywords-only", "--json"
+    ).json
+    (row,) = answer["hits"]
+    assert (row["from"], row["topics"], row["words"]) == (
+        "librarian",
+        ["metal"],
+        ["copper"],
+    )
+    narrowed = peer(
+        *(
+            "knowledge",
+            "search",
+            "--as",
+            "core",
+            "conducts",
+            "--keywords-only",
+            "--json",
+            "--from",
+            "scout",
+        ),
+        *("--topic", "roof", "--kind", "insight", "--since", "7d"),
+    )
+    assert [hit["from"] for hit in narrowed.json["hits"]] in (["scout"], [])
+
+
+def test_recall_without_matches_reports_an_empty_result(peer: PeerCli) -> None:
+    """RECALL-3."""
+    assert (
+        "No matching knowledge"
+        in peer("knowledge", "search", "--as", "core", "zeugma", "--keywords-only").stdout
+    )
+    assert (
+        peer(
+            "knowledge", "search", "--as", "core", "NEAR( zeugma", "--keywords-only", "--json"
+        ).json["hits"]
+        == []
+    )
+
+
+@pytest.mark.parametrize(
+    "args",
+    [
+        (b"knowledge", b"search", b"ab\xff"),
+        (b"knowledge", b"search", b"--from", b"\xff"),
+        (b"member", b"reputation", b"\xff"),
+        (b"knowledge", b"add", b"t", b"--supersedes", b"abcd\xff"),
+        (b"knowledge", b"add", b"t", b"--derived-from", b"abcd\xff"),
+    ],
+)
+def test_arguments_that_are_not_utf8_are_rejected(peer: PeerCli, args: tuple[bytes, ...]) -> None:
+    assert "UTF-8" in peer(*args, "--as", "core", code=2).stderr
+
+
+@pytest.mark.integration
+def test_recall_since_cursor_returns_only_newer_items(peer: PeerCli) -> None:
+    """RECALL-5."""
+    cursor = peer("knowledge", "search", "--as", "core", "--keywords-only", "--json").json["cursor"]
+    assert (
+        peer(
+            "knowledge", "search", "--as", "core", "--since", cursor, "--keywords-only", "--json"
+        ).json["hits"]
+        == []
+    )
+    peer("knowledge", "add", "--as", "scout", "zinc is new")
+    peer.tick_all(2)
+    new = peer(
+        "knowledge", "search", "--as", "core", "--since", cursor, "--keywords-only", "--json"
+    ).json
+    assert [row["text"] for row in new["hits"]] == ["zinc is new"]
+
+
+@pytest.mark.integration
+def test_invalid_recall_options_exit_with_usage_error(peer: PeerCli) -> None:
+    for args in (
+        ("--kind", "note"),
+        ("--since", "then"),
+        ("--topic", "No Topic"),
+        ("--keywords-only", "--hybrid"),
+    ):
+        peer("knowledge", "search", "--as", "core", "copper", *args, code=2)
+
+
+@pytest.mark.integration
+@pytest.mark.model
+@pytest.mark.parametrize("damaged_file", embedding.FILES)
+def test_recall_with_damaged_embedding_model_warns_and_uses_full_text_search(
+    peer: PeerCli, tmp_path: Path, damaged_file: str
+) -> None:
+    model = Path(embedding.get_model_dir())
+    copy = tmp_path / "cache" / model.relative_to(model.parents[2])
+    copy.mkdir(parents=True)
+    for name in embedding.FILES:
+        if name == damaged_file:
+            (copy / name).write_text("damaged")
+        else:
+            (copy / name).symlink_to(model / name)
+    peer.env["HF_HUB_CACHE"] = str(tmp_path / "cache")
+    peer.warm = False
+
+    result = peer("knowledge", "search", "--as", "core", "copper", "--json")
+    assert result.json["method"] == "full-text"
+    assert [hit["text"] for hit in result.json["hits"]] == ["copper conducts heat"]
+    assert len(result.stderr.splitlines()) == 1
+    peer("knowledge", "search", "--as", "core", "copper", "--hybrid", code=1)
+
+
+def test_semantic_search_without_its_dependencies_prints_the_install_command(peer: PeerCli) -> None:
+    embedding.load_embedder.cache_clear()  # An integration test may have loaded the model.
+    result = peer("knowledge", "search", "--as", "core", "copper", "--hybrid", code=1)
+    unfetched = embedding.MODEL in embedding.list_missing_requirements()
+    assert (
+        embedding.INDEX_COMMAND if unfetched else "pip install 'soma-network[embed]'"
+    ) in result.stderr
+
+
+@pytest.mark.integration
+@pytest.mark.model
+def test_semantic_search_finds_paraphrase_with_no_shared_words(peer: PeerCli) -> None:
+    answer = peer(
+        "knowledge", "search", "--as", "core", "what carries warmth?", "--hybrid", "--json"
+    ).json
+    assert answer["hits"][0]["text"] == "copper conducts heat"
+    assert answer["unembedded"] == 0
+
+
+@pytest.mark.integration
+@pytest.mark.model
+def test_index_command_covers_all_peers_and_ticks_keep_the_index_current(peer: PeerCli) -> None:
+    def count_indexed() -> list[int]:
+        return [entry["indexed"] for entry in peer("knowledge", "index", "--json").json["peers"]]
+
+    counts = count_indexed()
+    assert len(counts) > 1
+    assert any(counts)
+    peer("knowledge", "add", "--as", "core", "glass insulates")
+    peer("tick", "--all")
+    assert not any(count_indexed())
+
+
+@pytest.mark.integration
+def test_index_command_fails_cleanly_if_the_model_cannot_be_downloaded(
+    peer: PeerCli, tmp_path: Path
+) -> None:
+    peer.env |= {"HF_HUB_CACHE": str(tmp_path / "empty"), "HF_HUB_OFFLINE": "1"}
+    peer.warm = False
+    assert len(peer("knowledge", "index", code=1).stderr.splitlines()) == 1

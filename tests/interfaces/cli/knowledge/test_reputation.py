@@ -1,0 +1,131 @@
+"""Tests for the reputation and expert commands, through the CLI and the Python API."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from peer import Peer
+from peer.interfaces.views.reputation import EvidenceSummary
+from soma_protocol.errors import UsageError
+from tests.support.peer_cli import PeerCli, make_network
+
+
+@pytest.fixture
+def peer(tmp_path: Path) -> PeerCli:
+    """Create a network in which core has endorsed an insight by librarian."""
+    cli = make_network(tmp_path)
+    insight = cli(
+        "knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"
+    ).stdout.strip()
+    cli.tick_all()
+    cli("knowledge", "endorse", "--as", "core", insight)
+    cli.tick_all()
+    return cli
+
+
+@pytest.mark.integration
+def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: PeerCli) -> None:
+    """REP-6."""
+    rows = peer("member", "reputation", "--as", "core", "--json").json
+    assert [(row["name"], row["reputation"], row["member"]) for row in rows] == [
+        ("librarian", 0.667, True),
+        ("scout", 0.5, True),
+    ]
+    assert rows[0].keys() == {
+        "name",
+        "member",
+        "reputation",
+        "lower_bound",
+        "good",
+        "bad",
+        "third_party_opinions",
+        "discredited",
+        "forwards_from",
+        "evidence",
+    }
+    peer("member", "reputation", "core", "--as", "core", code=2)
+    output = peer("member", "reputation", "--as", "core").stdout
+    assert "REPUTATION" in output
+    assert "0.67" in output
+    details = peer("member", "reputation", "librarian", "--as", "core", "--json").json
+    (evidence,) = details["evidence"]
+    assert evidence["counts"]
+    assert (evidence["kind"], evidence["witness"], evidence["weight"]) == (
+        "endorsement",
+        "core",
+        1.0,
+    )
+    scout_output = peer("member", "reputation", "librarian", "--as", "scout").stdout
+    assert "+1.00" in scout_output
+    assert "0.67" in scout_output
+    assert peer("member", "reputation", "core", "--as", "scout", "--json").json["evidence"] == []
+    peer("member", "reputation", "nobody", "--as", "core", code=3)
+    (row, _) = peer("member", "list", "--as", "core", "--json").json
+    assert (row["name"], row["reputation"]) == ("librarian", 0.667)
+    assert "0.67" in peer("member", "list", "--as", "core").stdout
+
+
+@pytest.mark.integration
+def test_ask_addresses_topic_experts_first_unless_first_option_overrides_it(peer: PeerCli) -> None:
+    """ASKED-1, ASKED-2."""
+    (row,) = peer("knowledge", "experts", "metal", "--as", "scout", "--json").json
+    assert (row["name"], row["endorsed"], row["state"]) == ("librarian", 1, "alive")
+    assert "librarian" in peer("knowledge", "experts", "metal", "tin", "--as", "scout").stdout
+    assert peer("knowledge", "experts", "love", "--as", "scout", "--json").json == []
+    peer("knowledge", "experts", "Not A Topic", "--as", "scout", code=2)
+    peer("knowledge", "experts", code=2)
+    asked = peer("knowledge", "ask", "what conducts?", "--topic", "metal", "--as", "scout")
+    assert "librarian" in asked.stderr
+    assert peer("knowledge", "ask", "copper conducts what?", "--as", "scout", "--json").json[
+        "preferred_peers"
+    ] == ["librarian"]
+    assert (
+        peer("knowledge", "ask", "who am I?", "--as", "scout", "--json").json["preferred_peers"]
+        == []
+    )
+    result = peer(
+        "knowledge", "ask", "who am I?", "--preferred-peer", "core", "--as", "scout", "--json"
+    ).json
+    assert result["preferred_peers"] == ["core"]
+    peer("knowledge", "ask", "who am I?", "--preferred-peer", "nobody", "--as", "scout", code=3)
+    peer("knowledge", "ask", "who am I?", "--preferred-peer", "scout", "--as", "scout", code=2)
+
+
+@pytest.mark.integration
+def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accepting_it(
+    peer: PeerCli,
+) -> None:
+    """ASKED-5."""
+    asked = peer("send", "core", "why?", "--kind", "question", "--as", "scout").stdout.strip()
+    peer.tick_all()
+    result = peer("message", "reply", asked, "because", "--only", "--as", "core")
+    assert "scout" in result.stderr, "the output names the recipient"
+    peer.tick_all()
+    (answer,) = peer("inbox", "--as", "scout", "--json").json
+    done = peer("knowledge", "endorse", answer["id"], "--as", "scout", "--json").json
+    assert done["to"] == ["core"]
+    (row,) = peer("member", "reputation", "core", "--as", "scout", "--json").json["evidence"]
+    assert row["kind"] == "acceptance"
+    assert "--reason" in peer("knowledge", "dispute", answer["id"], "--as", "scout", code=2).stderr
+
+
+def test_python_api_returns_typed_reputation_and_expert_results(
+    peer: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """REP-1, ASKED-1."""
+    monkeypatch.setenv("PEER_HOME", str(peer.home))
+    with Peer.open(name="core") as core:
+        (librarian, scout) = core.reputation()
+        assert librarian.reputation > scout.reputation == 0.5
+        (entry,) = core.reputation("librarian")
+        (evidence,) = entry.evidence
+        assert isinstance(evidence, EvidenceSummary)
+        assert evidence.counts
+        (expert,) = core.who_knows("metal")
+        assert (expert.name, expert.contributions) == ("librarian", 1)
+        with pytest.raises(UsageError):
+            core.who_knows([])
+        assert core.ask("what conducts?", topics=["metal"]).preferred_peers == ("librarian",)
+        assert core.ask("what conducts?", first=["scout"]).preferred_peers == ("scout",)

@@ -1,0 +1,82 @@
+"""Agents may run only the commands that need no user, and act as their task's owner in a task."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+import pytest
+
+from peer.interfaces.cli import cli, main, options
+from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY
+from soma_protocol.errors import HumanNeededError
+
+_FOR_USERS = (
+    "init, join, connect, run, web, halt, resume, member invite, member admit, member revoke, "
+    "member rekey, member leave, member repair, network move, network inspect, network link add, "
+    "config set, config show, config schedule install, status log, message quarantine list, "
+    "task accept, task allow, task attach, task merge, task reject, knowledge import, "
+    "charter sign, charter goal add, steward approve, steward deny, steward backup, squad add, "
+    "squad skill add"
+)
+_FOR_AGENTS = (
+    "send, inbox, do, tick, doctor, status, status report, member list, message reply, "
+    "message show, task list, task cancel, task diff, knowledge add, knowledge search, "
+    "charter show, charter goal list, charter vote cast, steward approvals, squad list"
+)
+
+
+def parse(args: list[str]) -> list[click.Context]:
+    """Return the contexts from the root to the command, without requiring its arguments."""
+    contexts = [cli.make_context("peer", args.copy(), resilient_parsing=True)]
+    while isinstance(group := contexts[-1].command, click.Group):
+        parent = contexts[-1]
+        args = [*parent._protected_args, *parent.args]
+        if not args and group.callback:
+            break
+        # A group without a callback runs its default subcommand.
+        name, command, args = group.resolve_command(parent, args or [vars(group)["_default"]])
+        assert command is not None
+        contexts.append(command.make_context(name, args, parent, resilient_parsing=True))
+    return contexts
+
+
+def get_access(args: list[str], agent: str, task: str) -> str:
+    """Return "refused", or whether the command acts as the "agent" or as the task's "owner"."""
+    contexts = parse([*args, "Stop"] if args == ["hook"] else args)
+    try:
+        for context in contexts:
+            if context.command.callback:
+                with context:
+                    options._check_agent_access(agent, task)
+    except HumanNeededError:
+        return "refused"
+    return str(contexts[-1].meta.get(GIVEN_OPTIONS_KEY, {}).get("as_option", "agent"))
+
+
+def list_access(args: list[str]) -> list[str]:
+    """Return the access of a connected agent, the same in a task, and an unconnected one."""
+    callers = (("agent", ""), ("agent", "owner"), ("", "owner"))
+    return [get_access(args, agent, task) for agent, task in callers]
+
+
+@pytest.mark.parametrize(
+    ("lines", "access"),
+    [
+        (_FOR_USERS, ["refused"] * 3),
+        (_FOR_AGENTS, ["agent", "owner", "owner"]),
+        ("mcp, hook", ["agent"] * 3),
+    ],
+    ids=["users", "agents", "sessions"],
+)
+def test_agents_have_the_listed_access(lines: str, access: list[str]) -> None:
+    for line in lines.split(", "):
+        assert list_access(line.split()) == access, line
+
+
+@pytest.mark.parametrize("line", ["member leave", "config --json set work.slots 1"])
+def test_agent_that_runs_a_command_for_humans_gets_exit_code_6(
+    line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PEER_AGENT", "core")
+    assert main(["--home", str(tmp_path), *line.split()]) == 6

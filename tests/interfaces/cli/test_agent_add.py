@@ -1,0 +1,267 @@
+"""`peer agent add` and `remove` on the machine that has the steward's key."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from peer.agents.turns.launcher import TURN_LOCK
+from peer.extensions.engines.sandbox.probe import SandboxProblem
+from peer.kernel.base import lock
+from peer.kernel.platform.processes import is_process_running
+from peer.kernel.storage import state_keys
+from peer.service.installation import agent_options, hosted_agents
+from peer.service.scheduling.service import allow_service_on_demand
+from soma_protocol.errors import SomaError
+from tests.support import homes
+from tests.support.agent_machines import Machine, create_laptop
+from tests.support.polling import wait_until
+from tests.support.scheduler_tools import FakeSchedulerTools
+
+ADD = ("agent", "add")
+
+
+@pytest.fixture
+def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    return create_laptop(tmp_path, monkeypatch)
+
+
+def list_files(machine: Machine) -> set[Path]:
+    """Return the paths of the machine and its shared folder, apart from those of its own peer."""
+    own_folder = machine.get_peer_dir("kay")
+    return {path for path in machine.base.rglob("*") if own_folder not in path.parents}
+
+
+def test_added_agent_is_alive_and_takes_a_turn_for_a_message(laptop: Machine) -> None:
+    added = laptop.add_agent("research", "--role", "Tracks prices")
+    assert (added["admitted"], added["host"]) == (True, "kay")
+    assert sorted(os.listdir(laptop.base / "research")) == ["AGENTS.md", "NOTES.md"]
+    [member] = laptop("member", "list", "--json").json
+    assert (member["name"], member["state"]) == ("research", "alive")
+    assert laptop("status", "--json").json["peer"].partition("@")[0] == "kay"
+    laptop("send", "research", "What does Birch charge?")
+    assert laptop.take_turn("research") == ["What does Birch charge?"]
+
+
+def test_directory_with_files_is_left_alone(laptop: Machine) -> None:
+    (laptop.base / "research").mkdir()
+    (laptop.base / "research/SOUL.md").write_text("Be curious.")
+    laptop.add_agent("research")
+    assert os.listdir(laptop.base / "research") == ["SOUL.md"]
+
+
+def test_repeating_changes_only_the_given_options(laptop: Machine) -> None:
+    grants = ("--host", "Example.org", "--port", "8080")
+    first = laptop.add_agent("research", "--role", "Tracks prices", "--every", "1h", *grants)
+    assert (first["hosts"], first["ports"]) == (["example.org"], [8080])
+    second = laptop(*ADD, "research", "--budget", "1.5", "--host", "none", "-y", "--json").json
+    assert second == first | {"budget_micro_usd": 1_500_000, "hosts": [], "created_files": []}
+    assert laptop(*ADD, "research", "--json").json == second | {"changed": False}
+
+
+def test_new_runner_ends_an_outage_and_new_schedule_is_recomputed(laptop: Machine) -> None:
+    laptop.add_agent("research")
+    far_ms = 2**50
+    with laptop.open("research") as agent:
+        times = (state_keys.AGENT_RETRY_AT, state_keys.NEXT_TURN_AT)
+        for key in times:
+            homes.set_value(agent, key, far_ms)
+        laptop(*ADD, "research", "--role", "Reads", "--yes")
+        assert homes.get_value(agent, state_keys.AGENT_RETRY_AT) == far_ms
+        laptop(*ADD, "research", "--run", "tac", "--every", "never", "--yes")
+        assert [homes.get_value(agent, key) for key in times] == [0, 0]
+
+
+@pytest.mark.posix
+def test_refusals_change_nothing(laptop: Machine) -> None:
+    """HOSTED-4."""
+    laptop("join", str(laptop.share), "--name", "core")
+    laptop("member", "admit", "core")
+    laptop("member", "invite", "invited")
+    laptop(*ADD, "first", "team/first", "--run", "cat", "--yes")
+    (laptop.base / "link").symlink_to(laptop.base / "team/first")
+    (laptop.base / "agent.py").write_text("raise SystemExit\ndef outer():\n    def turn(): ...\n")
+    (laptop.base / "broken.py").write_text("def turn(:\n")
+    directories = ["agent.py", "agent.py/below", "team", "team/first", "team/first/below"]
+    directories += ["link/below", "home/below", "share/below", ".", "~", "~/.."]
+    options = [["--every", every] for every in ("often", "0 0 31 2 *", "")]
+    options += [["--budget", budget] for budget in ("0", "-1", "nan", "inf")]
+    options += [["--timeout", "5"], ["--host", "http://a.org"], ["--port", "70000"]]
+    options += [["--repo", "team"], ["--role", "two\nlines"], ["--engine", "claude"]]
+    runners = [["--python", name] for name in ("agent.py:turn", "broken.py:turn", "none.py:turn")]
+    runners += [["--python", "agent.py"], ["--engine", "unknown"], ["--run", " "]]
+    names = ("claude", "all", "turn", "kay", "core", "invited", "Upper")
+    before = list_files(laptop)
+    for arguments in (
+        ["second", "--run", "cat"],
+        *(["second", directory, "--run", "cat"] for directory in directories),
+        *(["second", "new", "--run", "cat", *option] for option in options),
+        *(["second", "new", *runner] for runner in runners),
+        *([name, "new", "--run", "cat"] for name in names),
+        ["second", "new", "--run", "cat", "--as", "first"],
+    ):
+        laptop(*ADD, *arguments, "--yes", code=2)
+    laptop(*ADD, "second", "new", "--run", "cat", code=6)
+    for variable in ({"PEER_AGENT": "first"}, {"PEER_TURN": "turn.json"}):
+        laptop(*ADD, "second", "new", "--run", "cat", "--yes", env=variable, code=6)
+        laptop("agent", "remove", "first", env=variable, code=6)
+    assert list_files(laptop) == before
+
+
+def test_python_function_is_found_without_running_its_file(laptop: Machine) -> None:
+    (laptop.base / "agent.py").write_text("raise SystemExit(9)\ndef turn(turn): ...\n")
+    added = laptop(*ADD, "echo", "echo", "--python", "agent.py:turn", "--yes", "--json").json
+    assert added["function"] == f"{laptop.base / 'agent.py'}:turn"
+
+
+@pytest.mark.posix
+def test_default_runner_is_an_installed_engine_that_needs_a_sandbox(
+    laptop: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    problem = SandboxProblem("this operating system has no sandbox", "use another")
+    monkeypatch.setattr(agent_options, "find_sandbox_problem", lambda peer: problem)
+    monkeypatch.setattr(
+        "peer.extensions.engines.turns.engine_options.lacks_login", lambda host, name: False
+    )
+    programs = laptop.base / "bin"
+    programs.mkdir()
+    laptop.env["PATH"] = str(programs)
+    laptop("agent", "engines")  # This replaces the recorded PATH.
+    laptop(*ADD, "research", "research", "--no-sandbox", "--yes", code=2)
+    (programs / "codex").touch(0o755)
+    assert "--no-sandbox" in laptop(*ADD, "research", "research", "--yes", code=2).stderr
+    added = laptop(*ADD, "research", "research", "--no-sandbox", "--yes", "--json").json
+    assert (added["engines"], added["is_unconfined"]) == (["codex"], True)
+
+
+def test_machine_without_a_network_is_told_to_run_setup(tmp_path: Path) -> None:
+    refusal = Machine(tmp_path)(*ADD, "research", "research", "--run", "cat", "--yes", code=3)
+    assert "`peer setup`" in refusal.stderr
+    assert not os.listdir(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "step", ["create_database", "ensure_identity", "register_peer", "admit_peer", "tick_agent"]
+)
+def test_interrupted_addition_is_completed_by_repeating_it(laptop: Machine, step: str) -> None:
+    def interrupt(*arguments: object, **options: object) -> None:
+        raise SomaError("killed")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(hosted_agents, step, interrupt)
+        laptop.add_agent("research", code=1)
+    laptop("tick")
+    laptop("agent", "list")
+    assert laptop.add_agent("research")["admitted"]
+    laptop("send", "research", "Hello.")
+    assert laptop.take_turn("research") == ["Hello."]
+
+
+def test_removed_agent_keeps_its_directory_and_its_name_starts_afresh(laptop: Machine) -> None:
+    """HOSTED-5."""
+    laptop.add_agent("research")
+    laptop("send", "research", "Handled.")
+    assert laptop.take_turn("research") == ["Handled."]
+    laptop("send", "research", "Dropped.")
+    folder = laptop.get_peer_dir("research")
+    removed = laptop("agent", "remove", "research", "--json").json
+    assert (removed["dropped_messages"], removed["revoke_command"]) == (1, None)
+    assert not folder.exists()
+    assert (laptop.base / "research/NOTES.md").exists()
+    assert laptop("agent", "list", "--json").json == []
+    assert laptop.list_trusted("kay", "research") == []
+    laptop("agent", "remove", "research", code=3)
+    laptop("agent", "remove", "kay", code=3)
+
+    laptop.add_agent("research")
+    laptop("send", "research", "New.")
+    assert [*laptop.take_turn("research"), *laptop.take_turn("research")] == ["New."]
+
+
+def test_revoked_agent_returns_with_a_new_key(laptop: Machine) -> None:
+    laptop.add_agent("research")
+    laptop("member", "revoke", "research")
+    laptop(*ADD, "research", "--yes")
+    laptop("send", "research", "Hello.")
+    assert laptop.take_turn("research") == ["Hello."]
+
+
+def test_commands_for_machines_leave_agents_out(laptop: Machine) -> None:
+    """HOSTED-2."""
+    laptop.add_agent("aide")
+    laptop("squad", "add", "dev", "aide", code=2)
+    laptop("member", "invite", "guest", "--admitter", "aide", code=2)
+    laptop("config", "schedule", "install", "--as", "aide", code=2)
+    for selection in ((), ("--as", "aide")):
+        laptop("member", "leave", *selection, code=2)
+    schedules = laptop("config", "schedule", "show", "--all", "--json").json
+    assert [entry["peer"] for entry in schedules] == ["kay"]
+
+
+def test_agents_follow_their_host_to_another_path_of_the_folder(laptop: Machine) -> None:
+    laptop.add_agent("research")
+    shutil.move(laptop.share, laptop.base / "mounted")
+    laptop("join", "mounted", "--name", "kay")
+    laptop("send", "research", "Hello.")
+    assert laptop.take_turn("research") == ["Hello."]
+
+
+def test_agents_are_a_demand_for_the_service(
+    laptop: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    demands = []
+    monkeypatch.setattr(
+        "peer.extensions.tasks.dispatch.launcher.set_service_demand",
+        lambda folder, is_needed: demands.append(is_needed),
+    )
+    allow_service_on_demand(str(laptop.get_peer_dir("kay")), ["peer"])
+    laptop.add_agent("research")
+    assert demands[-1]
+    laptop("agent", "remove", "research")
+    assert not demands[-1]
+
+
+@pytest.mark.integration
+@pytest.mark.posix
+@pytest.mark.parametrize("command", [("agent", "remove", "slow"), ("uninstall", "--purge", "-y")])
+def test_host_gets_the_only_job_and_removal_stops_a_running_turn(
+    tmp_path: Path, command: tuple[str, ...]
+) -> None:
+    tools = FakeSchedulerTools(tmp_path / "tools")
+    tools.uninstall("systemctl")
+    search_path = os.pathsep.join([tools.environment["PATH"], os.defpath])
+    laptop = Machine(tmp_path, tools.environment | {"PATH": search_path, "LOGNAME": "kay"})
+    laptop("init", str(laptop.share), "--no-passphrase", "--every", "never")
+    script = "echo $$ $PPID > pid.new; mv pid.new pid; exec sleep 600"
+    laptop(*ADD, "slow", "slow", "--run", script, "--yes")
+    jobs = laptop("config", "schedule", "show", "--all", "--json").json
+    assert [(job["peer"], job["installed"]) for job in jobs] == [("kay", True)]
+    assert "slow" not in (tools.crontab or "")
+    laptop("send", "slow", "Wait.")
+    laptop("tick")
+    wait_until((tmp_path / "slow/pid").exists)
+    assert lock.is_held(str(laptop.get_peer_dir("slow")), TURN_LOCK)
+    laptop(*command)
+    pid, runner_pid = map(int, (tmp_path / "slow/pid").read_text().split())
+    wait_until(lambda: not is_process_running(pid))
+    wait_until(lambda: not is_process_running(runner_pid))
+    assert not list(laptop.home.glob("peers/slow.*"))
+
+
+def test_engine_cannot_get_the_script_of_another_agent(laptop: Machine, monkeypatch) -> None:
+    """HOSTED-4."""
+    monkeypatch.setattr(agent_options, "find_sandbox_problem", lambda host: None)
+    monkeypatch.setattr(agent_options, "check_engines", lambda host, engines: None)
+    directory = laptop.base / "clerk"
+    directory.mkdir()
+    (directory / "agent.py").write_text("def turn(turn): ...\n")
+    clerk = (*ADD, "clerk", str(directory), "--engine", "claude", "--yes")
+    other = (*ADD, "other", str(laptop.base / "other"), "--yes")
+    laptop(*other, "--python", f"{directory}/agent.py:turn")
+    laptop(*clerk, code=2)
+    laptop(*other, "--run", "cat ../clerk/NOTES.md")
+    laptop(*clerk)
+    laptop(*other, "--run", "python3 ../clerk/agent.py", code=2)

@@ -1,0 +1,178 @@
+"""Tests for linking two owners' clusters with one command on each side."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.kernel.storage import state_keys
+from peer.service.daemon.bridges import HostedBridges
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.link_codes import parse_link_code
+from peer.trust.governance.remote_members import list_open_links
+from tests.support import homes
+from tests.support.agent_machines import Machine, create_laptop
+from tests.support.links import find_admit_commands
+
+
+@pytest.fixture
+def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    return create_laptop(tmp_path, monkeypatch)
+
+
+@pytest.fixture
+def plant(tmp_path: Path) -> Machine:
+    machine = Machine(tmp_path / "plant")
+    machine.base.mkdir()
+    options = ("--cluster", "plant", "--as", "pia", "--no-passphrase", "--every", "never")
+    machine("init", str(machine.share), *options)
+    return machine
+
+
+def begin_link(lab: Machine, plant: Machine, *options: str) -> list[str]:
+    """Run the first command, and return the arguments of the second."""
+    [command] = find_admit_commands(
+        lab("network", "link", "add", str(plant.share), *options).stdout
+    )
+    return command
+
+
+def list_choices(ends: list[dict[str, Any]]) -> dict[str, tuple[bool, bool]]:
+    """Return whether each listed agent exports and reads insights."""
+    return {
+        agent["name"]: (agent["exports_insights"], agent["reads_linked_insights"])
+        for end in ends
+        for agent in end["agents"]
+    }
+
+
+def list_facts(machine: Machine) -> set[tuple[str, bool]]:
+    """Tick a machine, and return the author of each fact and whether it is unverified."""
+    machine("tick")
+    hits = machine("knowledge", "search", "fact", "--json").json["hits"]
+    return {(hit["from"], hit["unverified"]) for hit in hits if "@" in hit["from"]}
+
+
+def get_open_links(machine: Machine, name: str) -> set[str]:
+    """Return the links whose insights a peer's agents get on reputation."""
+    with machine.open(name) as peer:
+        return set(list_open_links(get_authorization(peer).roster))
+
+
+@pytest.mark.integration
+def test_two_commands_link_clusters_and_one_tick_forwards_verified_insights(
+    lab: Machine, plant: Machine
+) -> None:
+    lab.add_agent("ada")
+    lab.add_agent("quiet")
+    lab("knowledge", "add", "an early fact", "--as", "quiet")
+    lab.add_agent("quiet", "--no-export")
+    plant.add_agent("ben", "--read-linked")
+    assert list_choices(plant(*begin_link(lab, plant), "--json").json) == {"ben": (True, True)}
+    ends = lab("network", "link", "--json").json
+    assert [end["active"] for end in ends] == [True, True]
+    assert list_choices(ends) == {"ada": (True, False), "quiet": (False, False)}
+    for machine, name in ((lab, "ada"), (lab, "quiet"), (plant, "ben")):
+        machine("knowledge", "add", f"a fact of {name}", "--as", name)
+    lab("tick")
+    assert list_facts(plant) == {("ada@lab", False)}
+    assert list_facts(lab) == {("ben@plant", False)}
+
+
+@pytest.mark.integration
+def test_agents_of_the_owners_other_machine_are_listed(lab: Machine, plant: Machine) -> None:
+    server = lab.invite("server", "--mine")
+    lab(*server.add_agent("far", "--no-export", "--read-linked")["admit_command"].split()[1:])
+    server("tick")
+    ends = lab("network", "link", "add", str(plant.share), "--json").json
+    assert list_choices(ends) == {"far": (False, True)}
+
+
+def test_code_with_another_root_or_digest_admits_nothing(lab: Machine, plant: Machine) -> None:
+    *words, code = begin_link(lab, plant)
+    for index in (-30, -5):
+        letter = "b" if code[index] == "a" else "a"
+        plant(*words, code[:index] + letter + code[index + 1 :], code=6)
+    plant(*words, code[:-1], code=2)
+    lab(*words, code, code=3)
+    assert plant("network", "link", "--json").json == []
+
+
+@pytest.mark.integration
+def test_each_steward_can_require_endorsement_and_change_that(lab: Machine, plant: Machine) -> None:
+    """LINK-32, FORMAT-4."""
+    command = begin_link(lab, plant, "--require-endorsement")
+    plant(*command)
+    assert (get_open_links(lab, "kay"), get_open_links(plant, "pia")) == (set(), {"lab"})
+    plant("network", "link", "add", "lab", "--require-endorsement")
+    [end] = plant(*command, "--json").json
+    assert end["requires_endorsement"], "repeating the command keeps the choice"
+    lab("network", "link", "add", "plant", "--no-require-endorsement")
+    assert (get_open_links(lab, "kay"), get_open_links(plant, "pia")) == ({"plant"}, set())
+    lab("network", "link", "remove", "plant")
+    lab("tick")
+    assert not get_open_links(lab, "kay")
+
+
+@pytest.mark.integration
+def test_service_forwards_a_new_agents_insight_at_once_and_then_stops_ticking(
+    lab: Machine, plant: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """LINK-22."""
+    monkeypatch.setattr("peer.service.daemon.alerts._BRIDGE_SPEEDUP", 1_000_000)
+    plant(*begin_link(lab, plant))
+    with lab.open("kay") as host, closing(HostedBridges(host)) as bridges:
+
+        def poll(times: int) -> int:
+            """Poll the bridge, and return the number of ticks that it has had so far."""
+            for _ in range(times):
+                bridges._next_poll_ms = 0
+                bridges.tick_due()
+            with lab.open("plant") as bridge:
+                return int(homes.get_value(bridge, state_keys.TICK))
+
+        plant.add_agent("ben")
+        poll(2)
+        for text in ("the first fact", "the second fact"):
+            insight_id = plant("knowledge", "add", text, "--as", "ben").stdout.strip()
+            poll(1)
+            with lab.open("plant") as bridge:
+                assert homes.get_node(bridge, insight_id)
+        assert poll(1) == poll(3)
+
+
+@pytest.mark.integration
+def test_third_cluster_cannot_take_over_a_link_by_using_its_name(
+    lab: Machine, plant: Machine, tmp_path: Path
+) -> None:
+    command = begin_link(lab, plant)
+    plant(*command)
+    impostor = Machine(tmp_path / "impostor")
+    impostor.base.mkdir()
+    options = ("--cluster", "lab", "--as", "kay", "--no-passphrase", "--every", "never")
+    impostor("init", str(impostor.share), *options)
+    takeover = begin_link(impostor, plant, "--name", "spare")
+    assert "link remove lab" in plant(*takeover, code=6).stderr
+    with plant.open("pia") as peer:
+        roster = get_authorization(peer).roster
+    assert roster is not None
+    assert roster.get_linked_root("lab") == parse_link_code(command[-1]).source_root
+
+
+@pytest.mark.integration
+def test_same_two_commands_restore_a_link_whose_bridge_was_revoked(
+    lab: Machine, plant: Machine
+) -> None:
+    plant(*begin_link(lab, plant))
+    lab("tick")
+    plant("network", "link", "remove", "lab")
+    plant("member", "revoke", "lab@plant")
+    assert not any(end["active"] for end in lab("network", "link", "--json").json)
+    plant(*begin_link(lab, plant))
+    plant("knowledge", "add", "a new fact")
+    lab("tick")
+    assert list_facts(lab) == {("pia@plant", False)}
+    lab("network", "link", "add", str(lab.share), code=2)

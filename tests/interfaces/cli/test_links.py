@@ -1,0 +1,308 @@
+"""CLI tests for links between two clusters, each with its own home and shared folder."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from peer.interfaces.cli.commands.network import link
+from peer.kernel.base.encryption.keyring import find_cluster_key, get_writing_key
+from peer.trust.stewards.admission import list_foreign_guests, unlink_cluster
+from tests.support.links import ClusterCli, find_admit_commands, make_linked_clusters
+from tests.support.web_client import WebClient
+
+
+@pytest.fixture
+def lab(tmp_path: Path) -> ClusterCli:
+    side = ClusterCli(tmp_path / "one").create_cluster("lab.eu", "kay")
+    side("join", str(side.share), "--name", "gate")
+    side("member", "admit", "gate")
+    return side
+
+
+@pytest.fixture
+def plant(tmp_path: Path) -> ClusterCli:
+    return ClusterCli(tmp_path / "two").create_cluster("plant", "pia")
+
+
+@pytest.mark.integration
+def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
+    lab: ClusterCli, plant: ClusterCli
+) -> None:
+    for _ in range(2):  # The command is idempotent.
+        result = lab("network", "link", "add", str(plant.share), "--as", "gate")
+        # The local side is admitted at once, because its steward's key is in this home.
+        (command,) = find_admit_commands(result.stdout)
+    assert lab("status", "--json").json["peer"] == "kay", "a bridge identity is not the default"
+    for side, name in ((lab, "lab"), (plant, "pia")):
+        assert "--code" in side("status", "attention", "--as", name).stdout
+    into_lab, into_plant = lab("network", "link", "list", "--json").json
+    assert (into_lab["source"], into_lab["cluster"], into_lab["admit_command"]) == (
+        "plant",
+        "lab.eu",
+        None,
+    )
+    assert into_plant["admit_command"] == " ".join(["peer", *command])
+    assert into_plant["admit_command"] in lab("tick", "--as", "lab", code=6).stderr
+    assert not into_lab["active"], "both directions must be admitted first"
+    plant(*command)
+    assert not find_admit_commands(lab("network", "link").stdout)
+    lab("tick", "--all")
+
+    insight_id = plant(
+        "knowledge", "add", "valves stick below 4 °C", "--topic", "valves"
+    ).stdout.strip()
+    lab("tick", "--as", "gate")
+    (hit,) = lab("knowledge", "search", "valves", "--as", "gate", "--json").json["hits"]
+    assert (hit["id"], hit["from"], hit["via"]) == (insight_id, "pia@plant", ["gate"])
+    assert not hit["unverified"], "the bridge itself can verify the author"
+    assert "pia@plant via gate" in lab("message", "show", insight_id, "--as", "gate").stdout
+    assert "pia@plant → gate" in lab("message", "trace", insight_id, "--as", "gate").stdout
+    (forwarded,) = lab("knowledge", "show", insight_id, "--as", "lab", "--json").json["forwarded"]
+    assert (forwarded["to"], forwarded["until"]) == ("lab.eu", None)
+    lab("knowledge", "dispute", insight_id, "--reason", "it leaks", "--as", "gate")
+    reputations = {
+        row["name"]: row for row in lab("member", "reputation", "--as", "gate", "--json").json
+    }
+    assert reputations["pia@plant"]["bad"] > 0
+    steward_view = {
+        row["name"]: row for row in lab("member", "reputation", "--as", "kay", "--json").json
+    }
+    assert steward_view["gate"]["forwards_from"] == ["plant"]
+    (into_lab, into_plant) = lab("network", "link", "list", "--json").json
+    assert into_lab["active"]
+    assert into_plant["active"]
+    assert into_lab["last_forwarded_at"]
+    assert into_lab["remaining_allowance"] == 2_799
+    page = WebClient(lab).log_in().get("/network")
+    assert '<path class="arrow' in page
+    assert "plant → lab.eu" in page
+
+
+@pytest.mark.integration
+def test_link_disappears_after_stewards_of_both_clusters_remove_it(
+    lab: ClusterCli, plant: ClusterCli
+) -> None:
+    (command,) = find_admit_commands(
+        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
+    )
+    plant(*command)
+    assert len(lab("network", "link", "--json").json) == 2
+    (remote_link,) = plant("network", "link", "--json").json
+    assert (remote_link["source"], remote_link["bridge"], remote_link["local"]) == (
+        "lab.eu",
+        "lab",
+        False,
+    )
+    assert "lab.eu → plant  lab may forward from another machine" in plant("network", "link").stdout
+    lab("network", "link", "remove", "plnt", code=3)
+    assert lab("network", "link", "remove", "plant", "--json").json["bridges"] == ["gate"]
+    lab("network", "link", "remove", "plant", code=3)
+    (remaining,) = lab("network", "link", "--json").json
+    assert (remaining["cluster"], remaining["active"]) == ("plant", False)
+    plant("network", "link", "remove", "lab.eu")
+    (leave,) = re.findall("peer (member leave .*)", lab("network", "link").stdout)
+    assert lab("network", "link", "--json").json == []
+    lab(*leave.split())
+    assert "leave" not in lab("network", "link").stdout
+
+
+@pytest.mark.integration
+def test_removing_link_that_was_never_admitted_deletes_it_at_once(
+    lab: ClusterCli, plant: ClusterCli
+) -> None:
+    lab("network", "link", "add", str(plant.share), "--as", "gate")
+    assert "peer member leave --as lab@plant" in lab("network", "link", "remove", "plant").stdout
+    assert lab("network", "link", "--json").json == []
+
+
+@pytest.mark.integration
+def test_link_add_by_a_steward_creates_a_separate_peer_to_bridge_the_clusters(
+    lab: ClusterCli, plant: ClusterCli
+) -> None:
+    """A mailbox is not bound by a charter, so it could not be made to withhold items."""
+    for _ in range(2):
+        (command,) = find_admit_commands(plant("network", "link", "add", str(lab.share)).stdout)
+        ends = {end["cluster"]: end for end in plant("network", "link", "--json").json}
+        assert (ends["lab.eu"]["bridge"], ends["plant"]["bridge"]) == ("plant", "lab")
+        assert ends["plant"]["admit_command"] is None
+    lab(*command)
+    plant("tick", "--all")
+    assert all(end["active"] for end in plant("network", "link", "--json").json)
+
+
+@pytest.mark.integration
+def test_link_add_admits_both_directions_if_one_steward_controls_both_clusters(
+    lab: ClusterCli,
+) -> None:
+    other = lab.base / "other"
+    lab("network", "create", str(other), "--cluster", "eu", "--parent", str(lab.share))
+    result = lab("network", "link", "add", str(other), "--as", "gate")
+    assert "another command" not in result.stderr
+    assert not find_admit_commands(result.stdout)
+    assert [end["active"] for end in lab("network", "link", "--json").json] == [True, True]
+
+
+def test_link_to_a_cluster_with_the_same_name_is_rejected(lab: ClusterCli, tmp_path: Path) -> None:
+    other = ClusterCli(tmp_path / "three").create_cluster("lab.eu", "ann")
+    assert (
+        "--cluster NAME"
+        in lab("network", "link", "add", str(other.share), "--as", "gate", code=2).stderr
+    )
+    assert lab("network", "link", "--json").json == []
+
+
+@pytest.mark.integration
+def test_muting_hides_a_topic_peer_or_cluster_and_a_muted_topic_is_not_forwarded(
+    lab: ClusterCli, plant: ClusterCli
+) -> None:
+    for command in find_admit_commands(
+        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
+    ):
+        plant(*command)
+    lab("tick", "--all")
+    insight_id = lab(
+        "knowledge", "add", "wages rise", "--topic", "payroll", "--as", "gate"
+    ).stdout.strip()
+    lab("knowledge", "mute", "payroll", "--as", "lab")
+    lab("tick", "--all")
+    forwarded = lab("knowledge", "show", insight_id, "--as", "gate", "--json").json["forwarded"]
+    assert not any(entry["until"] for entry in forwarded)
+    assert lab("knowledge", "search", "wages", "--as", "gate", "--json").json["hits"]
+    for target, full_target in (
+        ("payroll", "payroll"),
+        ("gate", "gate@lab.eu"),
+        ("@lab.eu", "@lab.eu"),
+    ):
+        assert full_target in lab("knowledge", "mute", target, "--as", "gate").stdout
+        result = lab("knowledge", "search", "wages", "--as", "gate", "--json")
+        assert result.json["hits"] == []
+        assert full_target in result.stderr, "the output names the muted target"
+        assert lab("knowledge", "list", "payroll", "--as", "gate", "--json").json == []
+        assert lab("knowledge", "experts", "payroll", "--as", "gate", "--json").json == []
+        lab("knowledge", "mute", target, "--remove", "--as", "gate")
+        lab("knowledge", "mute", target, "--remove", "--as", "gate", code=3)
+    assert lab("knowledge", "mute", "--as", "gate", "--json").json == []
+    for typo in ("fabel", "@plnt", "ada@plant"):
+        assert (
+            "no stored knowledge matches" in lab("knowledge", "mute", typo, "--as", "gate").stdout
+        )
+        lab("knowledge", "mute", typo, "--remove", "--as", "gate")
+    assert lab("knowledge", "search", "wages", "--as", "gate", "--json").json["hits"]
+
+
+@pytest.mark.integration
+def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace(
+    lab: ClusterCli, plant: ClusterCli
+) -> None:
+
+    (command,) = find_admit_commands(
+        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
+    )
+    plant(*command)
+    lab("join", str(lab.share), "--name", "ada")
+    lab("member", "admit", "ada")
+
+    def sync() -> None:
+        for side in (lab, plant, lab, plant):
+            side("tick", "--all")
+
+    sync()
+    figures = lab.base / "figures.csv"
+    figures.write_text("1,2,3\n")
+    sent = lab("send", "pia@plant", "the figures", "--attach", str(figures), "--as", "ada")
+    message_id = sent.stdout.strip()
+    assert "pia@plant" in sent.stderr
+    assert "delivered" not in sent.stderr, "only the bridge has it so far"
+    assert lab("message", "outbox", "--as", "ada", "--json").json[0]["reason"] == "cross-cluster"
+    sync()
+    (message,) = plant("inbox", "--json").json
+    assert (message["from"], message["text"], message["via"]) == (
+        "ada@lab.eu",
+        "the figures",
+        ["lab"],
+    )
+    plant("message", "save", message_id, "--to", str(plant.base))
+    assert (plant.base / "figures.csv").read_text() == "1,2,3\n"
+    assert "gate" in lab("message", "trace", message_id, "--as", "ada").stdout
+    sync()
+    events = lab("message", "trace", message_id, "--as", "ada", "--json").json["events"]
+    (receipt,) = [event for event in events if event["what"] == "acknowledged"]
+    assert "pia@plant" in receipt["where"]
+    assert lab("message", "outbox", "--as", "ada", "--json").json == []
+    lab("send", "pia@plant", "and the code", "--encrypt", "--as", "ada")
+    sync()
+    secret = plant("inbox", "--json").json[-1]
+    assert (secret["text"], secret["encrypted"]) == ("and the code", True)
+    plant("message", "reply", secret["id"], "thanks")
+    sync()
+    answer = lab("inbox", "--as", "ada", "--json").json[-1]
+    assert (answer["text"], answer["encrypted"]) == ("thanks", True)
+
+
+@pytest.mark.slow
+def test_cross_cluster_message_can_be_awaited_and_cancelled_while_queued(
+    lab: ClusterCli, plant: ClusterCli
+) -> None:
+    (command,) = find_admit_commands(
+        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
+    )
+    plant(*command)
+    lab("tick", "--all")
+    lab.share.rename(lab.base / "away")
+    queued = lab("send", "pia@plant", "never mind", "--as", "kay").stdout.strip()
+    lab("message", "cancel", queued, "--as", "kay")
+    (lab.base / "away").rename(lab.share)
+    argv = lab.build_argv("send", "pia@plant", "hello", "--as", "kay", "--wait", "processed")
+    argv += ["--timeout", "600"]
+    with subprocess.Popen(argv, env=lab.environment, stdout=subprocess.PIPE) as process:
+        while process.poll() is None:
+            for side, name in ((lab, "gate"), (lab, "lab"), (plant, "pia")):
+                side("tick", "--as", name)
+    assert process.returncode == 0
+    [message] = plant("inbox", "--json").json
+    assert message["text"] == "hello"
+    assert (
+        "already received" in lab("message", "cancel", message["id"], "--as", "kay", code=1).stderr
+    )
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("options", [(), ("--no-encryption",)])
+def test_link_to_an_unencrypted_cluster_prints_a_warning(
+    lab: ClusterCli, tmp_path: Path, options: tuple[str, ...]
+) -> None:
+    plant = ClusterCli(tmp_path)
+    plant(
+        "init",
+        str(plant.share),
+        "--cluster",
+        "plant",
+        "--as",
+        "pia",
+        "--no-passphrase",
+        "--every",
+        "never",
+        *options,
+    )
+    result = lab("network", "link", "add", str(plant.share), "--as", "gate")
+    assert ("plant is not encrypted" in result.stderr) == bool(options)
+
+
+@pytest.mark.parametrize("agrees", [True, False])
+def test_bridge_of_a_removed_link_loses_the_key_if_the_user_agrees(
+    monkeypatch: pytest.MonkeyPatch, agrees: bool
+) -> None:
+    network, _ = make_linked_clusters("lab", "plant")
+    monkeypatch.setattr(link, "is_terminal", lambda stream: True)
+    monkeypatch.setattr("click.confirm", lambda *arguments, **options: agrees)
+    names, _ = unlink_cluster(network.signing, "plant")
+    [name] = list_foreign_guests(network.signing, names)
+    assert link._offer_revocation(network.signing, name) == agrees
+    network.run_rounds(1)
+    key = get_writing_key(network.peers["core"])
+    assert key is not None
+    assert (find_cluster_key(network.peers[name], key.id) is None) == agrees

@@ -1,0 +1,321 @@
+"""Output that guides a new user: each message is accurate and names the next step."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from peer.extensions.engines.sandbox.doctor import check_sandbox
+from peer.extensions.engines.sandbox.probe import update_sandbox_problem
+from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission import submit
+from peer.kernel.storage.paths import list_identities
+from peer.service.scheduling.crontab import is_cron_running
+from soma_protocol.errors import HomeError
+from tests.support import homes
+from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
+from tests.support.scheduler_tools import FakeSchedulerTools
+from tests.support.tasks.cli import open_local_peer
+
+KAY = ("--as", "kay")
+CORE = ("--as", "core")
+
+
+@pytest.fixture
+def peer(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
+
+
+@pytest.fixture
+def mailbox(peer: PeerCli) -> None:
+    peer("join", str(peer.share), "--name", "kay")
+    peer("member", "admit", "kay", "--steward")
+
+
+@pytest.fixture
+def laptop(tmp_path: Path) -> PeerCli:
+    """Return a second machine with an empty home."""
+    return PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "laptop")})
+
+
+@pytest.fixture
+def plant(laptop: PeerCli) -> str:
+    """Return the shared folder of an unrelated network."""
+    folder = str(laptop.base / "plant")
+    laptop("network", "create", folder, "--cluster", "plant", "--steward", "pia", "--no-passphrase")
+    return folder
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("mailbox")
+def test_steward_can_search_for_an_insight_and_see_the_peers_that_disputed_it(
+    peer: PeerCli,
+) -> None:
+    insight = peer("knowledge", "add", "copper conducts", *CORE).stdout.strip()
+    peer.tick_all()
+    peer("knowledge", "dispute", insight, "--reason", "not mine", "--as", "scout")
+    peer("tick", *KAY)
+    hits = peer("knowledge", "search", "copper", "--keywords-only", "--json", *KAY).json["hits"]
+    assert [row["id"] for row in hits] == [insight]
+    assert "scout" in peer("knowledge", "show", insight, *KAY).stdout
+
+
+@pytest.mark.integration
+def test_rejoining_with_a_new_key_installs_the_tick_schedule(
+    peer: PeerCli, laptop: PeerCli
+) -> None:
+    assert "--name scout --rekey`" in peer("member", "invite", "scout", code=2).stderr
+    laptop.env |= FakeSchedulerTools(peer.base / "tools").environment
+    joined = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json")
+    assert "`peer network show`" in joined.stderr, "the command that shows the root"
+    assert joined.json["every"] == "*/5 * * * *"
+    assert laptop("config", "schedule", "show", "--json").json["installed"]
+
+
+@pytest.mark.integration
+def test_join_status_and_admit_commands_suggest_the_same_command_to_admit_a_new_key(
+    peer: PeerCli, laptop: PeerCli
+) -> None:
+    command = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json").json[
+        "admit_command"
+    ]
+    assert command in laptop("status").stdout
+    assert peer("member", "admit").stdout.endswith(f"{command}\n")
+
+
+def test_steward_key_restored_from_backup_can_sign_a_halt(peer: PeerCli, laptop: PeerCli) -> None:
+    assert "ask a steward" in laptop("halt", code=3).stderr
+    restore = ("steward", "restore", str(peer.base / "safe"))
+    laptop(*restore, code=2)
+    assert "peer steward restore" in peer("steward", "backup", "safe").stdout
+    mount_point = peer.share.rename(peer.base / "mounted-elsewhere")
+    laptop("join", str(mount_point), "--name", "kay")
+    [backup] = (peer.base / "safe").iterdir()
+    (backup / "unreadable").symlink_to("missing")
+    laptop(*restore, code=HomeError.exit_code)  # This must not block the next attempt.
+    (backup / "unreadable").unlink()
+    for path in backup.rglob("*"):
+        path.chmod(0o755)  # As on a USB stick with FAT.
+    assert laptop(*restore, "--json").json == {"steward": "kay", "share": str(mount_point)}
+    laptop("halt")
+    laptop(*restore, code=2)  # An old backup must not replace a newer key.
+
+
+def test_private_keys_are_not_copied_into_the_shared_folder(peer: PeerCli) -> None:
+    files = set(peer.share.rglob("*"))
+    peer("steward", "backup", str(peer.share), code=2)
+    assert set(peer.share.rglob("*")) == files
+    peer("tick", *CORE)
+
+
+def test_resuming_one_peer_of_a_halted_network_names_the_wider_halt(peer: PeerCli) -> None:
+    peer("halt")
+    assert "wider halt" in peer("resume", "core", code=3).stderr
+
+
+def test_working_sandbox_clears_the_warning_of_every_local_peer(
+    peer: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PEER_WORK_SANDBOX", "on")
+    monkeypatch.setattr("peer.extensions.engines.sandbox.doctor.find_missing_programs", list)
+    monkeypatch.setattr("peer.extensions.engines.sandbox.doctor.run_probe", lambda peer: None)
+    with open_local_peer(peer, "scout") as scout:
+        update_sandbox_problem(scout, is_restricting=True)
+    assert "no sandbox" in peer("status", "attention", "--as", "scout").stdout
+    list(check_sandbox(list_identities(str(peer.home), "peers")))
+    assert "no sandbox" not in peer("status", "attention", "--as", "scout").stdout
+
+
+@pytest.mark.usefixtures("mailbox")
+def test_join_code_in_wrong_folder_does_not_suggest_creating_network(
+    peer: PeerCli, laptop: PeerCli
+) -> None:
+    stderr = laptop("join", *peer("member", "invite", "guest").stdout.split()[3:], code=5).stderr
+    assert "peer join DIR --code CODE" in stderr
+    assert "create" not in stderr
+    peer("tick", *CORE)
+    listed = peer("member", "list", *CORE).stdout
+    assert "idle" not in next(line for line in listed.splitlines() if "guest" in line)
+    assert "kay" in listed, "stewards are listed as recipients"
+
+
+@pytest.mark.integration
+def test_network_show_lists_unconfirmed_halt_after_link_add(peer: PeerCli, plant: str) -> None:
+    peer("network", "link", "add", plant, *CORE)
+    peer("halt")
+    assert "not confirmed yet by core" in peer("network", "show").stdout
+
+
+def test_new_squad_accepts_tasks_before_next_tick(peer: PeerCli) -> None:
+    peer("squad", "add", "dev", "librarian", "scout")
+    assert "steward" not in peer("do", "--squad", "dev", "echo one", *CORE).stderr
+    assert "`peer squad add dev core`" in peer("do", "--squad", "dev", "count", *CORE).stderr
+    assert "steward" not in peer("do", "--on", "scout", "count", "--as", "librarian").stderr
+    assert peer("squad").stdout == "dev  librarian, scout\n"
+
+
+def test_remote_task_needing_approval_suggests_squad_add(peer: PeerCli) -> None:
+    stderr = peer("do", "--on", "scout", "count", *CORE).stderr
+    assert "`peer squad add team core scout`" in stderr
+
+
+@pytest.mark.usefixtures("mailbox")
+def test_approval_request_in_inbox_points_to_approvals_command(peer: PeerCli) -> None:
+    rule = '[[policy]]\neffect = "run"\nkind = "echo"\nverdict = "approve"\n'
+    (peer.base / "charter.toml").write_text(f'scope = "*"\nreplaces = 1\n{rule}')
+    peer("charter", "sign", "charter.toml")
+    peer("do", "echo one", *CORE, code=6)
+    peer.tick_all()
+    peer("tick", *KAY)
+    stdout = peer("inbox", *KAY).stdout
+    assert "requests approval to run this task" in stdout
+    assert "echo one" in stdout
+    assert "peer steward approvals" in stdout
+
+
+@pytest.mark.integration
+def test_halted_peer_shows_reason_and_resume_command(peer: PeerCli) -> None:
+    peer("halt", "--reason", "smoke")
+    assert "`peer resume`" in peer("do", "echo one", *CORE).stderr
+    screen = peer("status", *CORE).stdout
+    assert screen.startswith("halted by a steward: the whole network (smoke)\n")
+    assert "`peer resume`" in screen
+    assert "*" not in peer("tick", *CORE).stdout + peer("network", "show").stdout
+
+
+def test_new_goal_is_listed_before_the_next_tick(peer: PeerCli) -> None:
+    assert (
+        "`peer charter goal add ID TEXT`"
+        in peer("charter", "goal", "add", "Keep it dry", code=2).stderr
+    )
+    assert "peer agent add" in peer("charter", "goal", "add", "dry", "Keep it dry").stdout
+    assert "Keep it dry" in peer("charter", "goal").stdout
+
+
+@pytest.mark.integration
+def test_sync_ask_and_doctor_suggest_the_next_command(peer: PeerCli) -> None:
+    assert "`peer tick`" in peer("sync", code=2).stderr
+    assert "`peer inbox --as core`" in peer("knowledge", "ask", "what conducts?", *CORE).stderr
+    assert peer("doctor", *CORE).stdout.endswith("`peer setup --as core`\n")
+    assert not peer("doctor", *CORE, "--json").json["set_up"]
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("mailbox")
+def test_steward_status_shows_pending_rekey_until_admitted(peer: PeerCli, laptop: PeerCli) -> None:
+    command = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json").json[
+        "admit_command"
+    ]
+    assert command in peer("status", *KAY).stdout
+    assert peer(*command.split()[1:]).stderr.count("encryption key") == 1, "only the new one"
+    assert "--rekey" not in peer("status", *KAY).stdout
+
+
+def test_short_help_mentions_halt_command(laptop: PeerCli) -> None:
+    assert "run, config, halt" in laptop("--help").stdout
+
+
+def test_inbox_receives_messages_right_after_rekey_admission(peer: PeerCli) -> None:
+    """Every peer that joins with an invitation code goes through this key change."""
+    peer("member", "rekey", "--as", "scout")
+    peer("member", "admit", "scout", "--rekey")
+    peer("knowledge", "ask", "what conducts?", *CORE)
+    assert "what conducts?" in peer("inbox", "--as", "scout").stdout
+
+
+@pytest.mark.integration
+def test_link_add_shows_how_to_message_linked_cluster(peer: PeerCli, plant: str) -> None:
+    assert "`peer send NAME@plant TEXT" in peer("network", "link", "add", plant, *CORE).stdout
+    peer("send", "pia@plant", "hello", "--as", "scout")
+    assert "  en route  " in peer("message", "outbox", "--as", "scout").stdout
+
+
+@pytest.mark.integration
+def test_status_suggests_rejoining_when_old_shared_folder_is_gone(peer: PeerCli) -> None:
+    peer("network", "move", "new")
+    shutil.rmtree(peer.share)
+    assert "`peer join DIR --name core`" in peer("status", *CORE).stdout
+    peer("join", "new", "--name", "core")
+    peer("tick", *CORE)
+
+
+@pytest.mark.integration
+def test_terminal_wrapping_keeps_commands_whole_and_pipes_unwrapped(peer: PeerCli) -> None:
+    command = peer("join", str(peer.share), "--name", "guest", "--json").json["admit_command"]
+    piped = peer("network", "show").stdout
+    screen = run_on_terminal(peer, ["network", "show"], 50)
+    assert f"if its owner confirms the fingerprint: {command}\n" in piped
+    assert screen.split() == piped.split()
+    long_lines = [
+        line.strip() for line in screen.splitlines() if len(line) > 50 and "/" not in line
+    ]
+    assert long_lines == [command]
+
+
+@pytest.mark.usefixtures("mailbox")
+def test_task_awaiting_approval_is_listed_as_waiting_and_approve_shows_one_hash(
+    peer: PeerCli,
+) -> None:
+    rule = '[[policy]]\neffect = "run"\nkind = "echo"\nverdict = "approve"\n'
+    (peer.base / "charter.toml").write_text(f'scope = "*"\nreplaces = 1\n{rule}')
+    peer("charter", "sign", "charter.toml")
+    peer("do", "echo one", *CORE, code=6)
+    peer.tick_all()
+    peer("tick", *KAY)
+    stderr = peer("steward", "approve", peer("steward", "approvals", "--json").json[0]["id"]).stderr
+    assert len(set(re.findall("[0-9a-f]{64}", stderr))) == 1
+    assert "waits for a steward's approval" in peer("task", "list", *CORE).stdout
+
+
+def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id(
+    peer: PeerCli,
+) -> None:
+    with open_local_peer(peer, "core") as core:  # No worker is started.
+        id_ = submit.add_task(core, "echo one", options=TaskOptions(on="scout")).id[:8]
+        assign.dispatch_pending(core)
+    peer.tick_all()
+    assert id_ in peer("task", "show", id_, "--as", "scout").stdout
+    with open_local_peer(peer, "core") as core:
+        task = homes.get_task(core, id_)
+        run_id = homes.start_run(core, task, "scout@other", core.clock.wall_ms())
+        homes.set_run_usage(core, run_id, 10, 10)
+    assert "unknown, run by scout" in peer("status", "spend", *CORE).stdout
+
+
+def test_squad_without_a_coordinator_suggests_naming_one(peer: PeerCli) -> None:
+    assert "peer squad coordinator dev" in peer("squad", "add", "dev", "scout").stdout
+    peer("squad", "coordinator", "dev", "scout")
+    assert "coordinator" not in peer("squad", "add", "dev", "core").stdout
+
+
+def test_member_first_seen_between_ticks_gets_a_squad_task(peer: PeerCli, laptop: PeerCli) -> None:
+    joined = laptop("join", str(peer.share), "--name", "server", "--json").json
+    peer("member", "admit", "server", "--fingerprint", joined["fingerprint"])
+    peer("squad", "add", "dev", "core", "server")
+    laptop("tick")
+    peer("agent", "sessions", *CORE)
+    with open_local_peer(peer, "core") as core:
+        task = submit.add_task(core, "noop", options=TaskOptions(squad="dev"))
+        assert assign.select_assignee(core, task) == "server"
+
+
+@pytest.mark.integration
+def test_replacement_machine_is_told_to_install_the_sandbox(peer: PeerCli, laptop: PeerCli) -> None:
+    laptop.env |= FakeSchedulerTools(laptop.base / "tools").environment
+    assert "peer setup" in laptop("join", str(peer.share), "--name", "core", "--rekey").stdout
+
+
+@pytest.mark.integration
+@pytest.mark.posix
+def test_doctor_warns_if_the_schedule_needs_a_stopped_cron_daemon(peer: PeerCli) -> None:
+    peer.env |= FakeSchedulerTools(peer.base / "tools").environment
+    peer("config", "schedule", "install", "--scheduler", "cron", *CORE)
+    checks = {
+        row["check"]: row["severity"] for row in peer.run(["doctor", "--json"]).json["checks"]
+    }
+    assert checks["core: schedule"] == ("ok" if is_cron_running() else "warn")
+    assert "scout: schedule" not in checks

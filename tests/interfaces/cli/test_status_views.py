@@ -1,0 +1,409 @@
+"""`peer status`, `peer member show` and `peer message trace`."""
+
+from __future__ import annotations
+
+import os
+import pty
+import re
+import select
+import signal
+import subprocess
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from peer.kernel.base import lock
+from peer.kernel.base.clock import SystemClock
+from peer.kernel.base.local_peer import open_peer
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.paths import select_identity
+from peer.kernel.tick.phases import run_tick
+from soma_protocol import peer_documents
+from soma_protocol.peer_documents import verify_heartbeat, verify_receipt
+from tests.support import homes
+from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
+
+FIVE = ("core", "librarian", "scout", "smith", "warden")
+
+
+@pytest.fixture
+def peer(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
+
+
+def fits_screen(screen: str, columns: int = 80, lines: int = 23) -> bool:
+    rows = screen.splitlines()
+    return len(rows) <= lines and max(map(len, rows)) <= columns
+
+
+@pytest.mark.integration
+def test_status_with_many_problems_fits_80_by_24_terminal(peer: PeerCli) -> None:
+    for name in FIVE[3:]:
+        peer("join", str(peer.share), "--name", name)
+        peer("member", "admit", name)
+    for _ in range(2):
+        peer("tick", "--all")
+    core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
+    with core.home.transaction():
+        for number in range(6):
+            homes.open_problem(
+                core,
+                f"trouble:{number}",
+                "critical" if number % 2 else "warn",
+                f"trouble {number} with a long story " + "x" * 100,
+                "run `peer doctor --as it` on its own machine, " * 3,
+                number,
+            )
+        homes.pause_peer(core, "heartbeat 99 is signed by my key in my epoch, " * 3)
+    core.home.close()
+    peer.env["PEER_NAME"] = "core"
+    screen = run_on_terminal(peer, ["status"], columns=80)
+    assert "paused: heartbeat 99" in screen
+    assert fits_screen(screen.replace(str(peer.share), "/mnt/drive/net")), screen
+    assert "4 alive" not in screen  # Each peer has its own row.
+    for name in FIVE[1:]:
+        assert re.search(rf"^  {name} +alive", screen, re.MULTILINE)
+    assert "! trouble 1" in screen
+    assert "→ run `peer doctor --as it`" in screen
+    assert "more: `peer status attention`" in screen
+    assert screen.index("trouble 1") < screen.index("trouble 3")
+    assert len(peer("status", "--as", "core", "--json").json["action_items"]) == 6
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("screen", ["status", "attention"])
+def test_suggested_commands_are_never_truncated_or_wrapped(peer: PeerCli, screen: str) -> None:
+    command = "`peer member admit core --rekey --fingerprint hfjwz-xhum-qyyl-s2yr-ecvr-cjq2`"
+    path = f"`peer member repair {'x' * 100}`"
+    core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
+    with core.home.transaction():
+        for key, text, remedy in (
+            ("key", "a new key waits " * 8, f"a steward, who has compared it: {command} and so on"),
+            ("path", "damaged", f"do {path}"),
+            ("text", f"it says in a line of its own that one should {command} soon", "look"),
+        ):
+            homes.open_problem(core, key, "critical", text, remedy, 1)
+        homes.pause_peer(core, f"a reason that takes some of the room first: {command}; ok")
+    core.home.close()
+    peer.env["PEER_NAME"] = "core"
+    args = [screen]
+    piped = peer(*args).stdout
+    assert "…" not in piped
+    for fragment in ("a new key waits " * 8).strip(), path:
+        assert sum(fragment in line for line in piped.splitlines()) == 1
+    assert sum(command in line for line in piped.splitlines()) == (
+        2 if screen == "attention" else 3
+    )
+    for columns in (50, 80, 132):
+        printed = run_on_terminal(peer, args, columns=columns)
+        assert printed.count(command) == printed.count("`peer member admit") >= 1, printed
+        assert path in printed
+        if screen != "attention":
+            below = printed[printed.index("! a new key") :]
+            long_lines = [line for line in below.splitlines() if len(line.rstrip()) > columns]
+            assert all(line.strip().startswith("`") for line in long_lines), long_lines
+
+
+@pytest.mark.integration
+def test_status_uses_full_width_of_wide_terminal(peer: PeerCli) -> None:
+    core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
+    homes.open_problem(core, "long", "warn", "word " * 24, "word " * 24, 1)
+    core.home.close()
+    assert "…" in run_on_terminal(peer, ["status", "--as", "core"], columns=80)
+    wide = run_on_terminal(peer, ["status", "--as", "core"], columns=132)
+    assert wide.count(("word " * 24).strip()) == 2
+
+
+@pytest.mark.integration
+def test_status_shows_last_tick_result_and_next_tick(peer: PeerCli) -> None:
+    peer("tick", "--as", "core")
+    status = peer("status", "--as", "core", "--json").json
+    assert (status["last_tick_result"], status["last_tick_error"]) == ("ok", None)
+    assert (status["next_tick"], status["next_tick_s"]) == (None, None)
+    with lock.try_acquire(str(peer.get_peer_dir("core")), lock.DAEMON_LOCK):
+        status = peer("status", "--as", "core", "--json").json
+    assert 0 < status["next_tick_s"] <= 6 * 3600 + 60
+    peer.share.rename(peer.base / "away")
+    peer("tick", "--as", "core", code=5)
+    status = peer("status", "--as", "core", "--json").json
+    assert status["last_tick_result"] == "failed"
+    assert str(peer.share) in status["last_tick_error"]
+    assert status["last_tick_s"] < 60
+    screen = peer("status", "--as", "core").stdout
+    assert ": failed;" in screen
+    assert status["last_tick_error"] in screen
+
+
+@pytest.mark.integration
+def test_status_reports_killed_tick_as_unfinished(peer: PeerCli) -> None:
+    peer("tick", "--as", "core")
+    core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
+    started_ms = core.clock.wall_ms() + 1_000
+    homes.set_value(core, state_keys.TICK_STARTED_AT, started_ms)
+    core.home.close()
+    status = peer("status", "--as", "core", "--json").json
+    assert status["last_tick_result"] == "unfinished"
+    assert "has not finished" in peer("status", "--as", "core").stdout
+    with lock.try_acquire(core.folder):
+        assert peer("status", "--as", "core", "--json").json["last_tick_result"] == "ok"
+
+
+class TwoDaysAgo(SystemClock):
+    """A clock that runs two days behind."""
+
+    def wall_ms(self) -> int:
+        return super().wall_ms() - 2 * 86_400_000
+
+
+@pytest.mark.integration
+def test_status_reports_overdue_unscheduled_tick(peer: PeerCli) -> None:
+    core = open_peer(*select_identity(str(peer.home), "peers", "core", None), clock=TwoDaysAgo())
+    run_tick(core)
+    core.home.close()
+    screen = peer("status", "--as", "core").stdout
+    assert "was due" in screen
+    assert "not scheduled" in screen
+
+
+@pytest.mark.integration
+def test_status_before_first_tick_suggests_tick(peer: PeerCli) -> None:
+    peer("join", str(peer.share), "--name", "newcomer")
+    result = peer("status", "--as", "newcomer")
+    assert "never" in result.stdout
+    assert "`peer tick --as newcomer`" in result.stdout
+    assert "never synced" in peer("member", "show", "--as", "newcomer").stdout
+
+
+def test_heartbeat_command_shows_last_and_next_tick(peer: PeerCli) -> None:
+    peer("tick", "--all")
+    own = peer("member", "show", "--as", "core", "--json").json
+    assert (own["name"], own["source"], own["seq"], own["lifecycle"]) == (
+        "core",
+        "home",
+        3,
+        "idle",
+    )
+    assert own["last_tick_s"] < 60
+    assert 0 < own["next_tick_s"] <= 6 * 3600 + 60
+    other = peer("member", "show", "--as", "core", "librarian", "--json").json
+    assert (other["source"], other["state"], other["error"]) == ("share", "alive", None)
+    assert {head["document_type"] for head in other["heads"]} >= {"soma/root/1", "soma/roster/1"}
+    seen = peer("member", "show", "--as", "librarian", "core", "--json").json
+    assert abs(seen["next_tick_s"] - own["next_tick_s"]) < 60, (
+        "both peers expect the same next tick"
+    )
+    assert own["next_tick_s"] > 6 * 3600 - 60
+    text = peer("member", "show", "--as", "core", "librarian").stdout
+    assert "next tick" in text
+    assert "root 1" in text
+    peer("member", "show", "--as", "core", "nobody", code=3)
+
+
+def test_heartbeat_command_uses_cached_copy_when_shared_folder_is_missing(peer: PeerCli) -> None:
+    os.rename(peer.share, f"{peer.share}.away")
+    result = peer("member", "show", "--as", "core", "librarian", "--json")
+    assert result.json["source"] == "remembered"
+    assert result.json["seq"] == 1  # core ticked before librarian
+    assert result.json["software"] is None
+    assert result.stderr.startswith("peer: ")
+    assert "as of your last tick" in peer("member", "show", "--as", "core", "librarian").stdout
+    assert peer("member", "show", "--as", "core").stdout
+
+
+def test_heartbeat_command_ignores_forged_heartbeat(peer: PeerCli) -> None:
+    scout = open_peer(*select_identity(str(peer.home), "peers", "scout", None))
+    path = peer.share / "peers" / "librarian" / "heartbeat.json"
+    heartbeat = verify_heartbeat(path.read_bytes(), scout.identity.network, "librarian@lab")
+    forged = replace(heartbeat, key=scout.signer.key, seq=99, lifecycle="left")
+    path.write_bytes(peer_documents.sign_peer_document(forged, scout.signer))
+    scout.home.close()
+    summary = peer("member", "show", "--as", "core", "librarian", "--json").json
+    assert (summary["source"], summary["seq"]) == ("remembered", 1)
+    assert "not signed by an active key of librarian" in summary["error"]
+
+
+def list_stages(rows: list[dict[str, str]]) -> list[str]:
+    return [row["what"] for row in rows]
+
+
+def test_trace_shows_sender_events_recipient_events_and_shared_folder_state(peer: PeerCli) -> None:
+    item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
+    assert trace["state"] == "delivered"
+    assert trace["other_peers"] == [{"peer": "librarian", "events": []}]
+    assert list_stages(trace["share"]["facts"]) == ["present", "unconfirmed"]
+    peer("tick", "--as", "librarian")
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
+    assert list_stages(trace["events"]) == ["queued", "delivered"]
+    assert list_stages(trace["other_peers"][0]["events"]) == ["received", "processed"]
+    assert list_stages(trace["share"]["facts"]) == ["processed"]
+    text = peer("message", "trace", "--as", "core", item).stdout
+    assert "librarian reports" in text
+    assert "received and processed" in text
+    peer("tick", "--as", "core")
+    peer("message", "show", "--as", "librarian", item)
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
+    assert trace["state"] == "processed"
+    assert "read" not in list_stages(trace["other_peers"][0]["events"])
+    recipient_trace = peer("message", "trace", "--as", "librarian", item, "--json").json
+    assert recipient_trace["state"] == "read"
+    assert recipient_trace["other_peers"][0]["peer"] == "core"
+    assert list_stages(recipient_trace["other_peers"][0]["events"])[0] == "queued"
+    assert list_stages(recipient_trace["share"]["facts"]) == ["processed"]
+
+
+def test_trace_reports_that_a_deleted_message_file_will_be_written_again(peer: PeerCli) -> None:
+    item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
+    for page in (peer.share / "peers" / "librarian" / "inbox").glob("core.*"):
+        page.unlink()
+    facts = peer("message", "trace", "--as", "core", item, "--json").json["share"]["facts"]
+    assert list_stages(facts) == ["missing", "unconfirmed"]
+    assert "will write it again" in facts[0]["text"]
+
+
+def test_trace_shows_local_events_when_shared_folder_is_missing(peer: PeerCli) -> None:
+    item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
+    assert (
+        peer("message", "trace", "--as", "core", item, "--offline", "--json").json["share"] is None
+    )
+    os.rename(peer.share, f"{peer.share}.away")
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
+    assert list_stages(trace["events"]) == ["queued", "delivered"]
+    assert trace["share"]["error"]
+    assert trace["share"]["error"] in peer("message", "trace", "--as", "core", item).stdout
+
+
+@pytest.mark.integration
+def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
+    peer: PeerCli,
+) -> None:
+    item = peer("send", "--as", "core", "librarian", "hello", "--expires", "1m").stdout.strip()
+    core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
+    homes.make_overdue(core, item)
+    core.home.close()
+    peer("tick", "--as", "core")
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
+    assert trace["state"] == "expired"
+    assert list_stages(trace["events"]) == ["queued", "expired"]
+    assert list_stages(trace["share"]["facts"]) == ["removed"]
+    assert "next tick" not in peer("message", "trace", "--as", "core", item).stdout
+    problem = "1 message to librarian expired before librarian had received it"
+    assert problem in peer("status", "--as", "core").stdout
+    cancel_output = peer("message", "cancel", item, "--as", "core").stdout
+    assert "expired" in cancel_output
+    assert "removed" in cancel_output
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
+    assert trace["state"] == "cancelled"
+    assert list_stages(trace["events"]) == ["queued", "expired", "cancelled"]
+    assert trace["share"]["facts"] == []
+    assert problem not in peer("status", "--as", "core").stdout
+
+
+def test_commands_report_a_cancelled_message_differently_from_an_unknown_id(peer: PeerCli) -> None:
+    peer.share.rename(peer.base / "away")
+    item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
+    assert peer("message", "cancel", item, "--as", "core", "--json").json["id"] == item
+    (peer.base / "away").rename(peer.share)
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
+    assert (trace["state"], list_stages(trace["events"])) == ("cancelled", ["queued", "cancelled"])
+    for args in (
+        ["message", "show", item],
+        ["message", "cancel", item],
+        ["send", "scout", "x", "--reply-to", item],
+    ):
+        assert f"peer message trace {item[:8]}" in peer(*args, "--as", "core", code=3).stderr
+    assert "peer inbox --all" in peer("message", "trace", "zzzzzz", "--as", "core", code=3).stderr
+    peer("tick", "--as", "core")
+    assert peer("message", "outbox", "--as", "core", "--json").json == []
+
+
+def test_trace_rejects_receipt_signed_with_wrong_key(peer: PeerCli) -> None:
+    item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
+    peer("tick", "--as", "librarian")
+    scout = open_peer(*select_identity(str(peer.home), "peers", "scout", None))
+    librarian = open_peer(*select_identity(str(peer.home), "peers", "librarian", None))
+    name = "peers/librarian/receipts/lab/core.json"
+    path = peer.share / name
+    data = librarian.share.read(name, path.stat().st_size)
+    genuine = verify_receipt(data, scout.identity.network, "librarian@lab", "core@lab")
+    librarian.share.write(
+        name,
+        peer_documents.sign_peer_document(replace(genuine, key=scout.signer.key), scout.signer),
+    )
+    librarian.home.close()
+    scout.home.close()
+    *_, fact = peer("message", "trace", "--as", "core", item, "--json").json["share"]["facts"]
+    assert fact["what"] == "refused"
+    assert "does not belong to the recipient" in fact["text"]
+    path.write_bytes(b"nonsense")
+    *_, fact = peer("message", "trace", "--as", "core", item, "--json").json["share"]["facts"]
+    assert fact["what"] == "refused"
+
+
+def test_trace_of_published_item_shows_every_local_recipient(peer: PeerCli) -> None:
+    item = peer(
+        "knowledge", "add", "--as", "core", "renames are slow", "--topic", "nfs", "--json"
+    ).json["ids"][0]
+    peer("tick", "--all")
+    peer("tick", "--all")
+    trace = peer("message", "trace", "--as", "core", item, "--json").json
+    assert [side["peer"] for side in trace["other_peers"]] == ["librarian", "scout"]
+    assert all("received" in list_stages(side["events"]) for side in trace["other_peers"])
+    assert trace["share"]["facts"] == []
+
+
+@pytest.mark.integration
+def test_status_watch_redraws_until_interrupted(peer: PeerCli) -> None:
+
+    os.rename(peer.share, f"{peer.share}.away")  # Only the home is needed.
+    controller, terminal = pty.openpty()
+    process = subprocess.Popen(
+        peer.build_argv("status", "--watch", "--as", "core"),
+        stdin=terminal,
+        stdout=terminal,
+        stderr=subprocess.PIPE,
+        cwd=peer.base,
+        env=peer.environment | {"TERM": "xterm", "LINES": "24"},
+    )
+    assert process.stderr is not None
+    try:
+        seen = _read_until(controller, b"core@lab", 1)
+        assert seen.startswith(b"\x1b[?1049h"), "it uses the alternate screen"
+        peer("send", "scout", "hello", "--as", "core")
+        _read_until(controller, b"1 queued", 1)
+        process.send_signal(signal.SIGINT)
+        _read_until(controller, b"\x1b[?1049l", 1)  # The original screen is restored.
+        assert process.wait(30) == 0
+        with process.stderr as stderr:
+            assert stderr.read() == b""
+    finally:
+        process.kill()
+        process.wait()
+        os.close(terminal)
+        os.close(controller)
+
+
+def test_status_watch_requires_a_terminal(peer: PeerCli) -> None:
+    assert "needs a terminal" in peer("status", "--watch", "--as", "core", code=2).stderr
+
+
+def _read_until(descriptor: int, marker: bytes, times: int) -> bytes:
+    """Read from a terminal until `marker` has appeared `times` times."""
+    seen = b""
+    while seen.count(marker) < times:
+        ready, _, _ = select.select([descriptor], [], [], 30)
+        assert ready, f"nothing more after {seen!r}"
+        seen += os.read(descriptor, 65536)
+    return seen
+
+
+@pytest.mark.integration
+def test_failing_forge_is_not_hidden_by_older_items(peer: PeerCli) -> None:
+    core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
+    with core.home.transaction():
+        for number in range(12):
+            homes.open_problem(core, f"trouble:{number}", "warn", "trouble", "wait", number)
+        homes.open_problem(core, "shop", "warn", "shop is down", "wait", 60_000, kind="forge")
+    core.home.close()
+    assert "shop is down" in peer("status", "--as", "core").stdout

@@ -1,0 +1,347 @@
+"""The command line as a whole: help, start-up imports and colour."""
+
+from __future__ import annotations
+
+import os
+import pty
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import click
+import pytest
+
+from peer.interfaces.cli import COMMANDS, HIDDEN_COMMANDS, cli, main
+from peer.kernel.platform.programs import restrict_search_path
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.tasks.git_repositories import RepositoryPeer
+
+COMMON = {"--home", "--network", "--as", "--json"}
+SLOW = {"pydantic", "cryptography", "croniter", "watchdog", "yaml"}
+
+
+@pytest.fixture(scope="module")
+def peer(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
+    return make_network(tmp_path_factory.mktemp("shape"))
+
+
+def walk_commands(
+    group: click.Group, context: click.Context
+) -> Iterator[tuple[str, click.Command]]:
+    for name in group.list_commands(context):
+        command = group.get_command(context, name)
+        assert command is not None
+        child_context = click.Context(command, info_name=name, parent=context)
+        yield child_context.command_path, command
+        if isinstance(command, click.Group):
+            yield from walk_commands(command, child_context)
+
+
+ALL_COMMANDS = dict(walk_commands(cli, click.Context(cli, info_name="peer")))
+
+
+def test_every_command_takes_the_common_options() -> None:
+    for path, command in ALL_COMMANDS.items():
+        taken = {name for option in command.params for name in option.opts}
+        assert taken >= COMMON, path
+
+
+def test_every_command_help_has_an_example() -> None:
+    for path, command in ALL_COMMANDS.items():
+        help_text = command.get_help(click.Context(command, info_name=path))
+        assert "\n    peer " in help_text, path
+
+
+def test_no_summary_of_a_subcommand_is_cut_off_at_80_columns() -> None:
+    for path, command in ALL_COMMANDS.items():
+        help_text = command.get_help(click.Context(command, terminal_width=78))
+        assert "...\n" not in help_text.partition("\nCommands:")[2], path
+
+
+def list_imports(peer: PeerCli, *args: str) -> set[str]:
+    """Return the names of the modules that a command imports."""
+    # Coverage and the tests' own PEER_ variables would cause extra imports.
+    ignored = ("COVERAGE", "PEER_CHECKS_", "PEER_WORK_SANDBOX", "PEER_WORK_AWAKE")
+    env = {k: v for k, v in peer.environment.items() if not k.startswith(ignored)}
+    env = restrict_search_path(env)  # A relative PATH entry would cost one more import.
+    process = subprocess.run(
+        [sys.executable, "-X", "importtime", "-m", "peer", *args],
+        capture_output=True,
+        text=True,
+        env=env,
+        cwd=peer.base,
+    )
+    assert process.returncode == 0, process.stderr
+    lines = [line for line in process.stderr.splitlines() if line.startswith("import time:")]
+    return {line.rpartition("|")[2].strip() for line in lines}
+
+
+@pytest.mark.integration
+def test_help_imports_no_command_or_storage_module(peer: PeerCli) -> None:
+    loaded = list_imports(peer, "--help")
+    project_modules = {
+        name for name in loaded if name.startswith(("peer", "soma_protocol", "soma_registry"))
+    }
+    assert project_modules <= {
+        "peer",
+        "peer.interfaces",
+        "peer.interfaces.cli",
+        "peer.interfaces.cli.groups",
+        "peer.kernel",
+        "peer.kernel.extension_points",
+        "peer.kernel.manifest",
+        "peer.interfaces.cli.options",
+        "peer.interfaces.formatting.output",
+        "peer.interfaces.cli.errors",
+        "peer.kernel.base",
+        "peer.kernel.base.text",
+        "peer.interfaces.formatting",
+        "peer.interfaces.formatting.hints",
+        "peer.kernel.platform",
+        "peer.kernel.platform.dates",
+        "peer.kernel.platform.terminal",
+        "soma_protocol",
+        "soma_protocol.errors",
+    }
+    assert "orjson" not in loaded
+    assert "sqlite3" not in loaded
+
+
+@pytest.mark.integration
+def test_frequent_commands_avoid_slow_third_party_imports(peer: PeerCli) -> None:
+    def list_packages(*args: str) -> set[str]:
+        return {name.partition(".")[0] for name in list_imports(peer, *args)}
+
+    for args in (
+        ("inbox", "--json"),
+        (
+            "message",
+            "outbox",
+        ),
+        (
+            "knowledge",
+            "feed",
+        ),
+        ("message", "quarantine", "list"),
+    ):
+        assert not list_packages(*args, "--as", "librarian") & SLOW, args
+    assert "peer.kernel.mail.send" not in list_imports(peer, "inbox", "--as", "librarian")
+    peer("send", "--as", "core", "librarian", "hello")
+    assert not list_packages("send", "--as", "core", "librarian", "hello") & (
+        SLOW - {"cryptography"}
+    )
+    peer.tick_all(2)
+    peer("tick", "--as", "core")
+    assert not list_packages("tick", "--as", "core") & (SLOW - {"cryptography"}), "an idle tick"
+
+
+NEVER_ON_FAST_PATHS = (
+    "extensions.a2a",
+    "extensions.sessions.connect",
+    "extensions.sessions.hooks",
+    "extensions.tasks.worker",
+    "interfaces.demo",
+    "interfaces.mcp",
+    "interfaces.web",
+    "service.daemon",
+    "simulation",
+    "trust.membership",
+)
+NEVER_IN_IDLE_TICK = (
+    "interfaces.views",
+    "knowledge.gossip",
+    "service.scheduling",
+    "trust.stewards",
+)
+TICK_ONLY = (
+    *NEVER_IN_IDLE_TICK,
+    "extensions.collective",
+    "extensions.memory",
+    "extensions.tasks.dispatch",
+    "extensions.tasks.lifecycle",
+    "kernel.health",
+    "kernel.tick",
+    "knowledge",
+)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("args", "forbidden"),
+    [
+        (("inbox", "--as", "librarian", "--json"), (*TICK_ONLY, "kernel.delivery", "trust")),
+        (("send", "--as", "core", "scout", "hello"), TICK_ONLY),
+        (("tick", "--as", "core"), NEVER_IN_IDLE_TICK),
+    ],
+)
+def test_frequent_commands_do_not_import_unneeded_packages(
+    peer: PeerCli, args: tuple[str, ...], forbidden: tuple[str, ...]
+) -> None:
+    """These commands run hundreds of times a day, and each module costs about 0.3 ms."""
+    peer.tick_all(2)  # Leave nothing new to receive.
+    prefixes = tuple(f"peer.{package}." for package in (*NEVER_ON_FAST_PATHS, *forbidden))
+    assert not sorted(name for name in list_imports(peer, *args) if name.startswith(prefixes))
+
+
+NEVER_FOR_VIEWS = {
+    "pydantic",
+    "tomlkit",
+    "peer.extensions.forge.clients.connection",
+    "peer.kernel.mail.send",
+    "peer.extensions.engines.sandbox.launch",
+    "peer.trust.stewards.signing",
+    "peer.extensions.tasks.lifecycle.transitions",
+    "peer.extensions.tasks.lifecycle.updates",
+    "peer.extensions.code.merging.refresh",
+    "peer.extensions.tasks.repository.repo_config",
+    "peer.kernel.tick.phases",
+}
+
+
+@pytest.mark.integration
+def test_status_and_task_list_do_not_import_the_code_that_runs_tasks(tmp_path: Path) -> None:
+    """Each of these modules brings in dozens of others."""
+    shop = RepositoryPeer(tmp_path)
+    with closing(shop.peer.home):
+        shop.add_task()
+        shop.run_until_idle("echo right > price.txt")
+    shop.cli("status", "--as", "core")  # Leave no new heartbeats or refs to read.
+    shop.cli("task", "list", "--as", "core")
+    assert not list_imports(shop.cli, "status", "--as", "core") & NEVER_FOR_VIEWS
+    loaded = list_imports(shop.cli, "task", "list", "--as", "core")
+    assert not loaded & {
+        *NEVER_FOR_VIEWS,
+        "peer.kernel.delivery.receive",
+        "peer.kernel.delivery.spending",
+    }
+
+
+@pytest.mark.integration
+def test_self_checks_are_imported_by_tick_but_not_send(peer: PeerCli) -> None:
+    assert "peer.kernel.health.self_checks" not in list_imports(
+        peer, "send", "--as", "core", "scout", "hello"
+    )
+    loaded = list_imports(peer, "tick", "--as", "core")
+    assert "peer.kernel.health.self_checks" in loaded
+    assert "peer.kernel.delivery.cross_cluster" not in loaded, "few clusters have links"
+    assert "peer.extensions.tasks.storage.rows" not in loaded, "this peer has no tasks"
+
+
+def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerCli) -> None:
+    short_help = peer("--help").stdout
+    assert peer.run([]).stderr == peer("help").stdout == short_help
+    match = re.search(r"^Commands:\n((?:  .+\n)+)", short_help, re.MULTILINE)
+    assert match is not None
+    assert len(match[1].splitlines()) == 13
+    assert "peer help --all" in short_help
+    full_help = peer("help", "--all").stdout
+    for path in ALL_COMMANDS:
+        if path.count(" ") == 1 and path.split()[1] not in HIDDEN_COMMANDS:
+            assert f"\n  {path.removeprefix('peer ')} " in full_help, path
+    assert (
+        peer("help", "charter", "vote", "cast").stdout
+        == peer("charter", "vote", "cast", "--help").stdout
+    )
+    peer("help", "sned", code=2)
+    peer("help", "send", "more", code=2)
+
+
+@pytest.mark.parametrize(
+    ("guess", "expected"),
+    [
+        ("create", "peer setup"),
+        ("install", "peer setup"),
+        ("ls", "peer inbox"),
+        ("whoami", "peer status"),
+        ("reply", "peer message reply"),
+    ],
+)
+def test_unknown_command_suggests_intended_command(
+    peer: PeerCli, guess: str, expected: str
+) -> None:
+    assert f"`{expected}" in peer(guess, "x", code=2).stderr
+
+
+def test_at_most_30_commands_are_visible() -> None:
+    assert sum(map(len, COMMANDS.values())) <= 30
+
+
+def test_mistyped_command_suggests_similar_names(peer: PeerCli) -> None:
+    assert "did you mean 'send'?" in peer("sned", code=2).stderr
+
+
+def test_no_arguments_print_help_and_usage_errors_exit_2_with_a_hint(peer: PeerCli) -> None:
+    result = peer.run([])
+    assert (result.exit_code, result.stdout) == (2, "")
+    assert "First steps" in result.stderr
+    assert "send" in peer("sned", "x", code=2).stderr, "a suggestion"
+    assert "peer send --help" in peer("send", "--bogus", code=2).stderr
+    assert "--" in peer("send", "--as", "core", "librarian", "-5 degrees", code=2).stderr
+    assert "peer message cancel --help" in peer("message", "cancel", code=2).stderr
+    peer("tick", "more", code=2)
+    assert peer("--version").stdout.startswith("soma-network ")
+    assert "Usage: peer send" in peer("send", "-h").stdout
+
+
+def capture_terminal_output(peer: PeerCli, *args: str, env: dict[str, str]) -> str:
+    leader, follower = pty.openpty()
+    process = subprocess.Popen(
+        peer.build_argv(*args),
+        stdin=subprocess.DEVNULL,
+        stdout=follower,
+        stderr=follower,
+        env={**peer.environment, "TERM": "xterm", **env},
+    )
+    os.close(follower)
+    captured = b""
+    try:
+        while data := os.read(leader, 65536):
+            captured += data
+    except OSError:  # EIO means that the other end is closed.
+        pass
+    os.close(leader)
+    assert process.wait(20) == 0
+    return captured.decode()
+
+
+@pytest.mark.integration
+def test_colour_is_used_only_on_terminal_without_no_color(peer: PeerCli) -> None:
+    args = ("member", "list", "--as", "core")
+    assert "\x1b[" in capture_terminal_output(peer, *args, env={})
+    assert "\x1b[" not in capture_terminal_output(peer, *args, env={"NO_COLOR": "1"})
+    assert "\x1b[" not in capture_terminal_output(peer, *args, env={"TERM": "dumb"})
+    assert "\x1b[" not in capture_terminal_output(peer, *args, "--json", env={})
+    assert "\x1b[" not in peer(*args).stdout
+
+
+@pytest.mark.integration
+def test_command_succeeds_with_ascii_only_stdout(peer: PeerCli) -> None:
+    result = peer.run(["member", "list", "--as", "core"], env={"PYTHONIOENCODING": "ascii"})
+    assert (result.exit_code, result.stderr) == (0, "")
+    assert "librarian" in result.stdout
+
+
+@pytest.mark.integration
+def test_command_succeeds_with_closed_stdout(peer: PeerCli) -> None:
+    args = [
+        "sh",
+        "-c",
+        'exec "$@" >&-',
+        "sh",
+        *map(os.fsdecode, peer.build_argv("member", "list", "--as=core")),
+    ]
+    process = subprocess.run(args, env=peer.environment, capture_output=True, text=True)
+    assert (process.returncode, process.stderr) == (0, "")
+
+
+def test_main_returns_exit_code_when_called_in_process(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+
+    assert main(["--version"]) == 0
+    assert capsys.readouterr().out.startswith("soma-network")
+    assert main(["inbox", "--home", str(tmp_path)]) == 3
+    assert capsys.readouterr().err.startswith("peer: no peer")

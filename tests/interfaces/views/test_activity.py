@@ -1,0 +1,115 @@
+"""Tests of the liveness history and the summary of recent activity."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.interfaces.views.activity import MAX_ENTRIES, summarize_activity
+from peer.kernel.storage.neighbours import HISTORY_SLOTS
+from peer.trust.stewards.halts import sign_halt
+from soma_protocol.messages import Alert, Question
+from tests.support import homes
+from tests.support.network import SIX_HOURS_MS, Network, make_insight, make_network
+
+
+def get_history(network: Network, observer: str, neighbour: str) -> str:
+    peer = network.peers[observer]
+    return homes.get_liveness_history(peer, peer.clock.wall_ms())[neighbour]
+
+
+def summarize(network: Network, since_ms: int, name: str = "core") -> list[tuple[str, str]]:
+    return [
+        (entry.text, entry.quote) for entry in summarize_activity(network.peers[name], since_ms)
+    ]
+
+
+def test_liveness_history_keeps_worst_state_per_six_hours() -> None:
+    network = make_network("core", "scout")
+    before = len(get_history(network, "core", "scout").strip())
+    network.run_rounds(3)
+    assert get_history(network, "core", "scout").strip()[before:] == "|||"
+    for _ in range(30):
+        network.clock.advance(SIX_HOURS_MS)
+        network.tick("core")
+    history = get_history(network, "core", "scout")
+    assert len(history) == HISTORY_SLOTS
+    assert history.endswith("xxxx")
+    network.run_rounds(2, hours=1)
+    assert get_history(network, "core", "scout")[-1] == "x", "a period keeps its worst state"
+
+
+def test_liveness_history_is_blank_for_periods_without_ticks_and_drops_old_periods() -> None:
+    network = make_network("core", "scout")
+    network.run_rounds()
+    network.clock.advance(5 * SIX_HOURS_MS)
+    assert get_history(network, "core", "scout").endswith("|     ")
+    network.run_rounds()
+    assert get_history(network, "core", "scout")[-7:-1] == "|     "
+    network.clock.advance(2 * HISTORY_SLOTS * SIX_HOURS_MS)
+    assert get_history(network, "core", "scout") == " " * HISTORY_SLOTS
+
+
+def test_tick_does_not_rewrite_unchanged_liveness_history() -> None:
+    network = make_network("core", "scout")
+    network.run_rounds()
+    home = network.peers["core"].home
+    before = homes.get_change_stamp(home, "liveness_history")
+    network.run_rounds(2, hours=0.01)
+    assert homes.get_change_stamp(home, "liveness_history") == before
+
+
+def test_halt_appears_in_liveness_history_and_activity() -> None:
+    network = make_network("core", "scout")
+    sign_halt(network.signing, "scout@lab.eu", "a test")
+    network.run_rounds(1)
+    assert get_history(network, "core", "scout")[-1] == "-"
+    assert summarize(network, 0)[-1] == ("a steward halted scout", "a test")
+
+
+@pytest.mark.integration
+def test_activity_summary_groups_events_with_the_same_cause() -> None:
+    network = make_network("core", "scout", "smith", "warden", "ada")
+    network.run_rounds()
+    since = network.clock.wall_ms()
+    for _ in range(40):
+        network.clock.advance(SIX_HOURS_MS)
+        network.tick("core")
+        network.tick("ada")
+    home = network.peers["core"].home
+    now = network.clock.wall_ms()
+    with home.transaction():
+        for index in range(27):
+            homes.add_task(home, f"task{index}", f"text {index}", now)
+            task = homes.claim_task(home, 0, now)
+            assert task is not None
+            homes.apply_task_event(
+                home, task, "failed permanently", now, reason="the limit was reached"
+            )
+    assert summarize(network, since) == [
+        ("scout, smith and warden stopped responding", ""),
+        ("27 tasks failed for the same reason", "the limit was reached"),
+    ]
+    network.run_rounds(3)
+    assert summarize(network, since)[0] == (
+        "scout, smith and warden were temporarily unresponsive",
+        "",
+    )
+    assert summarize(network, now + 1) == []
+
+
+@pytest.mark.integration
+def test_activity_summary_keeps_only_the_seven_most_important_entries() -> None:
+    names = ("core", "scout", "smith", "warden", "ada", "bob", "eve", "joe", "kim", "lea")
+    network = make_network(*names)
+    since = network.clock.wall_ms()
+    for name in names[1:]:
+        network.send(name, "all", make_insight(f"{name} knows\nthis", "x"))
+        network.send(name, "all", make_insight(f"{name} knows more", "x"))
+    network.send("scout", "all", Question(text="why?", topics=("x",)))
+    network.send("lea", "all", Alert(text="my disk is full", severity="critical"))
+    network.run_rounds(2)
+    entries = summarize(network, since)
+    assert len(entries) == MAX_ENTRIES
+    assert ("lea reported a problem", "my disk is full") in entries
+    assert all(quote and "\n" not in quote for _, quote in entries)
+    assert any(text.endswith("shared 2 insights, most recently") for text, _ in entries)

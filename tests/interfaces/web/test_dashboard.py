@@ -1,0 +1,668 @@
+"""Tests of the dashboard's authentication, pages and forms."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import signal
+import subprocess
+import threading
+import urllib.request
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from peer import TaskOptions
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.api.runtime import RuntimeApi
+from peer.interfaces.views.models import Neighbour, Status
+from peer.interfaces.web import auth, json_api, pages, server, sync
+from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
+from peer.kernel.base import lock
+from peer.kernel.base.text import JsonModel
+from soma_protocol.records import replace
+from tests.support import homes
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.servers.ports import find_free_port
+from tests.support.web_client import ADDRESS, ORIGIN, ParsedPage, WebClient, fill_decision
+
+HOSTILE = (
+    "<script>alert(1)</script>",
+    '"><img src=x onerror=alert(1)>',
+    "'onmouseover='alert(1)",
+    "{{ 7 * 7 }} {% raw %} `<b>code</b>`",
+    "\u202egnp.exe\u2066 \x1b[2J \x07",
+    "</blockquote></li><form action=https://evil.example><button>Approve</button></form>",
+    "javascript:alert(1)",
+)
+
+
+@pytest.fixture
+def cli(tmp_path: Path) -> PeerCli:
+    """Create a network of three peers and their steward's mailbox."""
+    network_cli = make_network(tmp_path)
+    network_cli("join", str(network_cli.share), "--name", "kay")
+    network_cli("member", "admit", "kay", "--steward")
+    network_cli("tick", "--as", "kay")
+    return network_cli
+
+
+@pytest.fixture
+def kay(cli: PeerCli) -> WebClient:
+    return WebClient(cli).log_in()
+
+
+@pytest.fixture
+def core(cli: PeerCli) -> Iterator[Peer]:
+    with Peer.open(home=str(cli.home), name="core") as peer:
+        peer.tick()  # This tick learns that kay is a member.
+        yield peer
+
+
+def tick_peer(cli: PeerCli, name: str = "kay") -> None:
+    with Peer.open(home=str(cli.home), name=name) as peer:
+        peer.tick()
+
+
+def get_task_state(cli: PeerCli, task_id: str) -> str:
+    return str(cli("task", "show", task_id, "--as", "kay", "--json").json["state"])
+
+
+def make_path_params(cli: PeerCli) -> dict[str, str]:
+    """Return a valid value for each path parameter of the routes."""
+    with Peer.open(home=str(cli.home), name="core") as peer:
+        insight = peer.share("copper conducts", topics=["metal"], confidence=0.9).ids[0]
+        tick_peer(cli)
+        return {"id": insight, "name": "core"}
+
+
+def list_get_paths(cli: PeerCli) -> list[str]:
+    params = make_path_params(cli)
+    templates = [path for path, _ in pages.PAGE_ROUTES] + [
+        f"/api/{path}" for path, _ in json_api.JSON_ROUTES
+    ]
+    return [path.format(**params) for path in templates]
+
+
+@pytest.mark.integration
+def test_every_dashboard_route_rejects_a_client_that_is_not_logged_in(cli: PeerCli) -> None:
+    stranger = WebClient(cli)
+    for path in [*list_get_paths(cli), "/live", "/style.css", "/enter", "/enter?t=x", "/nothing"]:
+        body = stranger.get(path, 403)
+        assert "peer web" in body
+        assert "core" not in body
+    stranger.client.cookies.set("peer", "x" * 32)
+    stranger.get("/", 403)
+
+
+def test_login_link_works_once_and_expires_after_two_minutes(cli: PeerCli) -> None:
+    first = WebClient(cli)
+    second = WebClient(cli)
+    link = first.issue_login_token()
+    late = first.issue_login_token()
+    assert first.client.get("/enter", params={"t": link}).status_code == 200
+    assert second.client.get("/enter", params={"t": link}).status_code == 403
+    now_ms = second.site.clock.wall_ms()
+    second.site.clock.wall_ms = lambda: now_ms + auth.LOGIN_LINK_TTL_MS + 1  # type: ignore[method-assign]
+    assert second.client.get("/enter", params={"t": late}).status_code == 403
+    first.get("/")
+
+
+def test_session_survives_server_restart_and_is_stored_only_as_hash(
+    cli: PeerCli, kay: WebClient
+) -> None:
+    restarted = WebClient(cli)
+    secret = kay.client.cookies["peer"]
+    restarted.client.cookies.set("peer", secret)
+    restarted.get("/")
+    assert secret.encode() not in b"".join(
+        file.read_bytes() for file in cli.get_peer_dir("kay").glob("home.db*")
+    )
+    cookie = kay.client.get("/enter", params={"t": kay.issue_login_token()}).headers["set-cookie"]
+    assert {"HttpOnly", "SameSite=strict"} <= set(cookie.split("; "))
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"host": "evil.example"},
+        {"host": "127.0.0.1:8420"},
+        {"host": ADDRESS.replace("8420", "8421")},
+        {"origin": "https://evil.example"},
+        {"origin": "null"},
+        {"origin": ORIGIN.replace("8420", "8421")},
+        {"origin": ""},
+        {},
+    ],
+)
+def test_request_with_foreign_host_or_origin_is_rejected(
+    kay: WebClient, core: Peer, headers: dict[str, str]
+) -> None:
+    """This covers DNS rebinding, other local programs and cross-site forms."""
+    form = {"to": "core", "text": "hello", "form": "1"}
+    response = kay.client.post("/messages", data=form, headers=headers)
+    assert response.status_code == 403
+    if "host" in headers:
+        assert kay.client.get("/", headers=headers).status_code == 403
+    core.tick()
+    assert core.inbox() == []
+
+
+@pytest.mark.integration
+def test_every_response_has_security_and_no_cache_headers(kay: WebClient, cli: PeerCli) -> None:
+    for path in (*list_get_paths(cli), "/live.js", "/nothing", "/enter"):
+        headers = kay.client.get(path).headers
+        policy = headers["content-security-policy"]
+        assert "default-src 'none'" in policy
+        assert "unsafe" not in policy
+        assert "frame-ancestors 'none'" in policy
+        assert (headers["cache-control"], headers["x-content-type-options"]) == (
+            "no-store",
+            "nosniff",
+        )
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("text", HOSTILE)
+def test_hostile_text_is_escaped_on_every_dashboard_page(
+    cli: PeerCli, kay: WebClient, core: Peer, text: str
+) -> None:
+    mail = core.send("kay", text).ids[0]
+    core.send("kay", text, kind="question")
+    core.alert(text)
+    core.announce(text)
+    insight = core.share(text, topics=["metal"], evidence=[text.strip("\u202e\x07")[:9]]).ids[0]
+    core.ask(text)
+    tick_peer(cli)
+    detail_paths = (
+        f"/messages/{mail}?trace={mail}",
+        f"/messages?before={mail}",
+        f"/knowledge/{insight}",
+    )
+    for path in ("/", "/messages", "/knowledge", "/knowledge?q=metal", "/network", *detail_paths):
+        page = kay.get(path)
+        parsed = ParsedPage(page)
+        assert parsed.active_content == [], path
+        assert parsed.tags.isdisjoint(("img", "iframe", "object")), path
+        assert not {"\u202e", "\u2066", "\x1b", "\x07"} & set(page), path
+        assert "7 * 7" not in text or " 49 " not in parsed.text, path
+
+
+@pytest.mark.integration
+def test_dashboard_of_an_empty_network_explains_how_to_add_peers(tmp_path: Path) -> None:
+    cli = PeerCli(tmp_path)
+    cli("init", "share", "--as", "kay", "--no-passphrase", "--every", "never")
+    cli("tick")
+    page = WebClient(cli).log_in().get("/")
+    assert "peer agent add" in page
+    assert "peer member invite server --mine" in page
+    for path in ("/messages", "/messages/new", "/knowledge", "/knowledge/graph", "/network"):
+        WebClient(cli).log_in().get(path)
+    assert 'id="work"' not in page
+    cli("do", "--wait", "noop")
+    assert 'id="work"' in WebClient(cli).log_in().get("/")
+
+
+def test_large_cluster_lists_its_dead_peers_first_and_the_others_on_request(
+    kay: WebClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    template = Neighbour(
+        name="x",
+        state="alive",
+        phi=0.0,
+        last_seen_s=60,
+        lifecycle="idle",
+        left=False,
+        reputation=0.5,
+    )
+    neighbours = [
+        replace(template, name=f"w{index}", state="dead" if index in (7, 8) else "alive")
+        for index in range(300)
+    ]
+    original_status = RuntimeApi.status
+
+    def status(peer: RuntimeApi) -> Status:
+        return replace(original_status(peer), neighbours=tuple(neighbours))
+
+    monkeypatch.setattr(RuntimeApi, "peers", lambda peer: neighbours)
+    monkeypatch.setattr(RuntimeApi, "status", status)
+    assert "2 peers are not responding." in kay.get("/")
+    assert ">w7<" in kay.get("/network")
+    assert "298 of 300 peers online" in kay.get("/network")
+    assert ">w9<" not in kay.get("/network")
+    assert ">w9<" in kay.get("/network?all")
+
+
+def test_very_long_message_is_shown_collapsed(cli: PeerCli, kay: WebClient, core: Peer) -> None:
+    text = "word " * 11_999 + "last"
+    message_id = core.send("kay", text).ids[0]
+    tick_peer(cli)
+    page = kay.get(f"/messages/{message_id}")
+    assert page.count(text) == 1
+    assert "<summary>Show all 59,999 characters" in page
+    assert len(kay.get("/")) < 20_000
+
+
+@pytest.mark.integration
+def test_viewing_a_message_marks_it_read_unless_it_is_a_question_or_a_browser_prefetch(
+    cli: PeerCli, kay: WebClient, core: Peer
+) -> None:
+    note = core.send("kay", "a note").ids[0]
+    asked = core.send("kay", "why?", kind="question").ids[0]
+    tick_peer(cli)
+
+    def unread() -> set[str]:
+        return {message["id"] for message in kay.json("inbox")}
+
+    kay.get("/messages")
+    kay.client.get(f"/messages/{note}", headers={"sec-purpose": "prefetch;prerender"})
+    assert unread() == {note, asked}
+    kay.get(f"/messages/{note}")
+    kay.get(f"/messages/{asked}")
+    assert unread() == {asked}
+    assert f"/messages/{asked}/reply" in kay.get("/")
+    kay.post(f"/messages/{asked}/read")
+    assert unread() == set()
+
+
+@pytest.mark.integration
+def test_pool_appears_on_the_network_page(cli: PeerCli, kay: WebClient) -> None:
+    cli("member", "invite", "burst", "--workers", "2")
+    tick_peer(cli)
+    assert "Pool burst" in kay.get("/network")
+    assert cli("member", "list", "--as", "kay", "--json").json[-1]["pool"]["size"] == 2
+
+
+@pytest.mark.integration
+def test_json_api_matches_cli_json_output(cli: PeerCli, kay: WebClient, core: Peer) -> None:
+    core.send("kay", "hello")
+    tick_peer(cli)
+    inbox = cli("inbox", "--as", "kay", "--json").json
+    assert [message["text"] for message in inbox] == ["hello"]
+    assert kay.json("inbox?all") == inbox
+    served = kay.json("peers")
+    printed = cli("member", "list", "--as", "kay", "--json").json
+    for earlier, later in zip(served, printed, strict=True):
+        for field in ("last_seen_s", "phi"):
+            assert earlier.pop(field) <= later.pop(field)
+        assert earlier == later
+    assert kay.json("status").keys() == cli("status", "--as", "kay", "--json").json.keys()
+    assert kay.client.get("/api/messages/aaaaaaaa").status_code == 404
+    assert set(kay.json("liveness")) == {"core", "librarian", "scout"}
+    assert kay.json("action_items") == kay.json("status")["action_items"]
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+def test_text_colours_meet_wcag_contrast_ratio(scheme: str) -> None:
+    """WCAG requires a ratio of at least 4.5."""
+    style = (Path(server.STATIC) / "style.css").read_text(encoding="utf-8")
+    light, dark = re.findall(r":root \{(.*?)\}", style, re.DOTALL)[:2]
+    colours = dict(re.findall(r"--([\w-]+): #(\w+);", light if scheme == "light" else light + dark))
+
+    def brightness(name: str) -> float:
+        digits = (
+            colours[name]
+            if len(colours[name]) == 6
+            else "".join(value * 2 for value in colours[name])
+        )
+        channels = [int(digits[offset : offset + 2], 16) / 255 for offset in (0, 2, 4)]
+        linear = [
+            value / 12.92 if value <= 0.04045 else ((value + 0.055) / 1.055) ** 2.4
+            for value in channels
+        ]
+        return 0.2126 * linear[0] + 0.7152 * linear[1] + 0.0722 * linear[2]
+
+    for text, background in (
+        ("ink", "paper"),
+        ("soft", "paper"),
+        ("bad", "paper"),
+        ("ink", "shade"),
+        ("soft", "shade"),
+        ("on-attention", "attention"),
+    ):
+        low, high = sorted((brightness(text), brightness(background)))
+        assert (high + 0.05) / (low + 0.05) >= 4.5, (text, background)
+
+
+@pytest.mark.integration
+def test_reloading_a_dashboard_page_does_not_write_to_the_database(
+    cli: PeerCli, kay: WebClient, core: Peer
+) -> None:
+    """Otherwise, open pages would make each other refresh forever."""
+    core.send("kay", "hello")
+    paths = list_get_paths(cli)
+    with kay.site.open_peer() as peer:
+        for path in paths:
+            kay.client.get(path)
+            before = homes.get_data_version(peer)
+            kay.client.get(path)
+            assert homes.get_data_version(peer) == before, path
+
+
+def test_event_stream_emits_event_when_home_changes(
+    cli: PeerCli, kay: WebClient, core: Peer
+) -> None:
+    stop_flags: list[bool] = []
+
+    async def listen() -> None:
+        changes = stream_changes(str(cli.get_peer_dir("core")), "/", lambda: bool(stop_flags))
+        await anext(changes)  # The stream always starts with one event.
+        waiting = asyncio.ensure_future(anext(changes))
+        await asyncio.sleep(3 * POLL_INTERVAL_S)
+        assert not waiting.done()
+        core.send("kay", "now")
+        assert await asyncio.wait_for(waiting, 5)
+        stop_flags.append(True)
+        assert [event async for event in changes] == []
+
+    asyncio.run(listen())
+
+
+@pytest.mark.integration
+def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
+    cli: PeerCli, kay: WebClient, core: Peer
+) -> None:
+    asked = core.send("kay", "why?", kind="question").ids[0]
+    insight = core.share("copper conducts", topics=["metal"]).ids[0]
+    tick_peer(cli)
+    page = kay.get("/")
+    form_id = kay.find_form_id(page, f"/messages/{asked}/reply")
+    body = kay.post(f"/messages/{asked}/reply", form=form_id, text="so that\r\nit works", back="/")
+    assert f"peer message reply {asked[:8]}" in body
+    assert f"/messages/{asked}/reply" not in body
+    kay.post("/messages", form="a", to="core", text="a secret")
+    kay.post(f"/knowledge/{insight}/endorse", form="b")
+    core.tick()
+    assert [(message.text, message.encrypted) for message in core.inbox()] == [
+        ("so that\nit works", True),
+        ("a secret", True),
+    ]
+    assert core.why(insight).supported_by == ("kay",)
+    kay.post(f"/knowledge/{insight}/dispute", form="c", text="mine does not")
+    core.tick()
+    assert "mine does not" in str(core.why(insight).opinions)
+    kay.post("/peers/core/mute", form="d")
+    assert cli("knowledge", "mute", "--as", "kay", "--json").json == ["core@lab"]
+
+
+@pytest.mark.integration
+def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebClient) -> None:
+    page = kay.get("/tasks")
+    form_id = kay.find_form_id(page, "/do")
+    for _ in range(2):  # Simulate a double click.
+        body = kay.post("/do", form=form_id, text="echo <b>hello</b>", review="on")
+        assert "peer do" in body
+    (task,) = cli("task", "list", "--as", "kay", "--all", "--json").json
+    cli("work", "--as", "kay", env={"PEER_WORK_SLOTS": "1"})
+    assert "1 item needs your attention" in kay.get("/")
+    page = kay.get(f"/tasks/{task['id']}")
+    assert "&lt;b&gt;hello&lt;/b&gt;" in page
+    assert "/accept" in page
+    kay.post(f"/tasks/{task['id']}/accept", 303, form="a", **fill_decision(page))
+    assert get_task_state(cli, task["id"]) == "done"
+    kay.post(f"/tasks/{task['id']}/accept", 400, form="b", **fill_decision(page))
+    kay.post("/do", form="c", text="sleep 600 seconds", every="0 7 1 1 *")
+    later = cli("task", "list", "--as", "kay", "--json").json[0]["id"]
+    kay.post(f"/tasks/{later}/stop", form="d")
+    assert get_task_state(cli, later) == "cancelled"
+    kay.post(f"/tasks/{later}/retry", form="e")
+    assert get_task_state(cli, later) == "scheduled"
+    kay.post(f"/tasks/{later}/stop", form="f")
+    assert "echo" in kay.get("/tasks")
+    assert "$0.00 today" in kay.get("/spending")
+    kay.post("/do", 403, form="g", text="an agent would have to do this")
+
+
+def test_spending_total_counts_a_task_with_several_labels_once(
+    cli: PeerCli, kay: WebClient
+) -> None:
+    with Peer.open(name="kay", home=str(cli.home)) as peer:
+        now_ms = peer.local.clock.wall_ms()
+        options = TaskOptions(labels=("docs", "urgent"))
+        task = homes.add_task(peer.home, "a" * 26, "Write it.", now_ms, options)
+        run_id = homes.start_run(peer.home, task, "claude", now_ms)
+        homes.set_run_usage(peer.home, run_id, tokens=1_111, micro_usd=1)
+    page = kay.get("/spending")
+    assert page.count("1,111 tokens") == 6  # The total, peer, project, engine and two labels.
+
+
+@pytest.mark.integration
+def test_form_submitted_repeatedly_is_executed_once(
+    cli: PeerCli, kay: WebClient, core: Peer
+) -> None:
+    """This happens on a double click or a reload."""
+    with ThreadPoolExecutor(4) as pool:
+        sent = [
+            pool.submit(kay.post, "/messages", form="1", to="core", text="once") for _ in "1234"
+        ]
+        assert all("was sent" in future.result() for future in sent)
+    kay.post("/messages", form="2", to="core", text="once")
+    core.tick()
+    assert [message.text for message in core.inbox()] == ["once", "once"]
+
+
+def test_failed_form_shows_error_and_preserves_submitted_text(kay: WebClient) -> None:
+    body = kay.post("/messages", 404, form="1", to="nobody-here", text="a long <i>letter</i>")
+    assert "a long &lt;i&gt;letter&lt;/i&gt;" in body
+    assert "text field is empty" in kay.post("/messages", 400, form="1", to="core", text=" ")
+    kay.post("/messages", 413, text="x" * 2_000_000)
+    kay.post("/knowledge/aaaaaaaa/explode", 404, form="1")
+    kay.post("/peers/core/explode", 404, form="1")
+    kay.get("/messages/aaaaaaaa", 404)
+
+
+def test_dashboard_of_a_non_steward_peer_cannot_sign_with_the_stewards_key(cli: PeerCli) -> None:
+    """WEB-2: the key is in the same home and has no passphrase."""
+    scout = WebClient(cli, "scout").log_in()
+    for path in ("/peers/core/halt", "/peers/core/resume", "/approvals/abcd/approve"):
+        scout.post(path, 403, form=path)
+    assert "/peers/core/halt" not in scout.get("/network")
+    assert cli("network", "show", "--json").json["halts"] == []
+
+
+def test_dashboard_task_with_check_command_is_refused_unless_shell_tasks_are_enabled(
+    cli: PeerCli, kay: WebClient
+) -> None:
+    """WEB-3."""
+    form = {"text": "tidy up", "check": "true", "every": "0 7 1 1 *"}
+    cli("config", "set", "engines.stub", "true", "--as", "kay")
+    cli("config", "set", "work.normal", "stub", "--as", "kay")
+    kay.post("/do", 403, form="1", **form)
+    assert cli("task", "list", "--as", "kay", "--all", "--json").json == []
+    cli("config", "set", "work.shell", "yes", "--as", "kay")
+    kay.post("/do", 303, form="2", **form)
+    assert len(cli("task", "list", "--as", "kay", "--all", "--json").json) == 1
+
+
+@pytest.mark.integration
+def test_steward_form_requires_passphrase_and_never_stores_it(tmp_path: Path) -> None:
+    secret = tmp_path / "secret"
+    secret.write_text("right-horse")
+    cli = PeerCli(tmp_path)
+    key = ("--passphrase-file", str(secret))
+    cli("init", "share", "--as", "kay", *key, "--every", "never")
+    cli("join", "share", "--name", "core")
+    cli("member", "admit", "core", *key)
+    cli("tick", "--all")
+    kay = WebClient(cli).log_in()
+    assert "Passphrase of kay" in kay.get("/network")
+    for wrong in ("", "wrong-horse"):
+        body = kay.post("/peers/core/halt", 409, form="1", passphrase=wrong, text="a test")
+        assert "passphrase" in body
+        assert "wrong-horse" not in body
+    body = kay.post("/peers/core/halt", form="1", passphrase="right-horse", text="--for 2h")
+    assert "halted" in body
+    halts = cli("network", "show", "--json").json["halts"]
+    assert [(halt["scope"].partition("@")[0], halt["reason"]) for halt in halts] == [
+        ("core", "--for 2h")
+    ]
+    assert "resume" in kay.get("/network")
+    kay.post("/peers/core/resume", form="2", passphrase="right-horse")
+    secret.unlink()
+    files = [file for file in tmp_path.rglob("*") if file.is_file()]
+    assert [file for file in files if b"right-horse" in file.read_bytes()] == []
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("plain", [False, True])
+def test_web_command_prints_new_login_link_when_server_is_running(
+    cli: PeerCli, plain: bool
+) -> None:
+    port = str(find_free_port())
+    arguments = ("web", "--as", "kay", "--no-open", "--json", *["--plain-address"] * plain)
+    with subprocess.Popen(
+        cli.build_argv(*arguments, "--port", port),
+        env=cli.environment,
+        cwd=cli.base,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    ) as process:
+        assert process.stdout is not None
+        assert process.stderr is not None
+        first = json.loads(process.stdout.readline())["link"]
+        second = cli(*arguments).json["link"]
+        assert first != second
+        assert first.partition("?")[0] == second.partition("?")[0]
+        host = first.split("/")[2]
+        assert host.endswith(f"127.0.0.1:{port}" if plain else f".localhost:{port}")
+        request = urllib.request.Request(
+            first.replace(host, f"127.0.0.1:{port}"), headers={"Host": host}
+        )
+        with urllib.request.urlopen(request, timeout=20) as response:
+            assert response.headers["set-cookie"].startswith("peer=")
+            assert "server" not in response.headers
+        assert (
+            f"port {port}" in cli("web", "--as", "core", "--no-open", "--port", port, code=2).stderr
+        )
+        process.send_signal(signal.SIGINT)
+        assert process.wait(20) == 0
+        assert b"Traceback" not in process.stderr.read()
+
+
+def test_web_command_warns_if_dashboard_already_runs_at_another_address_than_requested(
+    cli: PeerCli, core: Peer
+) -> None:
+    auth.sync_dashboard_address(core.home, "lab-k3vab2c7qx.localhost:8420")
+    with lock.try_acquire(core.folder, lock.WEB_LOCK):
+        assert "at another address" in cli("web", "--as", "core", "--plain-address").stderr
+
+
+@pytest.mark.parametrize(
+    "environment", [{"PEER_TASK": "kay@lab/k3vab2c7:1"}, {"PEER_AGENT": "core@lab"}]
+)
+def test_agent_cannot_start_dashboard(cli: PeerCli, environment: dict[str, str]) -> None:
+    assert "`peer web" in cli("web", "--as", "kay", env=environment, code=6).stderr
+
+
+def test_json_routes_return_only_json_serializable_models(kay: WebClient) -> None:
+    """This keeps their format identical to the `--json` output."""
+    with kay.site.open_peer() as peer:
+        results = [handler(peer, {}) for path, handler in json_api.JSON_ROUTES if "{" not in path]
+    allowed_types = (JsonModel, str, dict)
+    rows = [row for result in results for row in (result if isinstance(result, list) else [result])]
+    assert [row for row in rows if not isinstance(row, allowed_types)] == []
+
+
+def test_running_dashboard_returns_503_and_asks_for_a_restart_after_an_upgrade(
+    kay: WebClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.service.daemon.upgrade._STARTUP_STAMP", (0, 0))
+    assert "start it again" in kay.get("/", 503)
+    kay.post("/messages", 503, to="core", text="hello")
+
+
+def test_session_expires_while_the_server_keeps_running(
+    kay: WebClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kay.get("/style.css")
+    expired_ms = kay.site.clock.wall_ms() + auth.SESSION_TTL_MS + 1
+    monkeypatch.setattr(kay.site.clock, "wall_ms", lambda: expired_ms)
+    kay.get("/", 403)
+
+
+def test_forms_without_an_id_are_each_executed(kay: WebClient, core: Peer) -> None:
+    for text in ("first", "second"):
+        kay.post("/messages", to="core", text=text)
+    assert [message.text for message in core.inbox()] == ["first", "second"]
+
+
+def test_queued_message_is_not_reported_as_sent(cli: PeerCli, kay: WebClient) -> None:
+    cli.share.rename(cli.base / "away")
+    assert "Your message to core is queued" in kay.post("/messages", to="core", text="hello")
+
+
+def test_logout_ends_only_its_own_session_and_that_sessions_streams(
+    cli: PeerCli, kay: WebClient
+) -> None:
+    """WEB-9."""
+    other = WebClient(cli).log_in()
+    session = kay.client.cookies["peer"]
+    kay.get("/logout", 405)
+    assert kay.client.post("/logout", headers={"origin": "http://evil.example"}).status_code == 403
+
+    async def listen() -> None:
+        changes = stream_changes(kay.site.folder, "/", lambda: False, session=session)
+        await anext(changes)
+        kay.post("/logout", 200)
+        assert await asyncio.wait_for(anext(changes, None), 30) is None
+
+    asyncio.run(listen())
+    assert kay.client.get("/api/tasks", headers={"cookie": f"peer={session}"}).status_code == 403
+    other.get("/api/tasks")
+
+
+def run_sync_round(client: WebClient) -> str:
+    """Run the first round of a new dashboard, and return the problem that its pages would show."""
+    dashboard_sync = sync.DashboardSync(client.site.open_peer, client.site.clock)
+    for _ in range(2):
+        problem = dashboard_sync.poll()
+        for thread in threading.enumerate():
+            if thread.name == sync.THREAD_NAME:
+                thread.join()
+    return problem
+
+
+@pytest.mark.integration
+def test_dashboard_syncs_unless_a_daemon_does_and_reports_a_failure(
+    cli: PeerCli, kay: WebClient, core: Peer
+) -> None:
+    core.send("kay", "copper")
+    with lock.try_acquire(kay.site.folder, lock.DAEMON_LOCK):
+        assert not run_sync_round(kay)
+    assert kay.json("inbox") == []
+    assert not run_sync_round(kay)
+    assert [message["text"] for message in kay.json("inbox")] == ["copper"]
+    cli.share.rename(cli.base / "unmounted")
+    assert run_sync_round(kay)
+
+
+@pytest.mark.integration
+def test_insight_links_to_the_question_from_which_it_derives(
+    cli: PeerCli, kay: WebClient, core: Peer
+) -> None:
+    question = cli("knowledge", "ask", "What conducts?", "--as", "core", "--json").json["ids"][0]
+    insight = core.share("copper conducts", derived_from=[question]).ids[0]
+    tick_peer(cli)
+    [path] = re.findall(rf'href="([^"]*{question})"', kay.get(f"/knowledge/{insight}"))
+    assert "What conducts?" in kay.get(path)
+
+
+def test_network_page_lists_an_invitation_while_it_is_open(cli: PeerCli, kay: WebClient) -> None:
+    cli("member", "invite", "newcomer")
+    cli("tick", "--as", "kay")
+    assert "newcomer" in kay.get("/network")
+    cli("member", "invite", "--cancel", "newcomer")
+    cli("tick", "--as", "kay")
+    assert "newcomer" not in kay.get("/network")
+
+
+def test_removed_member_is_not_counted_as_offline(cli: PeerCli, kay: WebClient) -> None:
+    count = len(cli("member", "list", "--as", "kay", "--json").json)
+    cli("member", "revoke", "scout")
+    cli("tick", "--as", "kay")
+    page = kay.get("/network")
+    assert f" of {count - 1} peer" in page
+    assert '<small class="bad">' not in page + kay.get("/")

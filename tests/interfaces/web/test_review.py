@@ -1,0 +1,387 @@
+"""Tests of reviewing tasks in the dashboard: diffs, comments, questions, plans and merges."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from peer.extensions.code.merging.gate import list_findings
+from peer.extensions.code.web import changes, highlight, merging
+from peer.extensions.engines.base.transcript import append_transcript
+from peer.extensions.engines.programs.claude.engine import ClaudeEngine
+from peer.extensions.engines.programs.codex.engine import CodexEngine
+from peer.extensions.tasks.dispatch import launcher
+from peer.kernel.base.config.settings_editor import update_settings
+from tests.support import homes
+from tests.support.polling import wait_until
+from tests.support.tasks.cli import claim_next_task
+from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.transfers import RemoteSquad, squad
+from tests.support.web_client import ParsedPage, WebClient, fill_decision
+
+pytestmark = pytest.mark.integration
+
+__all__ = ["shop", "squad"]
+
+HOSTILE = "<img src=x onerror=alert(1)>"
+
+
+@pytest.fixture
+def web(shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch) -> WebClient:
+    """Return a client whose forms start no background worker."""
+    run_git(shop.repo, "config", "user.name", "Me")
+    run_git(shop.repo, "config", "user.email", "me@example.org")
+    monkeypatch.setattr(launcher, "start_worker", lambda peer: False)
+    return WebClient(shop.cli, "core").log_in()
+
+
+def assert_is_inert(page: str) -> None:
+    parsed = ParsedPage(page)
+    assert parsed.active_content == []
+    assert "img" not in parsed.tags
+    assert HOSTILE in parsed.text
+    assert not {"\x1b", "\u202e"} & set(page)
+
+
+def test_review_page_shows_the_change_and_returns_line_comments(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    task = shop.add_task(review=True, check=f"echo first; echo '{HOSTILE}'")
+    shop.run_worker(
+        f"echo right > price.txt; printf 'import os  # {HOSTILE}\\033\u202e\\n' > '{HOSTILE}.py';"
+        f" echo 'Done. {HOSTILE}'"
+    )
+    page = web.get(f"/tasks/{task.id}")
+    assert_is_inert(page)
+    text = ParsedPage(page).text
+    assert all(part in text for part in ("price.txt", "wrong", "right", f"first\n{HOSTILE}"))
+    assert '<span class="keyword">import</span>' in page
+    assert "Done." in page.partition('id="transcript"')[2].partition('id="output"')[0]
+
+    comment = {re.findall(r'data-comment="([\w-]+)"', page)[-1]: "Name the currency."}
+    path = f"/tasks/{task.id}/reject"
+    assert "Name the currency." in web.post(path, 400, form="a", commit="stale", **comment)
+    assert shop.reload(task).state == "review"
+    web.post(path, 303, form="b", commit=str(shop.reload(task).code.saved), **comment)
+    [note] = homes.list_task_notes(shop.peer, task)
+    assert "\n| price.txt:1: right\nName the currency." in note.text
+
+
+def test_code_stays_plain_if_highlighting_takes_too_long(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(highlight, "TIMEOUT_S", 0)
+    assert highlight.highlight_snippets((("slow.py", ("pass",)),)) == [[[("", "pass")]]]
+
+
+def test_transcript_pairs_parallel_tool_calls_with_their_results(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    task = shop.add_task()
+    calls = [{"type": "tool_use", "id": name, "name": name} for name in ("A", "B")]
+    results = [
+        {"type": "tool_result", "tool_use_id": "B", "content": [{"text": f"second {HOSTILE}"}]},
+        {"type": "tool_result", "tool_use_id": "A", "content": "first \ud800"},
+    ]
+    item = {"id": "C", "type": "command_execution", "command": "ls", "aggregated_output": "third"}
+    events = [
+        ClaudeEngine().parse_line(json.dumps({"type": kind, "message": {"content": blocks}}))
+        for kind, blocks in (("assistant", calls), ("user", results))
+    ] + [
+        CodexEngine().parse_line(json.dumps({"type": kind, "item": item}))
+        for kind in ("item.started", "item.completed")
+    ]
+    shop.get_task_dir(task).mkdir(parents=True, exist_ok=True)
+    for event in events:
+        append_transcript(str(shop.get_task_dir(task)), event.transcript)
+    page = web.get(f"/tasks/{task.id}")
+    assert_is_inert(page)
+    steps = re.findall(r"<summary><b>(\w+)</b>.*?(first|second|third)", page, re.DOTALL)
+    assert steps == [("A", "first"), ("B", "second"), ("shell", "third")]
+
+
+def test_plan_page_shows_dependencies_and_a_question_can_be_answered(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    tasks = homes.add_plan_tasks(shop.peer, "night", {"parser": [], HOSTILE: ["parser"]})
+    parser = claim_next_task(shop.peer)
+    homes.apply_task_event(shop.peer, parser, "asked", 1, question=HOSTILE)
+    assert 'href="/plans/night"' in web.get("/tasks")
+    page = web.get("/plans/night")
+    assert_is_inert(page)
+    assert re.findall(r'href="/tasks/(\w+)" class="state-(\w+)"', page) == [
+        (parser.id, "needs_input"),
+        (tasks[HOSTILE].id, "waiting"),
+    ]
+    assert page.count('<path class="arrow') == 1
+    web.get("/plans/unknown", 404)
+    assert_is_inert(web.get(f"/tasks/{parser.id}"))
+    web.post(f"/tasks/{parser.id}/answer", form="a", text="Use euros.")
+    assert "Use euros." in homes.list_task_notes(shop.peer, parser)[-1].text
+
+
+def test_task_form_submits_to_a_peer_or_a_squad(shop: RepositoryPeer, web: WebClient) -> None:
+    shop.cli("squad", "add", "dev", "scout")
+    shop.cli("tick", "--all")
+    page = web.get("/tasks")
+    for target, expected in (("peer:scout", ("scout", "")), ("squad:dev", ("", "dev"))):
+        assert f'<option value="{target}">' in page
+        web.post("/do", form=target, text="echo hello", target=target)
+        task = homes.get_task(shop.peer, web.json("tasks")[0]["id"])
+        assert (task.options.on, task.options.squad) == expected
+
+
+def list_actions(page: str) -> set[str]:
+    """Return the last path segment of each form on a page."""
+    return set(re.findall(r'<form [^>]*action="[^"]*/(\w+)"', page)) - {"logout"}
+
+
+def find_selection(page: str) -> str:
+    return str(re.findall(r'name="selection" value="([^"]+)"', page)[0])
+
+
+def wait_for_merge(web: WebClient) -> str:
+    """Wait until the running merge has ended, and return the merge page."""
+    wait_until(lambda: 'data-state="running"' not in web.get("/merge"))
+    return web.get("/merge")
+
+
+def test_merge_runs_once_in_the_background_and_only_for_the_commits_shown(
+    shop: RepositoryPeer, web: WebClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """WEB-4."""
+    gate = tmp_path / "gate"
+    update_settings(str(shop.cli.get_peer_dir("core")), {"work.sandbox": "off"})
+    task = shop.add_task(check=f"while [ -e mine ] && [ ! -e {gate} ]; do sleep 0.1; done")
+    other = shop.add_task("add a logo")
+    agent = 'case "$1" in *logo*) touch logo;; *) echo right >> price.txt;; esac; echo done'
+    shop.run_until_idle(agent)
+    stale = find_selection(web.get(f"/tasks/{task.id}"))
+    web.post(f"/tasks/{task.id}/reject", form="a", text="Once more.")
+    shop.run_until_idle(agent)
+    web.post("/merge", 400, form="b", selection=stale)
+    web.post("/merge", 400, form="c")
+
+    shop.commit_files({"mine": ""})
+    selection = find_selection(web.get(f"/tasks/{task.id}"))
+    form = {"form": "d", "selection": selection}
+    assert web.client.post("/merge", data=form, headers={"origin": "http://x"}).status_code == 403
+    try:
+        for _ in range(2):  # A double click.
+            assert 'data-state="running"' in web.post("/merge", 303, **form)
+        web.post("/merge", 400, form="e", selection=selection)
+        web.post(f"/tasks/{task.id}/stop", 400, form="f")
+        assert list_actions(web.get(f"/tasks/{task.id}")) == set()
+        with monkeypatch.context() as patch:
+            patch.setattr(merging, "_SERVER_ID", "restarted")
+            assert 'data-state="failed"' in web.get("/merge")
+    finally:
+        gate.touch()
+        page = wait_for_merge(web)
+    assert 'data-state="merged"' in page
+    assert (shop.repo / "price.txt").read_text() == "wrong\nright\nright\n"
+    assert (shop.reload(task).is_merged, shop.reload(other).is_merged) == (True, False)
+    assert list_actions(web.get(f"/tasks/{task.id}")) == set()
+
+
+@pytest.mark.parametrize("changed_file", ["price.txt", "mine"])
+def test_conflict_or_failed_check_merges_nothing_and_offers_a_rebase(
+    shop: RepositoryPeer, web: WebClient, changed_file: str
+) -> None:
+    task = shop.add_task(check=f"echo '{HOSTILE}'; test ! -e mine")
+    shop.run_until_idle("echo right > price.txt; echo done")
+    shop.commit_files({changed_file: "changed\n"})
+    head = run_git(shop.repo, "rev-parse", "HEAD")
+    assert ("rebase" in list_actions(web.get(f"/tasks/{task.id}"))) == (changed_file != "mine")
+    web.post("/merge", form="a", selection=find_selection(web.get("/merge")))
+    page = wait_for_merge(web)
+    assert 'data-state="failed"' in page
+    assert "rebase" in list_actions(page)
+    if changed_file == "mine":
+        assert_is_inert(page)
+    assert run_git(shop.repo, "rev-parse", "HEAD") == head
+    web.post("/rebase", form="b")
+    assert shop.get_queue(task).state.root == head
+    assert 'data-state="failed"' not in web.get("/merge")
+
+
+def test_acceptance_needs_a_tick_for_each_finding_in_its_current_version(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    """WEB-7."""
+    task = shop.add_task()
+    path = f"/tasks/{task.id}"
+    shop.run_until_idle(f"echo A=1 >> .envrc; ln -sf price.txt '{HOSTILE}'; echo done")
+    stale = fill_decision(web.get(path))
+    shop.command(task, "reject", "Once more.")
+    shop.run_until_idle("echo A=2 >> .envrc; echo done")
+    page = web.get(path)
+    assert_is_inert(page)
+    form = fill_decision(page)
+    ticks = [name for name in form if name.startswith("accept-")]
+    assert len(ticks) == 3
+    for action in (f"{path}/accept", "/merge"):
+        web.post(action, 400, **stale)
+        web.post(action, 403, **stale | {name: form[name] for name in ("result", "selection")})
+        for name in ticks:
+            web.post(action, 403, **form | {name: ""})
+    web.post("/merge", 400, **form, **{f"message-{task.id}-0": ""})
+    assert fill_decision(web.get(path)) == form
+    page = web.post(f"{path}/accept", 303, **form)
+    assert fill_decision(page).keys().isdisjoint(ticks)
+
+
+def test_context_is_served_only_for_the_files_of_that_change(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    shop.commit_files({"price.txt": f"{HOSTILE}\x1b\n" + "line\n" * 9})
+    task = shop.add_task()
+    other = shop.add_task("add a logo")
+    shop.run_until_idle('case "$1" in *logo*) touch logo;; *) echo 1 >> price.txt;; esac; echo ok')
+    [key] = re.findall(r'data-key="(\w+)"', web.get(f"/tasks/{task.id}"))
+    query = "expand=all&start=1&length=7"
+    for scope in ("task", "tasks"):
+        assert_is_inert(web.get(f"/changes/{key}?{scope}={task.id}&{query}"))
+        web.get(f"/changes/{key}?{scope}={other.id}&{query}", 404)
+    for name in ("test.sh", run_git(shop.repo, "rev-parse", "HEAD:test.sh")):
+        web.get(f"/changes/{name}?task={task.id}&{query}", 404)
+    web.get(f"/changes/{key}?task={task.id}&position=-1", 400)
+
+
+def test_only_small_raster_images_of_that_change_are_previewed(
+    shop: RepositoryPeer, web: WebClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(changes, "MAX_IMAGE_BYTES", 50)
+    shop.commit_files({"a": "GIF89a\0"})
+    task = shop.add_task(check="true")
+    shop.run_until_idle(
+        r"printf '\211PNG\r\n\032\n\0' > a; printf '\377\330\377\0' > b;"
+        r" printf 'RIFF\n\0\0\0WEBP' > c; printf 'GIF89a\0%99s' . > large.gif;"
+        r" printf '<svg/>\0' > svg.png; echo '<svg/>' > text.svg; echo ok"
+    )
+    other = shop.add_task("add a logo")
+    shop.run_until_idle("touch logo; echo ok")
+    page = web.get(f"/tasks/{task.id}")
+    urls = re.findall(r'<img src="([^"]+)"', page)
+    for url, kind in zip(urls, ("gif", "png", "jpeg", "webp"), strict=True):
+        headers = web.client.get(url).headers
+        assert headers["content-type"] == f"image/{kind}"
+        assert headers["x-content-type-options"] == "nosniff"
+    assert web.client.get(urls[0].replace("task=", "tasks=")).content == b"GIF89a\0"
+    web.get(urls[0].replace(task.id, other.id), 404)
+    web.get(urls[2].replace("after", "before"), 404)
+    for key in (*re.findall(r'data-key="(\w+)"', page)[3:], run_git(shop.repo, "rev-parse", ":a")):
+        web.get(f"/changes/{key}/after?task={task.id}", 404)
+    assert {"a", "b", "c"} <= {
+        finding.path
+        for finding in list_findings(shop.peer, [shop.reload(task)])
+        if not finding.is_accepted
+    }
+
+
+def test_failure_of_one_branch_is_reported_and_its_task_can_go_into_another(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    run_git(shop.repo, "branch", "release")
+    good = shop.add_task("add a logo", check="true")
+    run_git(shop.repo, "switch", "-qc", "topic")
+    bad = shop.add_task()
+    shop.run_until_idle('case "$1" in *logo*) touch logo;; *) echo 1 > price.txt;; esac; echo ok')
+    shop.commit_files({"price.txt": "2\n"})
+    page = web.get("/merge")
+    assert f'href="/merge?tasks={good.id}"' in page
+    web.post("/merge", 303, **fill_decision(page))
+    assert 'data-state="partial"' in wait_for_merge(web)
+    assert (shop.reload(good).is_merged, shop.reload(bad).is_merged) == (True, False)
+
+    run_git(shop.repo, "switch", "-q", "main")
+    run_git(shop.repo, "branch", "-D", "topic")
+    page = web.get("/merge")
+    assert "merge" not in list_actions(page)
+    assert f'href="/tasks/{bad.id}"' in page
+    form = fill_decision(web.get(f"/tasks/{bad.id}"))
+    web.post(f"/tasks/{bad.id}/message", 303, **form, **{f"message-{bad.id}-0": "Charge 1"})
+    web.post("/merge", 303, **form, into="release")
+    wait_for_merge(web)
+    assert run_git(shop.repo, "log", "-1", "--format=%s", "release") == "Charge 1"
+
+
+def test_rebase_after_a_conflict_with_another_branch_uses_that_branch(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    task = shop.add_task(check="true")
+    shop.run_until_idle("echo right > price.txt; echo done")
+    run_git(shop.repo, "switch", "-qc", "release")
+    shop.commit_files({"price.txt": "2\n"})
+    web.post("/merge", 303, **fill_decision(web.get("/merge")), into="release")
+    fields = re.findall(r'"hidden" name="(task|into)" value="(\w*)"', wait_for_merge(web))
+    web.post("/rebase", 303, **dict(fields))
+    assert shop.get_queue(task).state.root == run_git(shop.repo, "rev-parse", "release")
+
+
+def test_reverted_task_can_be_merged_again_without_a_refusing_hook(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    task = shop.add_task(check="true")
+    shop.run_until_idle("echo right > price.txt; echo done")
+    shop.cli("task", "merge", "--as", "core")
+    run_git(shop.repo, "revert", "--no-edit", "HEAD")
+    hook = shop.repo / ".git/hooks/commit-msg"
+    hook.write_text("#!/bin/sh\nexit 1\n")
+    hook.chmod(0o755)
+    form = fill_decision(web.get(f"/tasks/{task.id}"))
+    web.post("/merge", 303, form="a", **form)
+    wait_for_merge(web)
+    assert 'name="no_verify"' in web.get("/merge?done=a")
+    web.post("/merge", 303, **form, no_verify="on")
+    wait_for_merge(web)
+    assert (shop.repo / "price.txt").read_text() == "right\n"
+
+
+def test_task_whose_agent_stopped_short_can_be_accepted_as_it_is(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    task = shop.add_task()
+    shop.run_until_idle("echo 'The price looks fine.'")
+    assert shop.reload(task).state == "needs_input"
+    web.post(f"/tasks/{task.id}/accept", 303, **fill_decision(web.get(f"/tasks/{task.id}")))
+    shop.run_merge_queues()
+    assert shop.reload(task).state == "done"
+
+
+def test_task_with_a_failed_baseline_shows_the_output_and_can_start_anyway(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    shop.commit_files({".peer.toml": f"check = \"echo '{HOSTILE}'; false\"\n"})
+    task = shop.add_task()
+    shop.run_merge_queues()
+    page = web.get(f"/tasks/{task.id}")
+    assert_is_inert(page)
+    assert list_actions(page) == {"repair", "rebase", "start", "stop"}
+    web.post(f"/tasks/{task.id}/start", form="a")
+    assert shop.reload(task).state == "open"
+
+
+@pytest.mark.slow
+def test_only_the_submitter_is_offered_to_answer_return_or_merge(squad: RemoteSquad) -> None:
+    squad.shop.script.write_text(
+        """case "$1" in *logo*) touch logo; echo done;; *) echo '{"question": "Which?"}';; esac"""
+    )
+    done = squad.submit("Add a logo")
+    asking = squad.submit("Pick a colour")
+    submitter = WebClient(squad.shop.cli, "core").log_in()
+    assert list_actions(submitter.get(f"/tasks/{done.id}")) == {"stop"}
+    squad.run_night(done)
+    squad.run_night(asking, state="needs_input")
+    squad.step(squad.worker)
+    for name, expected in (
+        ("core", [{"merge", "reject", "stop"}, {"answer", "stop"}]),
+        ("scout", [set(), {"stop"}]),
+        ("librarian", [set(), set()]),
+    ):
+        web = WebClient(squad.shop.cli, name).log_in()
+        assert [list_actions(web.get(f"/tasks/{task.id}")) for task in (done, asking)] == expected
+        assert ("merge" in list_actions(web.get("/merge"))) == (name == "core")
+        assert done.id in web.get("/tasks")
+    assert list_actions(submitter.post(f"/tasks/{asking.id}/answer", form="a", text="B")) == set()

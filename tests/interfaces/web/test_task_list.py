@@ -1,0 +1,88 @@
+"""Tests of the dashboard's task list and of a plan's timeline."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission.commands import submit_command
+from peer.extensions.tasks.web import task_list
+from peer.extensions.tasks.web.timeline import build_timeline
+from peer.extensions.tasks.worker.loop import run_slot
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.web.models import PageRequest
+from peer.interfaces.web.pages import render_page
+from peer.kernel.base.local_peer import LocalPeer
+from soma_protocol import HOUR_MS
+from tests.support import homes
+from tests.support.tasks.network import dispatch_task, make_governed_network, make_squad_network
+from tests.support.tasks.results import add_result
+
+
+@pytest.mark.parametrize(
+    ("query", "texts"),
+    [
+        ({}, {"tin", "zinc"}),
+        ({"q": "PIPE copper"}, {"copper pipe"}),
+        ({"repository": "shop"}, {"copper pipe"}),
+        ({"state": "unaccepted"}, {"copper pipe", "tin"}),
+        ({"state": "unaccepted", "evidence": "no_change"}, {"tin"}),
+        ({"evidence": "<script>"}, set()),
+    ],
+)
+def test_filters_also_find_tasks_beyond_the_listed_ones(
+    monkeypatch: pytest.MonkeyPatch, query: dict[str, str], texts: set[str]
+) -> None:
+    monkeypatch.setattr(task_list, "MAX_LISTED_TASKS", 2)
+    core = make_governed_network().peers["core"]
+    homes.update_task(
+        core, add_result(core, "flaky", "copper pipe"), options=TaskOptions(repo="/src/shop")
+    )
+    add_result(core, "no_change", "tin")
+    add_result(core, "checked", "zinc")
+    page = task_list.build_task_list_page(
+        Peer("", core.identity, local=core), PageRequest(query, {})
+    )
+    assert {row.task.text for _, rows in page.values["sections"] for row in rows} == texts
+    assert page.values["is_incomplete"] == (not query)
+
+
+def test_answer_is_shown_before_the_coordinator_confirms_it() -> None:
+    network = make_squad_network("core", "scout")
+    core = network.peers["core"]
+    task = dispatch_task(network, "paint it", on="scout")
+    run_slot(network.peers["scout"], 0, lambda *_: AttemptOutcome(question="Which colour?"))
+    network.run_rounds(2)
+    submit_command(core, task, "answer", "Vermilion.")
+    submit_command(core, task, "tell", "Hurry.")
+    api = Peer("", core.identity, local=core)
+    assert api.tasks()[0].state == "needs_input"
+    request = PageRequest({"state": "waiting"}, {})
+    assert "Vermilion." in render_page(api, task_list.build_task_list_page, request)
+
+
+@pytest.mark.parametrize("coordinator", ["core", "scout"])
+def test_timeline_has_the_workers_times_although_the_submitter_slept(coordinator: str) -> None:
+    network = make_squad_network("core", "scout")
+    network.roles[coordinator] += ("coordinator/dev",)
+    network.sign_roster(network.members())
+    network.run_rounds(2)
+    core, scout = network.peers["core"], network.peers["scout"]
+    task = dispatch_task(network, "paint it", squad="dev", on="scout")
+    assert core.short_name(task.coordinator or core.address) == coordinator
+    network.clock.advance(60_000)
+    started_ms = scout.clock.wall_ms()
+
+    def work(peer: LocalPeer, task: Task) -> AttemptOutcome:
+        network.clock.advance(120_000)
+        return AttemptOutcome(result="Painted.")
+
+    assert run_slot(scout, 0, work)
+    network.clock.advance(8 * HOUR_MS)
+    network.run_rounds(2)
+    timeline = build_timeline(core, [homes.get_task(core, task.id)])
+    assert timeline is not None
+    [bar] = timeline.machines["scout"]
+    assert (bar.started_at, bar.ended_at) == (started_ms, started_ms + 120_000)

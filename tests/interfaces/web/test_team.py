@@ -1,0 +1,132 @@
+"""Tests of the dashboard's opening page and of the agents' conversations, on two machines."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from peer import Turn
+from peer.interfaces.api.turn import TurnFunction, run_turn_in_process
+from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
+from tests.support import homes
+from tests.support.agent_machines import Machine, create_laptop
+from tests.support.web_client import ParsedPage, WebClient
+
+HOSTILE = '"><img src=x onerror=alert(1)>'
+
+
+@pytest.fixture
+def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    machine = create_laptop(tmp_path, monkeypatch)
+    machine.add_agent("research", "--role", HOSTILE)
+    machine.add_agent("writing")
+    return machine
+
+
+def take_turn(machine: Machine, name: str, function: TurnFunction, micro_usd: int = 0) -> None:
+    """Let an agent take its due turn, and publish the result."""
+    machine("tick")
+    with machine.open(name) as agent:
+        assert run_turn_in_process(agent, function)
+        homes.charge_last_turn(agent, "stub", 1, micro_usd)
+    machine("tick")
+
+
+def ask_research(turn: Turn) -> str:
+    turn.ask("research", HOSTILE)
+    return HOSTILE
+
+
+def test_opening_page_agrees_with_status_about_the_agents_of_both_machines(laptop: Machine) -> None:
+    server = laptop.invite("server", "--mine")
+    server.add_agent("backup", "--role", "Checks the backups")
+    laptop("member", "admit", "backup")
+    server("tick")
+    laptop("charter", "goal", "add", "grow", "Reach 1,000 subscribers.")
+    laptop("charter", "value", "add", "consent", "Never buy address lists.")
+    laptop("send", "backup", "Is the backup complete?")
+    take_turn(server, "backup", lambda turn: "It is.", 250_000)
+    take_turn(laptop, "writing", ask_research, 1_000_000)
+
+    web = WebClient(laptop).log_in()
+    team = web.json("team")
+    status = laptop("status", "--json").json
+    for shown, printed in zip(team["agents"], status["agents"], strict=True):
+        assert {field: shown[field] for field in printed} == printed
+    assert [(row["name"], row["machine"], row["daily_cost"]) for row in team["agents"]] == [
+        ("backup", "server", 0.25),
+        ("research", "kay", 0),
+        ("writing", "kay", 1),
+    ]
+    assert team["goals"] == status["goals"]
+    page = web.get("/")
+    for text in ("$1.25", "Checks the backups", "Reach 1,000 subscribers.", "Never buy address"):
+        assert text in ParsedPage(page).text
+    assert 'id="work"' not in page, "there are no tasks"
+    for path in ("/", "/agents/research", "/agents/writing", "/agents/backup"):
+        assert ParsedPage(web.get(path)).active_content == []
+    web.get("/messages?agent=backup", 404)
+    web.get("/agents/server", 404)
+
+
+def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Machine) -> None:
+    """WEB-10."""
+    laptop("send", "writing", "Draft a line.")
+    take_turn(laptop, "writing", ask_research)
+    laptop("send", "research", "A note.", "--as", "writing")
+    laptop("tick")
+    web = WebClient(laptop).log_in()
+    rows = [row for row in web.json("team")["conversations"] if "research" in row["names"]]
+    assert all(row["path"].endswith("?agent=research") for row in rows)
+    assert sorted(row["text"] for row in rows) == [HOSTILE, "A note."]
+    for row in rows:
+        page = web.get(row["path"])
+        assert row["text"] in ParsedPage(page).text
+        assert ParsedPage(page).active_content == []
+        assert "/reply" not in page
+    assert len(laptop("inbox", "--as", "research", "--json").json) == 2
+    assert laptop.take_turn("research") == [HOSTILE, "A note."]
+    laptop("join", str(laptop.share), "--name", "guest", "--every", "never")
+    laptop("member", "admit", "guest")
+    WebClient(laptop, "guest").log_in().get("/messages?agent=research", 404)
+    web.get("/messages?agent=guest", 404)
+
+
+@pytest.mark.integration
+def test_steward_vetoes_a_proposal_of_an_agent_on_the_opening_page(tmp_path: Path) -> None:
+    laptop = Machine(tmp_path)
+    laptop("init", "share", "--as", "kay", "--no-passphrase", "--every", "never")
+    laptop.add_agent("research")
+    laptop.add_agent("writing")
+    laptop("tick")
+    laptop("charter", "vote", "propose", "pace", HOSTILE, "--reason", HOSTILE, "--as", "research")
+    laptop("tick")
+    web = WebClient(laptop).log_in()
+    [vote] = laptop("charter", "vote", "list", "--json").json
+    path = f"/approvals/{vote['id']}/deny"
+    page = web.get("/")
+    assert ParsedPage(page).active_content == []
+    assert path not in web.post(path, form=web.find_form_id(page, path), text="Too slow.")
+    assert [vote["state"] for vote in web.json("team")["votes"]] == ["vetoed"]
+
+
+def test_event_stream_reports_a_turn_of_an_agent_but_not_a_page_view(laptop: Machine) -> None:
+    laptop("send", "writing", "Draft a line.")
+    laptop("tick")
+    web = WebClient(laptop).log_in()
+    web.get("/")
+
+    async def listen() -> None:
+        changes = stream_changes(web.site.folder, "/", lambda: False)
+        await anext(changes)
+        waiting = asyncio.ensure_future(anext(changes))
+        web.get("/")
+        await asyncio.sleep(2 * POLL_INTERVAL_S)
+        assert not waiting.done()
+        with laptop.open("writing") as agent:
+            assert run_turn_in_process(agent, lambda turn: "Done.")
+        assert await asyncio.wait_for(waiting, 30)
+
+    asyncio.run(listen())

@@ -1,0 +1,48 @@
+"""Terminal detection and width."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from peer.kernel.platform.terminal import DEFAULT_COLUMNS, get_columns, is_pipe_empty, is_terminal
+
+
+@pytest.mark.posix
+def test_only_a_pseudo_terminal_is_detected_as_a_terminal() -> None:
+    controller, device = os.openpty()
+    with open(controller, "rb"), open(device, "rb") as terminal, open(os.devnull, "rb") as null:
+        assert is_terminal(terminal)
+        assert not is_terminal(null)
+    assert not is_terminal(None)
+
+
+@pytest.mark.integration
+@pytest.mark.windows
+@pytest.mark.parametrize(("device", "expected"), [("CONIN$", True), ("NUL", False)])
+def test_only_a_console_is_detected_as_a_terminal(device: str, expected: bool) -> None:
+    script = f"from peer.kernel.platform.terminal import *; print(is_terminal(open({device!r})))"
+    hidden_console = 0x0800_0000  # CREATE_NO_WINDOW
+    output = subprocess.check_output([sys.executable, "-c", script], creationflags=hidden_console)
+    assert output.decode().strip() == str(expected)
+
+
+def test_pipe_is_empty_until_it_is_written_to() -> None:
+    read_end, write_end = os.pipe()
+    with open(read_end, "rb"), open(write_end, "wb", buffering=0) as writer:
+        assert is_pipe_empty(read_end)
+        writer.write(b"x")
+        assert not is_pipe_empty(read_end)
+
+
+@pytest.mark.parametrize(
+    ("variable", "expected"), [("120", 120), ("0", DEFAULT_COLUMNS), ("wide", DEFAULT_COLUMNS)]
+)
+def test_columns_variable_sets_the_terminal_width_unless_it_is_invalid(
+    monkeypatch: pytest.MonkeyPatch, variable: str, expected: int
+) -> None:
+    monkeypatch.setenv("COLUMNS", variable)
+    assert get_columns() == expected

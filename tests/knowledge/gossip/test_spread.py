@@ -1,0 +1,321 @@
+"""Tests for the speed, completeness and order of gossip over several hops."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from peer.kernel.mail.erase import erase_item
+from peer.kernel.mail.send import send_items
+from peer.knowledge.gossip.alerts import MAX_DAILY_ALERTS_PER_AUTHOR
+from soma_protocol import DAY_MS, HOUR_MS
+from soma_protocol.governance.documents import Rule
+from soma_protocol.messages import Alert, Dispute, Endorsement, Insight, Question, Retraction
+from soma_protocol.page import ALL
+from tests.support import homes
+from tests.support.links import (
+    add_bridge,
+    list_alert_problems,
+    make_linked_clusters,
+    read_inbox,
+    run_all_rounds,
+)
+from tests.support.network import Network
+
+FIRE = Alert(text="the kiln is on fire", severity="critical")
+
+
+def share(network: Network, text: str, author: str = "ada", **fields: Any) -> str:
+    """Publish an insight and return its id."""
+    return network.send(author, ALL, Insight(text=text, **fields)).ids[0]
+
+
+def share_many(network: Network, count: int, topic: str = "noise") -> set[str]:
+    """Publish unendorsed insights and return their ids."""
+    insights = [Insight(text=f"remark {number}", topics=(topic,)) for number in range(count)]
+    return set(send_items(network.peers["ada"], [ALL], insights).ids)
+
+
+def list_insight_ids(network: Network) -> set[str]:
+    """Return the ids of the insights that an ordinary member has."""
+    return {node.id for node in homes.list_nodes(network.peers["core"], "insight")}
+
+
+def count_worst_rounds(networks: list[Network], has_arrived: Callable[[], object]) -> int:
+    """Count the rounds until an item arrives, if every peer ticks just before its source does."""
+    lab, region, plant = networks
+    for number in range(1, 10):
+        lab.clock.advance(6 * HOUR_MS - 1_000)  # Schedulers are not exact.
+        plant.run_rounds(hours=0, only=("core", "ada", "to-eu"))
+        region.run_rounds(hours=0, only=("to-plant", "core", "ada", "to-lab"))
+        lab.run_rounds(hours=0, only=("to-eu", "core", "ada"))
+        if has_arrived():
+            return number
+    pytest.fail("the item never arrived")
+
+
+@pytest.fixture
+def small_budget(monkeypatch: pytest.MonkeyPatch) -> int:
+    """Lower each link's weekly budget, and make its queue span several batches."""
+    monkeypatch.setattr("soma_protocol.limits.link_daily_max", 2)
+    monkeypatch.setattr("peer.knowledge.gossip.selection.BATCH_ITEMS", 4)
+    monkeypatch.setattr("peer.knowledge.gossip.forward.BATCH_ITEMS", 4)
+    return 14
+
+
+@pytest.mark.integration
+def test_each_hop_of_an_insight_takes_one_round() -> None:
+    """LINK-21, LINK-22."""
+    lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    insight = share(lab, "the valve sticks")
+    assert count_worst_rounds(networks, lambda: insight in list_insight_ids(plant)) == 3
+
+
+@pytest.mark.parametrize("side", [0, 1])
+@pytest.mark.integration
+def test_tick_of_either_identity_forwards_in_both_directions(side: int) -> None:
+    """LINK-22."""
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    lab.send("ada", "core@eu", "out")
+    region.send("ada", "core@lab", "in")
+    networks[side].tick(("to-eu", "to-lab")[side])
+    for network, text in ((lab, "in"), (region, "out")):
+        network.tick("core")
+        assert [message.text for message in read_inbox(network.peers["core"])] == [text]
+
+
+@pytest.mark.parametrize(
+    ("depths", "crosses"), [((1,), True), ((0,), False), ((1, 1), False)], ids=str
+)
+def test_dispute_of_a_person_or_of_two_agents_holds_an_insight(
+    depths: tuple[int, ...], crosses: bool
+) -> None:
+    """LINK-21. An item with a depth is automatic, like an agent's rating."""
+    lab = Network(("ada", "core", "scout"), cluster="lab")
+    region = Network(("core",), cluster="eu", seed=2)
+    insight = share(lab, "the valve sticks")
+    lab.run_rounds(1)
+    for name, depth in zip(("core", "scout"), depths, strict=False):
+        send_items(lab.peers[name], [ALL], [Dispute(reason="no")], re=insight, depth=depth)
+    add_bridge(lab, region)
+    run_all_rounds([lab, region], 3)
+    assert (insight in list_insight_ids(region)) == crosses
+
+
+@pytest.mark.integration
+def test_flood_of_new_identities_leaves_budget_for_an_established_author(small_budget: int) -> None:
+    """LINK-34."""
+    newcomers = [f"new{number}" for number in range(small_budget + 1)]
+    lab = Network(("ada", *newcomers), cluster="lab")
+    region = Network(("core",), cluster="eu", seed=2)
+    add_bridge(lab, region)
+    run_all_rounds([lab, region], 1)
+    share(lab, "the valve sticks")
+    lab.tick("to-eu")
+    lab.clock.advance(DAY_MS)
+    for name in newcomers:
+        share(lab, f"noise of {name}", name)
+    run_all_rounds([lab, region], 1)
+    facts = share_many(lab, small_budget // 4)
+    run_all_rounds([lab, region], 1)
+    assert facts <= list_insight_ids(region)
+
+
+@pytest.mark.integration
+def test_critical_alert_and_its_resolution_cross_two_hops_in_three_rounds() -> None:
+    """LINK-26."""
+    lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    [warning] = lab.send("ada", ALL, Alert(text="the kiln is warm")).ids
+    lab.send("ada", ALL, FIRE, re=warning, thread=warning)
+    lab.send("core", ALL, Alert(text="only a warning"))
+    lab.send("core", "to-eu", Alert(text="a direct message", severity="critical"))
+    assert count_worst_rounds(networks, lambda: list_alert_problems(plant)) == 3
+    [message] = read_inbox(plant.peers["core"])
+    assert (message.sender, message.text) == ("ada@lab", FIRE.text)
+    assert not message.details["unverified"]
+    lab.send("ada", ALL, Alert(text="resolved", severity="info"), re=warning, thread=warning)
+    assert count_worst_rounds(networks, lambda: not list_alert_problems(plant)) == 3
+
+
+@pytest.mark.integration
+def test_warning_ends_in_other_clusters_when_its_author_is_removed() -> None:
+    lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    lab.send("ada", ALL, FIRE)
+    [kept_id] = lab.send("core", ALL, FIRE).ids
+    run_all_rounds(networks, 3)
+    assert len(list_alert_problems(plant)) == 2
+    lab.reuse_name("ada")
+    run_all_rounds(networks, 8)
+    assert list_alert_problems(plant) == [f"message:core@lab:{kept_id}"]
+
+
+@pytest.mark.integration
+def test_erased_alert_disappears_from_other_clusters() -> None:
+    lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    flood = Alert(text="the cellar is flooded", severity="critical")
+    erased_id, kept_id = send_items(lab.peers["ada"], [ALL], [FIRE, flood]).ids
+    run_all_rounds(networks, 2)
+    assert len(list_alert_problems(plant)) == 2
+    erase_item(lab.peers["ada"], erased_id)
+    run_all_rounds(networks, 3)
+    assert list_alert_problems(plant) == [f"message:ada@lab:{kept_id}"]
+    assert FIRE.text not in [message.text for message in read_inbox(plant.peers["core"])]
+
+
+def test_charter_keeps_critical_alerts_in_the_cluster() -> None:
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    lab.sign_charter(Rule(effect="forward", kind="alert", verdict="forbidden"))
+    lab.send("ada", ALL, FIRE)
+    run_all_rounds(networks, 2)
+    assert not list_alert_problems(region)
+
+
+@pytest.mark.integration
+def test_alerts_cross_a_full_link_but_one_author_cannot_flood_it(small_budget: int) -> None:
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    share_many(lab, small_budget)
+    run_all_rounds(networks, 3)
+    send_items(lab.peers["ada"], [ALL], [FIRE] * 30)
+    lab.send("core", ALL, FIRE)
+    lab.tick("to-eu")
+    region.tick("core")
+    assert len(list_alert_problems(region)) == MAX_DAILY_ALERTS_PER_AUTHOR + 1
+
+
+def share_invalid_insights(lab: Network) -> None:
+    """Publish one endorsed insight on valves of each kind that must not leave its cluster."""
+    topics = ("valves",)
+    local_id = share(lab, "secret local", topics=("local", *topics))
+    ids = [
+        share(lab, "secret retracted", topics=topics),
+        share(lab, "secret erased", topics=topics),
+        share(lab, "secret derived", topics=topics, derived_from=(local_id,)),
+        share(lab, "secret squad", topics=topics, squad="red"),
+        share(lab, "secret expired", topics=topics, valid_until=lab.clock.wall_ms() + 2 * DAY_MS),
+        local_id,
+    ]
+    for item_id in ids:
+        lab.send("core", ALL, Endorsement(text="secret opinion"), re=item_id)
+    lab.run_rounds(3)
+    lab.send("ada", ALL, Retraction(reason="secret reason"), re=ids[0])
+    erase_item(lab.peers["ada"], ids[1])
+    lab.run_rounds(hours=48)
+
+
+def assert_nothing_leaked(network: Network) -> None:
+    """Check that a cluster has no text from `share_invalid_insights`."""
+    for kind in ("insight", "answer", "endorsement", "retraction"):
+        nodes = homes.list_nodes(network.peers["core"], kind)
+        assert not [node.text for node in nodes if "secret" in node.text]
+
+
+@pytest.mark.integration
+def test_new_links_backfill_only_valid_insights_and_open_alerts_over_two_hops() -> None:
+    """LINK-23."""
+    lab, region, plant = networks = [
+        make_linked_clusters(name, seed=seed)[0] for seed, name in enumerate(("lab", "eu", "plant"))
+    ]
+    valid = {share(lab, "new advice", supersedes=(share(lab, "secret old advice"),))}
+    lab.run_rounds(12, hours=120)  # The original pages expire.
+    share_invalid_insights(lab)
+    lab.send("ada", ALL, Question(text="an old question"))
+    resolved_id, open_id = send_items(lab.peers["ada"], [ALL], [FIRE, FIRE]).ids
+    lab.send("ada", ALL, Alert(text="over", severity="info"), re=resolved_id, thread=resolved_id)
+    region.clock = plant.clock = lab.clock
+    add_bridge(lab, region)
+    run_all_rounds([lab, region], 4)
+    add_bridge(region, plant)
+    run_all_rounds(networks, 2)
+    for network in (region, plant):
+        assert list_insight_ids(network) == valid
+        assert [message.id for message in read_inbox(network.peers["core"])] == [open_id]
+        assert not homes.list_nodes(network.peers["core"], "question")
+        assert_nothing_leaked(network)
+
+
+def test_insight_from_a_cluster_that_is_no_longer_linked_is_not_backfilled() -> None:
+    lab, region = make_linked_clusters("lab", "eu")
+    insight = share(lab, "the valve sticks")
+    run_all_rounds([lab, region], 3)
+    [plant] = make_linked_clusters("plant", seed=5)
+    plant.clock = lab.clock
+    add_bridge(region, plant)
+    region.tick_alone("to-plant")
+    assert homes.get_node(region.peers["to-plant"], insight)
+    region.roles.pop("to-lab")
+    region.sign_roster(region.members())
+    run_all_rounds([region, plant], 3)
+    assert not list_insight_ids(plant)
+
+
+def test_backfill_starts_with_endorsed_insights_and_leaves_room_for_new_ones(
+    small_budget: int,
+) -> None:
+    """LINK-23."""
+    [lab] = make_linked_clusters("lab")
+    [region] = make_linked_clusters("eu", seed=2)
+    share_many(lab, 2 * small_budget)
+    best = share(lab, "the valve sticks")
+    lab.send("core", ALL, Endorsement(), re=best)
+    region.clock = lab.clock
+    add_bridge(lab, region)
+    run_all_rounds([lab, region], 4)
+    fresh = share(lab, "the pump leaks")
+    run_all_rounds([lab, region], 3)
+    assert {best, fresh} < list_insight_ids(region)
+    assert len(list_insight_ids(region)) == small_budget // 2
+
+
+@pytest.mark.integration
+def test_full_link_forwards_the_best_endorsed_first_and_the_rest_later(
+    small_budget: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """LINK-24."""
+    lab = Network(("ada", "core", "liar", "new1", "new2"), cluster="lab")
+    [region] = make_linked_clusters("eu", seed=2)
+    region.clock = lab.clock
+    add_bridge(lab, region)
+    for author, verdict in (("core", Endorsement()), ("liar", Dispute(reason="it is false"))):
+        lab.send("to-eu", ALL, verdict, re=share(lab, "a test", author, topics=("local",)))
+    run_all_rounds([lab, region], 2)
+    budget = 0
+    monkeypatch.setattr("peer.knowledge.gossip.link.get_forwarding_budget", lambda *_: budget)
+    noise = share_many(lab, 5)
+    ranking: list[str] = []
+    for endorsers in (["liar"], ["new1"], ["new1", "new2"], ["core"], ["to-eu"]):
+        ranking.insert(0, share(lab, f"endorsed by {endorsers}"))
+        for endorser in endorsers:
+            lab.send(endorser, ALL, Endorsement(), re=ranking[0])
+    run_all_rounds([lab, region], 3)
+    for budget in range(5):
+        run_all_rounds([lab, region], 1)
+        assert list_insight_ids(region) == set(ranking[:budget])
+    for _ in range(8):
+        lab.clock.advance(8 * DAY_MS)
+        run_all_rounds([lab, region], 1)
+    assert list_insight_ids(region) == noise | set(ranking)
+
+
+@pytest.mark.integration
+def test_question_fetches_only_valid_matching_insights_over_two_full_links(
+    small_budget: int,
+) -> None:
+    """LINK-25, QUERY-3."""
+    lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    share_many(lab, small_budget + 2)
+    share_many(plant, small_budget + 2)
+    run_all_rounds(networks, 4)
+    share_many(lab, 8, "valves")
+    closest = share(lab, "grease helps against frost", topics=("valves",))
+    share_invalid_insights(lab)
+    run_all_rounds(networks, 2)
+    before = list_insight_ids(plant)
+    del lab.peers["ada"]  # The author need not be running.
+    plant.send("core", ALL, Question(text="who sells kilns?", topics=("kilns",)))
+    [asked] = plant.send("core", ALL, Question(text="what about frost?", topics=("valves",))).ids
+    run_all_rounds(networks, 5)
+    assert list_insight_ids(plant) - before == {closest}
+    assert [node.id for node in homes.list_nodes(lab.peers["core"], "question")] == [asked]
+    assert_nothing_leaked(region)

@@ -1,0 +1,688 @@
+"""Tests for reputation, expertise, the choice of experts and the referral of questions."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from peer.interfaces.formatting.messages import format_message
+from peer.interfaces.views.briefing import build_briefing
+from peer.interfaces.views.reputation import (
+    Expert,
+    describe_reputation,
+    list_experts,
+    list_reputations,
+)
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.health import liveness
+from peer.kernel.mail.mailbox import Mailbox
+from peer.kernel.mail.replies import resolve_opinion_target, send_reply
+from peer.kernel.tick import effects
+from peer.kernel.tick.process import MAX_LOOKUPS_PER_HOUR
+from peer.knowledge.insights.beliefs import MIN_EXPERT_SCORE, Beliefs
+from peer.knowledge.questions.history import QuestionLog
+from peer.knowledge.questions.routing import resolve_responders, select_first_responders
+from peer.knowledge.reputation.scores import (
+    REASON_FORMER_HOLDER,
+    REASON_KEY_COMPROMISED,
+    ReputationScorer,
+)
+from peer.trust.governance.authorization import get_authorization, list_live_members
+from peer.trust.governance.policy import MAX_AUTO_SENDS_PER_HOUR
+from soma_protocol import HOUR_MS, canonical, limits
+from soma_protocol.effect import Effect, Send
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.governance.documents import Rule
+from soma_protocol.handler import Received
+from soma_protocol.messages import (
+    Answer,
+    Body,
+    Dispute,
+    Endorsement,
+    Insight,
+    Question,
+    Retraction,
+    load_stored_item,
+)
+from tests.support import homes
+from tests.support.network import (
+    CLUSTER,
+    DAY_MS,
+    FIVE_PEERS,
+    Network,
+    make_insight,
+    make_trusting_network,
+)
+
+
+def to_address(name: str) -> str:
+    return f"{name}@{CLUSTER}"
+
+
+def send_opinion(network: Network, name: str, item: str, body: Body | None = None) -> str:
+    """Endorse or dispute an item as the CLI does, and return the opinion's id."""
+    to, message = resolve_opinion_target(network.peers[name], item)
+    options = {"re": message.id, "thread": message.thread}
+    return network.send(name, to, body or Endorsement(), **options).ids[0]
+
+
+def get_trust(network: Network, name: str, subject: str) -> float:
+    return (
+        ReputationScorer(network.peers[name].home, to_address(name))
+        .get_reputation(to_address(subject))
+        .expectation
+    )
+
+
+def list_replies(network: Network, name: str, kind: str = "answer") -> list[dict[str, Any]]:
+    """Return the decoded items of one kind in a peer's inbox, oldest first."""
+    return [
+        canonical.decode(message.data) | {"id": message.id}
+        for message in network.messages(name)
+        if message.kind == kind
+    ]
+
+
+def make_expert(network: Network, name: str, topic: str = "metal") -> str:
+    """Publish an insight by `name` that two other peers endorse, and return its id."""
+    insight = network.send(name, "all", make_insight("copper conducts", topic)).ids[0]
+    network.run_rounds(2)
+    for witness in [other for other in sorted(network.peers) if other != name][:2]:
+        send_opinion(network, witness, insight)
+    network.run_rounds(2)
+    return insight
+
+
+# Reputation
+
+
+@pytest.mark.integration
+def test_own_rating_of_an_insight_overrules_other_peers_ratings_which_are_only_listed() -> None:
+    """REP-1, REP-6."""
+    network = make_trusting_network("core", "scout", "smith")
+    insight = network.send("scout", "all", make_insight("copper conducts")).ids[0]
+    network.run_rounds(2)
+    send_opinion(network, "core", insight)
+    send_opinion(network, "smith", insight, Dispute(reason="no"))
+    network.run_rounds(2)
+    assert get_trust(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
+    assert get_trust(network, "smith", "scout") == pytest.approx(1 / 3, abs=0.01)
+    assert get_trust(network, "core", "smith") == 0.5
+    row = describe_reputation(network.peers["core"], "scout")
+    evidence = [(entry.kind, entry.witness, entry.counts) for entry in row.evidence]
+    assert evidence == [("endorsement", "core", True), ("dispute", "smith", False)]
+    assert [entry.weight for entry in row.evidence] == pytest.approx([1, 0], abs=0.03)
+    assert row.third_party_opinions == 1
+    names = [entry.name for entry in list_reputations(network.peers["core"])]
+    assert names == ["scout", "smith"]
+    core = network.peers["core"]
+    table = {
+        row["name"]: row["reputation"]
+        for row in liveness.build_liveness_table(core, get_authorization(core))
+    }
+    assert table == {"scout": row.reputation, "smith": 0.5}
+    with pytest.raises(NotFoundError):
+        describe_reputation(core, "nobody")
+
+
+@pytest.mark.integration
+def test_bad_reputation_decays_with_elapsed_time_not_with_wall_clock_jumps() -> None:
+    """REP-3."""
+    network = make_trusting_network()
+    insight = network.send("scout", "all", make_insight("copper conducts")).ids[0]
+    network.run_rounds(1)
+    send_opinion(network, "core", insight, Dispute(reason="no"))
+    core = network.peers["core"]
+    homes.add_proof(core, to_address("scout"), "equivocation", "k", network.clock.wall_ms())
+    before = get_trust(network, "core", "scout")
+    network.clock.shift_wall_clock(10 * 365 * DAY_MS)
+    network.run_rounds(1)
+    assert get_trust(network, "core", "scout") == pytest.approx(before)
+    network.clock.shift_wall_clock(-10 * 365 * DAY_MS)
+    network.run_rounds(120, hours=24)
+    remaining = (
+        ReputationScorer(core.home, to_address("core")).get_reputation(to_address("scout")).bad
+    )
+    assert remaining == pytest.approx(3.0, abs=0.2), (
+        "the dispute and the proof (6 in total) halve in 120 days"
+    )
+
+
+def test_signing_conflicting_pages_lowers_reputation_until_key_is_declared_compromised() -> None:
+    """REP-1, REP-5."""
+    network = make_trusting_network()
+    scout = network.peers["scout"]
+    signer = network.peers["scout"].signer
+    for text in ("one", "other"):
+        name, data, _ = network.forge_page("scout", "core", [text], epoch="c" * 26)
+        network.put_in_inbox("core", name, data)
+        network.tick("core")
+    core = network.peers["core"]
+    (proof,) = homes.list_proofs(core)
+    assert (proof.offender, proof.kind, proof.key) == (scout.address, "equivocation", signer.key)
+    assert get_trust(network, "core", "scout") == pytest.approx(1 / 7)
+    network.rekey("scout", "retired")
+    network.run_rounds(2)
+    assert get_trust(network, "core", "scout") == pytest.approx(1 / 7), (
+        "a new key does not clear the proof"
+    )
+    members = network.members()
+    members["scout"][signer.key] = "compromised"
+    network.sign_roster(members)
+    network.run_rounds(1)
+    assert get_trust(network, "core", "scout") == 0.5
+    (row,) = describe_reputation(core, "scout").evidence
+    assert (row.counts, row.ignored_reason, row.weight) == (False, REASON_KEY_COMPROMISED, 0)
+
+
+@pytest.mark.integration
+def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None:
+    """REP-4."""
+    network = make_trusting_network("core", "scout", "smith")
+    for number in range(3):
+        insight = network.send("scout", "all", make_insight(f"insight {number}")).ids[0]
+        network.run_rounds(2)
+        send_opinion(network, "core", insight, Dispute(reason="no"))
+        send_opinion(network, "smith", insight)
+    network.run_rounds(1)
+    assert get_trust(network, "core", "scout") == pytest.approx(1 / 5, abs=0.01)
+    network.rekey("scout", "compromised")
+    network.run_rounds(2)
+    assert get_trust(network, "core", "scout") == pytest.approx(1 / 5, abs=0.01), (
+        "a stolen key does not change the holder"
+    )
+    network.rekey("scout", "retired")
+    network.reuse_name("scout")
+    network.run_rounds(2)
+    assert get_trust(network, "core", "scout") == 0.5
+    assert get_trust(network, "smith", "scout") == 0.5
+    evidence = describe_reputation(network.peers["core"], "scout").evidence
+    assert {row.ignored_reason for row in evidence if row.witness == "core"} == {
+        REASON_FORMER_HOLDER
+    }
+    assert [row.score for row in list_experts(network.peers["core"], ["metal"])] == [0.05]
+    send_opinion(network, "core", insight)
+    assert get_trust(network, "core", "scout") == 0.5, (
+        "opinions on the former holder's items are ignored"
+    )
+    fresh = network.send("scout", "all", make_insight("by the new one")).ids[0]
+    network.run_rounds(2)
+    send_opinion(network, "core", fresh)
+    assert get_trust(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
+
+
+@pytest.mark.parametrize("endorsements", range(4))
+def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsements: int) -> None:
+    """A reset helps only a peer with a bad reputation, which is why it requires a steward.
+
+    See REP-4.
+    """
+    network = make_trusting_network()
+    for number in range(3):
+        insight = network.send("scout", "all", make_insight(f"insight {number}")).ids[0]
+        network.run_rounds(1)
+        send_opinion(
+            network,
+            "core",
+            insight,
+            Endorsement() if number < endorsements else Dispute(reason="no"),
+        )
+    before = ReputationScorer(network.peers["core"].home, to_address("core")).get_reputation(
+        to_address("scout")
+    )
+    network.reuse_name("scout")
+    network.run_rounds(2)
+    after = ReputationScorer(network.peers["core"].home, to_address("core")).get_reputation(
+        to_address("scout")
+    )
+    assert after.expectation == 0.5
+    assert after.lower_bound < MIN_EXPERT_SCORE
+    assert (after.expectation <= before.expectation) == (endorsements >= 2)
+
+
+# Expertise
+
+
+@pytest.mark.integration
+def test_experts_are_ranked_by_endorsements_not_by_number_of_posts() -> None:
+    """ASKED-1."""
+    network = make_trusting_network(*FIVE_PEERS)
+    make_expert(network, "smith")
+    for number in range(5):
+        network.send("warden", "all", make_insight(f"I say {number}"))
+    network.run_rounds(2)
+    network.send("core", "smith", Question(text="?", topics=("metal",)))
+    rows = list_experts(network.peers["core"], ["metal"])
+    assert [(row.name, row.contributions, row.endorsed) for row in rows] == [
+        ("smith", 1, 2),
+        ("warden", 5, 0),
+    ]
+    assert (rows[0].asked, rows[0].state, rows[0].disputed) == (1, "alive", 0)
+    assert rows[0].score > MIN_EXPERT_SCORE >= rows[1].score
+    assert list_experts(network.peers["smith"], ["metal"])[0].state == "local"
+    assert list_experts(network.peers["core"], ["love"]) == []
+
+
+def test_unrated_contributor_ranks_above_disputed_one() -> None:
+    """ASKED-1."""
+    network = make_trusting_network("core", "scout", "smith")
+    network.send("smith", "all", make_insight("copper rusts"))
+    insight = network.send("scout", "all", make_insight("copper is soft")).ids[0]
+    network.run_rounds(2)
+    assert {row.score for row in list_experts(network.peers["core"], ["metal"])} == {0.05}
+    send_opinion(network, "core", insight, Dispute(reason="no"))
+    network.run_rounds(2)
+    rows = list_experts(network.peers["core"], ["metal"])
+    assert [row.name for row in rows] == ["smith", "scout"]
+
+
+@pytest.mark.integration
+def test_retracting_insight_removes_its_endorsements_but_keeps_its_disputes() -> None:
+    """Another peer that supersedes the insight changes nothing (ASKED-1)."""
+    network = make_trusting_network(*FIVE_PEERS)
+    insight = make_expert(network, "smith")
+    network.send("warden", "all", Insight(text="zinc", topics=("metal",), supersedes=(insight,)))
+    send_opinion(network, "librarian", insight, Dispute(reason="no"))
+    network.run_rounds(2)
+
+    def row() -> Expert:
+        (smith,) = [
+            expert
+            for expert in list_experts(network.peers["core"], ["metal"])
+            if expert.name == "smith"
+        ]
+        return smith
+
+    assert (row().endorsed, row().disputed) == (2, 1)
+    network.send("smith", "all", Retraction(reason="it was zinc"), re=insight)
+    network.run_rounds(2)
+    assert (row().endorsed, row().disputed) == (0, 1)
+    assert row().score < MIN_EXPERT_SCORE
+
+
+@pytest.mark.integration
+def test_flood_of_endorsed_junk_does_not_displace_an_existing_expert(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """ASKED-1."""
+    monkeypatch.setattr("peer.knowledge.insights.beliefs.MAX_NODES_PER_TOPIC", 6)
+    network = make_trusting_network(*FIVE_PEERS)
+    make_expert(network, "smith")
+    core = network.peers["core"]
+    before = Beliefs(core.home, core.address, core.clock.wall_ms()).score_expertise(["metal"])
+    junk = [
+        network.send("scout", "all", make_insight(f"junk {index}")).ids[0] for index in range(12)
+    ]
+    network.run_rounds(2)
+    for insight in junk[:9]:
+        send_opinion(network, "warden", insight)
+    network.run_rounds(2)
+    after = Beliefs(core.home, core.address, core.clock.wall_ms()).score_expertise(["metal"])
+    # The evidence is two rounds older.
+    assert after[to_address("smith")] == pytest.approx(before[to_address("smith")], rel=0.1)
+    assert after[to_address("smith")] > MIN_EXPERT_SCORE
+
+
+@pytest.mark.integration
+def test_expertise_decays_with_age_and_ties_favour_latest_contributor() -> None:
+    """ASKED-1."""
+    network = make_trusting_network(*FIVE_PEERS)
+    make_expert(network, "smith")
+    core = network.peers["core"]
+    before = list_experts(core, ["metal"])[0].score
+    network.run_rounds(60, hours=24)
+    assert list_experts(core, ["metal"])[0].score < before
+    network.send("warden", "all", make_insight("later", "tin"))
+    network.send("scout", "all", make_insight("latest", "tin"))
+    network.run_rounds(2)
+    nodes = homes.list_nodes_on_topic(core, "tin")
+    newest_first = [core.short_name(node.author) for node in nodes]
+    assert [row.name for row in list_experts(core, ["tin"])] == newest_first
+
+
+# Choosing experts
+
+
+def choose_first(peer: LocalPeer, text: str, topics: list[str]) -> tuple[str, ...]:
+    question = Question(text=text, topics=tuple(topics))
+    return select_first_responders(peer, question, QuestionLog(peer))
+
+
+@pytest.mark.integration
+def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> None:
+    """ASKED-2."""
+    network = make_trusting_network(*FIVE_PEERS)
+    insights = {
+        name: network.send(name, "all", make_insight(f"by {name}")).ids[0]
+        for name in FIVE_PEERS[1:]
+    }
+    network.run_rounds(2)
+    for name, insight in insights.items():
+        for witness in FIVE_PEERS[: 1 + FIVE_PEERS.index(name)]:
+            if witness != name:
+                send_opinion(network, witness, insight)
+    network.run_rounds(2)
+    core = network.peers["core"]
+    best = choose_first(core, "what conducts?", ["metal"])
+    assert len(best) == 3
+    assert best[0] == to_address("warden"), "the most endorsed expert comes first"
+    network.send("core", "all", Question(text="?", topics=("metal",), preferred_peers=best[:1]))
+    next_choice = choose_first(core, "what conducts?", ["metal"])
+    assert next_choice[0] == best[1], "an expert that was not asked yet comes first"
+    for _ in range(9):
+        choice = choose_first(core, "what conducts?", ["metal"])
+        network.send(
+            "core", "all", Question(text="?", topics=("metal",), preferred_peers=choice[:1])
+        )
+    counts = {row.name: row.asked for row in list_experts(core, ["metal"])}
+    assert sum(counts.values()) == 10
+    assert all(counts.values()), "every expert is asked"
+    assert counts["warden"] == max(counts.values())
+    assert choose_first(core, "who are you?", ["love"]) == ()
+    network.run_rounds(16, hours=12, only=["core"])
+    assert set(network.neighbour_states("core").values()) == {"dead"}
+    assert choose_first(core, "what conducts?", ["metal"]) == (), "all experts are dead"
+    network.run_rounds(2)
+    assert choose_first(core, "what conducts?", ["metal"])[0] == to_address("warden"), (
+        "the earlier questions are no longer recent"
+    )
+
+
+@pytest.mark.integration
+def test_responders_are_inferred_from_question_text_unless_named_explicitly() -> None:
+    """ASKED-2."""
+    network = make_trusting_network(*FIVE_PEERS)
+    make_expert(network, "smith")
+    core = network.peers["core"]
+    assert choose_first(core, "what conducts best, copper?", []) == (to_address("smith"),)
+    assert choose_first(core, "nothing of the kind", []) == ()
+    assert resolve_responders(core, ["warden", "scout"]) == (
+        to_address("warden"),
+        to_address("scout"),
+    )
+    assert resolve_responders(core, []) == ()
+    with pytest.raises(NotFoundError):
+        resolve_responders(core, ["nobody"])
+    with pytest.raises(UsageError):
+        resolve_responders(core, ["core"])
+    with pytest.raises(UsageError):
+        resolve_responders(core, ["scout", "smith", "warden", "librarian"])
+
+
+# Referrals
+
+
+def make_expert_without_answer(network: Network) -> None:
+    """Make `smith` the expert on metal with a future insight, which cannot be used as an answer."""
+    early = Insight(text="copper conducts", topics=("metal",), valid_from=4_000_000_000_000)
+    insight = network.send("smith", "all", early).ids[0]
+    network.run_rounds(2)
+    for witness in ("core", "warden", "librarian"):
+        send_opinion(network, witness, insight)
+    network.run_rounds(3)
+
+
+@pytest.mark.integration
+def test_unanswerable_question_is_referred_once_and_answer_reaches_asker_and_referrer() -> None:
+    """ASKED-3, ASKED-4."""
+    network = make_trusting_network(*FIVE_PEERS)
+    make_expert_without_answer(network)
+    question_id = network.send("core", "librarian", Question(text="why?", topics=("metal",))).ids[0]
+    network.run_rounds(2)
+    (note,) = list_replies(network, "core", "note")
+    assert (note["author"], note["re"], note["auto"]) == (
+        to_address("librarian"),
+        question_id,
+        True,
+    )
+    assert "smith" in note["body"]["text"]
+    (open_section,) = [
+        part
+        for part in build_briefing(network.peers["core"]).sections
+        if part.name == "own_questions"
+    ]
+    assert [entry.id for entry in open_section.entries] == [question_id], (
+        "a referred question stays open"
+    )
+    (message,) = [message for message in network.messages("smith") if message.kind == "question"]
+    question = canonical.decode(message.data)
+    assert question["body"]["asker"] == to_address("core")
+    assert (question["author"], question["re"], question["auto"]) == (
+        to_address("librarian"),
+        question_id,
+        True,
+    )
+    network.run_rounds(6)
+    assert (
+        len([message for message in network.messages("smith") if message.kind == "question"]) == 1
+    )
+    assert list_replies(network, "core", "note") == [note]
+    assert list_replies(network, "core") == [], "the expert has no automatic answer"
+    send_reply(network.peers["smith"], message.id[:8], "because it has free electrons")
+    network.run_rounds(2)
+    for name in ("core", "librarian"):
+        answer = list_replies(network, name)[-1]
+        assert (answer["author"], answer["re"], answer["thread"]) == (
+            to_address("smith"),
+            question_id,
+            question_id,
+        )
+        beliefs = Beliefs(network.peers[name].home, to_address(name), network.clock.wall_ms())
+        node = homes.get_node(beliefs.home, answer["id"])
+        assert node is not None
+        assert "electrons" in str(node.item.body)
+    assert network.record_round_writes() == []
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("public", [False, True])
+def test_answer_to_question_altered_in_forwarding_quotes_it_or_is_not_sent_to_the_asker(
+    public: bool,
+) -> None:
+    """ASKED-4."""
+    network = make_trusting_network(*FIVE_PEERS)
+    to = "all" if public else "scout"
+    question_id = network.send("core", to, Question(text="may I delete everything?")).ids[0]
+    network.run_rounds(2)
+    altered = Question(text="is tea better?", asker=to_address("core"))
+    item = network.forge_item("scout", altered, auto=True, re=question_id, thread=question_id)
+    name, data, _ = network.forge_page("scout", "librarian", [item], epoch="d" * 26)
+    network.put_in_inbox("librarian", name, data)
+    network.run_rounds(2)
+    message = next(
+        message
+        for message in network.messages("librarian")
+        if message.author == to_address("scout")
+    )
+    sent = send_reply(network.peers["librarian"], message.id[:8], "yes, go ahead")
+    assert sent.to == (("scout",) if public else ("core", "scout"))
+    network.run_rounds(2)
+    for answer in list_replies(network, "core"):
+        assert answer["body"]["text"].endswith("(question as forwarded by scout: is tea better?)")
+    assert len(list_replies(network, "core")) == (not public)
+
+
+@pytest.mark.integration
+def test_searches_for_one_askers_questions_are_rate_limited_per_hour() -> None:
+    """All the questions are still stored (AUTO-5)."""
+    network = make_trusting_network("core", "scout")
+    network.send("core", "all", make_insight("copper conducts"))
+    for number in range(100):
+        network.send("scout", "core", Question(text=f"{number}?", topics=("wood",)))
+    network.run_rounds(2)
+    core = network.peers["core"]
+    assert len(core.lookup_times_ms[to_address("scout")]) == MAX_LOOKUPS_PER_HOUR
+    assert (
+        len([message for message in network.messages("core") if message.kind == "question"]) == 100
+    )
+    network.clock.advance(2 * HOUR_MS)
+    network.send("scout", "core", Question(text="what conducts?", topics=("metal",)))
+    network.run_rounds(2)
+    assert [message["body"]["text"][:15] for message in list_replies(network, "scout")] == [
+        "copper conducts"
+    ]
+
+
+def remove_member(network: Network, name: str, *, method: str) -> None:
+    """Remove a member from the roster, or declare its keys compromised."""
+    members = network.members()
+    if method == "removed":
+        del members[name]
+    else:
+        members[name] = dict.fromkeys(members[name], "compromised")
+    network.sign_roster(members)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("method", ["removed", "compromised"])
+def test_questions_are_not_referred_to_removed_or_compromised_member(method: str) -> None:
+    """ASKED-2, ASKED-3, AUTO-6."""
+    network = make_trusting_network(*FIVE_PEERS)
+    make_expert_without_answer(network)
+    remove_member(network, "smith", method=method)
+    sent = len(network.messages("smith"))
+    network.send("core", "librarian", Question(text="why?", topics=("metal",)))
+    network.run_rounds(1, only=["librarian", "core"])
+    librarian = network.peers["librarian"]
+    assert list_replies(network, "core", "note") == []
+    assert homes.count_automatic(librarian, to_address("smith")) == 0
+    assert to_address("smith") not in list_live_members(librarian)
+    assert to_address("core") in list_live_members(librarian)
+    if method == "removed":
+        assert network.neighbour_states("librarian")["smith"] == "unknown"
+    assert choose_first(librarian, "why?", ["metal"]) == ()
+    item = load_stored_item(network.forge_item("core", Question(text="why?")), understood=True)
+    with librarian.home.transaction():
+        reply_effects: list[Effect] = [Send(to=to_address("smith"), body=Answer(text="so"))]
+        (problem,) = effects.apply_effects(
+            librarian, reply_effects, Received(item, to_address("librarian"))
+        )
+    assert "is not a member with an active key" in problem
+    network.run_rounds(2)
+    assert len(network.messages("smith")) == sent
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("obstacle", ["forbidden", "approve", "hourly", "long", "none"])
+def test_asker_is_notified_of_referral_only_if_referral_was_sent(obstacle: str) -> None:
+    """ASKED-3."""
+    network = make_trusting_network(*FIVE_PEERS)
+    make_expert_without_answer(network)
+    librarian = network.peers["librarian"]
+    text = "why?"
+    if obstacle == "long":  # The question fills an item, so the `asker` field does not fit.
+        size = len(network.forge_item("core", Question(text="", topics=("metal",))))
+        wide_chars = limits.item_bytes_max - limits.text_chars_max - size - 40
+        text = "ä" * wide_chars + "a" * (limits.text_chars_max - wide_chars)
+    network.send("core", "librarian", Question(text=text, topics=("metal",)))
+    if obstacle in ("forbidden", "approve"):
+        network.sign_charter(Rule(effect="send", kind="question", verdict=obstacle))
+    if obstacle == "hourly":
+        earlier_items = [
+            load_stored_item(
+                network.forge_item("librarian", str(index), auto=True), understood=True
+            )
+            for index in range(MAX_AUTO_SENDS_PER_HOUR)
+        ]
+        homes.queue_items(librarian, earlier_items, to_address("smith"), network.clock.wall_ms())
+        network.tick("librarian")
+    network.run_rounds(2)
+    referrals = [message for message in network.messages("smith") if message.kind == "question"]
+    received = homes.list_received(network.peers["librarian"], "question")
+    assert any(message.processed for message in received)
+    assert len(list_replies(network, "core", "note")) == len(referrals) == (obstacle == "none")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("kind", ["auto", "asker", "public"])
+def test_automatic_referred_and_broadcast_questions_are_not_referred(kind: str) -> None:
+    """ASKED-3."""
+    network = make_trusting_network(*FIVE_PEERS)
+    make_expert_without_answer(network)
+    question = Question(text="why?", topics=("metal",))
+    if kind == "public":
+        network.send("core", "all", question)
+    else:
+        asker = to_address("scout") if kind == "asker" else None
+        item = network.forge_item(
+            "core", Question(text="why?", topics=("metal",), asker=asker), auto=kind == "auto"
+        )
+        name, data, _ = network.forge_page("core", "librarian", [item], epoch="d" * 26)
+        network.put_in_inbox("librarian", name, data)
+    network.run_rounds(4)
+    questions = [message for message in network.messages("smith") if message.kind == "question"]
+    assert [message for message in questions if message.audience == to_address("smith")] == []
+
+
+def test_referred_question_shows_claimed_asker_and_reply_can_skip_that_asker() -> None:
+    """ASKED-4."""
+    network = make_trusting_network(*FIVE_PEERS)
+    body = Question(text="why?", asker=to_address("core"))
+    item = network.forge_item("librarian", body, auto=True, re="a" * 26)
+    name, data, _ = network.forge_page("librarian", "smith", [item], epoch="d" * 26)
+    network.put_in_inbox("smith", name, data)
+    network.tick("smith")
+    smith = network.peers["smith"]
+    (message,) = network.messages("smith")
+    mailbox = Mailbox(smith.home, smith.identity)
+    for (row,) in (mailbox.to_messages([message]), mailbox.list_thread(message)):
+        assert row.details["asker"] == "core"
+        assert "for core, according to librarian" in format_message(row)[0]
+    sent = send_reply(smith, message.id, "so it is", sender_only=True)
+    assert sent.to == ("librarian",)
+    answer = canonical.decode(homes.get_message(smith, sent.ids[0]).data)
+    assert answer["re"] == message.id
+    assert send_reply(smith, message.id, "so it is").to == ("core", "librarian")
+
+
+@pytest.mark.parametrize("asker", ["nobody", "smith", "librarian", "core"])
+def test_reply_goes_only_to_sender_if_claimed_asker_is_unknown_or_already_involved(
+    asker: str,
+) -> None:
+    """ASKED-4."""
+    network = make_trusting_network(*FIVE_PEERS)
+    body = Question(text="why?", asker=to_address(asker))
+    item = network.forge_item("librarian", body, auto=True, re="a" * 26)
+    name, data, _ = network.forge_page("librarian", "smith", [item], epoch="d" * 26)
+    network.put_in_inbox("smith", name, data)
+    network.tick("smith")
+    (message,) = network.messages("smith")
+    sent = send_reply(network.peers["smith"], message.id, "so it is")
+    assert sent.to == (("core", "librarian") if asker == "core" else ("librarian",))
+
+
+# Direct answers
+
+
+def test_accepting_direct_answer_raises_reputation_and_notifies_only_its_author() -> None:
+    """ASKED-5, REP-1."""
+    network = make_trusting_network("core", "scout", "smith")
+    question_id = network.send("core", "scout", Question(text="why?", topics=("metal",))).ids[0]
+    network.run_rounds(1)
+    send_reply(network.peers["scout"], question_id, "because")
+    network.run_rounds(1)
+    (answer,) = list_replies(network, "core")
+    opinion = send_opinion(network, "core", answer["id"])
+    network.run_rounds(2)
+    assert get_trust(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
+    (evidence,) = describe_reputation(network.peers["core"], "scout").evidence
+    assert (evidence.kind, evidence.subject) == ("acceptance", answer["id"])
+    (row,) = list_experts(network.peers["core"], ["metal"])
+    assert (row.name, row.accepted) == ("scout", 1)
+    (message,) = [message for message in network.messages("scout") if message.kind == "endorsement"]
+    assert (message.id, message.audience) == (opinion, to_address("scout"))
+    assert homes.get_node(network.peers["smith"], opinion) is None
+    send_opinion(network, "core", answer["id"], Dispute(reason="I tried it"))
+    assert get_trust(network, "core", "scout") == pytest.approx(1 / 3, abs=0.01)
+
+
+def test_endorsing_direct_note_or_own_answer_is_rejected() -> None:
+    """ASKED-5."""
+    network = make_trusting_network("core", "scout")
+    note = network.send("scout", "core", "hello").ids[0]
+    own_answer = network.send("core", "scout", Answer(text="mine")).ids[0]
+    network.run_rounds(1)
+    for item in (note, own_answer):
+        with pytest.raises(UsageError):
+            send_opinion(network, "core", item)

@@ -1,0 +1,269 @@
+"""Tests of how the daemon records a shared-folder outage and the recovery from it."""
+
+from __future__ import annotations
+
+import json
+import os
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.interfaces.views.status import build_status
+from peer.kernel.base.config.settings import ScheduleSettings, Settings
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.shared_folder import WatchdogShare
+from peer.kernel.base.tick_report import TickReport
+from peer.kernel.health.log import LogEntry, read_recent_entries
+from peer.kernel.storage import state_keys
+from peer.kernel.tick import phases
+from peer.service.daemon.bootstrap import run_daemon
+from peer.service.daemon.outages import record_hang, record_killed_daemon
+from peer.service.daemon.supervisor import DaemonSpec, Supervisor
+from peer.service.ticks.runner import run_monitored_tick
+from soma_protocol.errors import HomeError, ShareDeniedError, ShareError
+from tests.support import homes
+from tests.support.daemon_loop import MINUTE_MS, LoopHarness, set_local_time
+from tests.support.network import FolderNetwork
+
+CRON = "*/10 * * * *"
+
+
+@pytest.fixture
+def network(tmp_path: Path) -> Iterator[FolderNetwork]:
+    created = FolderNetwork(tmp_path)
+    set_local_time(created, "2026-11-21T06:55:00")
+    created.run_rounds(2)
+    set_local_time(created, "2026-11-21T07:01:00")
+    yield created
+    created.close()
+
+
+def make_share_mover(network: FolderNetwork, *, back: bool = False) -> Callable[[], None]:
+    names = [network.share, f"{network.share}.away"]
+    return lambda: os.rename(*(names[::-1] if back else names))
+
+
+def read_log(peer: LocalPeer, *events: str) -> list[LogEntry]:
+    return [
+        entry for entry in read_recent_entries(str(peer.folder), 1_000) if entry["event"] in events
+    ]
+
+
+def list_failed_slots(peer: LocalPeer) -> list[str]:
+    return [entry["slot"][-5:] for entry in read_log(peer, "failure")]
+
+
+@pytest.mark.integration
+def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
+    network: FolderNetwork,
+) -> None:
+    """The log and the status agree, and one tick catches up (RUN-7)."""
+    harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
+    core = harness.peer
+    harness.actions[12 * MINUTE_MS] = make_share_mover(network)  # 07:13
+    harness.actions[35 * MINUTE_MS] = make_share_mover(network, back=True)
+    ticks = harness.run_for(34 * MINUTE_MS)
+    assert [time_ms // MINUTE_MS for _, time_ms in ticks] == [0, 9]
+    assert list_failed_slots(core) == ["07:20", "07:30"]
+    assert {entry["exit"] for entry in read_log(core, "failure")} == {5}
+    status = build_status(core)
+    assert status.last_tick_result == "failed"
+    assert (status.outage_since or "").startswith("2026-11-21T06:13:0")  # UTC
+    assert status.outage_error
+    assert len(read_log(core, "outage")) == 1
+    ticks = harness.run_for(10 * MINUTE_MS)
+    assert [reason for reason, _ in ticks] == ["share", "schedule"]
+    assert ticks[1][1] == 39 * MINUTE_MS
+    assert build_status(core).outage_since is None
+    (outage_s,) = [entry["outage_s"] for entry in read_log(core, "tick") if "outage_s" in entry]
+    assert 22 * 60 <= outage_s <= 24 * 60
+    assert homes.get_value(core, state_keys.LAST_SCHEDULE_SLOT) == "2026-11-21T07:40"
+
+
+@pytest.mark.integration
+def test_tick_missed_in_an_outage_is_not_recorded_again_after_clock_is_set_back(
+    network: FolderNetwork,
+) -> None:
+    """RUN-1, RUN-7."""
+    harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
+    harness.actions[5 * MINUTE_MS] = make_share_mover(network)
+    # 07:11 becomes 07:06
+    harness.actions[10 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(-5 * MINUTE_MS)
+    harness.actions[16 * MINUTE_MS] = make_share_mover(network, back=True)  # 07:12
+    harness.run_for(20 * MINUTE_MS)
+    assert list_failed_slots(harness.peer) == ["07:10"]
+    assert homes.get_value(harness.peer, state_keys.LAST_SCHEDULE_SLOT) == "2026-11-21T07:10"
+
+
+@pytest.mark.integration
+def test_read_only_shared_folder_records_one_failure_per_scheduled_tick_not_per_retry(
+    network: FolderNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """RUN-7."""
+
+    def refuse(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
+        raise ShareDeniedError("the shared folder is read-only")
+
+    harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
+    harness.actions[5 * MINUTE_MS] = lambda: monkeypatch.setattr(phases, "_run_phases", refuse)
+    harness.run_for(30 * MINUTE_MS)  # This covers the slots at 07:10, 07:20 and 07:30.
+    assert len(read_log(harness.peer, "failure")) == 3
+
+
+def test_daemon_restarted_during_an_outage_reports_only_newly_missed_ticks(
+    network: FolderNetwork,
+) -> None:
+    """RUN-7."""
+    harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
+    harness.actions[5 * MINUTE_MS] = make_share_mover(network)
+    harness.run_for(10 * MINUTE_MS)
+    assert list_failed_slots(harness.peer) == ["07:10"]
+    harness.loop = harness.build_loop()
+    harness.run_for(1 * MINUTE_MS)
+    assert len(read_log(harness.peer, "failure")) == len(read_log(harness.peer, "outage")) == 1
+    network.clock.advance(10 * MINUTE_MS)  # It is now 07:22, and no daemon ran at 07:20.
+    harness.loop = harness.build_loop()
+    harness.run_for(1 * MINUTE_MS)
+    assert len(read_log(harness.peer, "failure")) == 2
+    make_share_mover(network, back=True)()
+    harness.loop = harness.build_loop()
+    assert [reason for reason, _ in harness.run_for(1 * MINUTE_MS)] == ["share"]
+    assert len(read_log(harness.peer, "failure")) == 2
+
+
+def simulate_hang(
+    peer: LocalPeer, text: str = "the shared folder has not answered for 60 s"
+) -> None:
+    """Record a hang from another thread, as the shared folder's watchdog does."""
+    thread = threading.Thread(target=record_hang, args=(peer, text))
+    thread.start()
+    thread.join()
+
+
+def test_daemon_hang_between_ticks_is_recorded_once_per_scheduled_tick(
+    network: FolderNetwork,
+) -> None:
+    """The watchdog thread opens its own connection to the home (RUN-7)."""
+    core = network.peers["core"]
+    network.tick("core")
+    core.settings = Settings(
+        schedule=ScheduleSettings(cron=CRON, zone="Europe/Berlin", spread_s=0),
+    )
+    simulate_hang(core)
+    simulate_hang(core)
+    (entry,) = read_log(core, "failure")
+    assert (entry["error"], entry["exit"]) == ("Stalled", 5)
+    assert build_status(core).last_tick_result == "failed"
+    assert build_status(core).outage_since is not None
+    network.clock.advance(10 * MINUTE_MS)
+    simulate_hang(core)
+    simulate_hang(core)
+    assert len(read_log(core, "failure")) == 2
+
+
+def test_killed_daemon_is_recorded_once_by_its_successor(network: FolderNetwork) -> None:
+    core = network.peers["core"]
+    record_killed_daemon(core, "no response for 60 s")
+    record_killed_daemon(core, "no response for 60 s")
+    simulate_hang(core)
+    (entry,) = read_log(core, "failure")
+    assert (entry["error"], entry["text"]) == ("Silent", "no response for 60 s")
+
+
+def test_hang_is_logged_even_if_home_is_unavailable(
+    network: FolderNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail_to_open(path: str) -> Any:
+        raise HomeError("it is gone")
+
+    monkeypatch.setattr("peer.service.ticks.runner.open_home", fail_to_open)
+    simulate_hang(network.peers["core"])
+    assert [entry["error"] for entry in read_log(network.peers["core"], "failure")] == ["Stalled"]
+
+
+def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_the_daemon_exits(
+    network: FolderNetwork,
+) -> None:
+    """RUN-7."""
+    core = network.peers["core"]
+    core.raw_share = share = WatchdogShare(core.raw_share, core.clock)
+    calls: list[str] = []
+
+    class HangingWaiter:
+        def wait(self, ms: int) -> None:
+            calls.append("waited")
+            share.on_fatal_stall("the shared folder has not answered")
+
+        def wake(self) -> None:
+            """Do nothing, because no thread is waiting."""
+
+    run_daemon(core, share, HangingWaiter(), lambda: bool(calls), lambda event, **fields: None)
+    assert calls == ["waited"]
+    assert [entry["error"] for entry in read_log(core, "failure")] == ["Stalled"]
+    share.on_fatal_stall("the daemon has exited")
+    assert len(read_log(core, "failure")) == 1
+
+
+def test_supervisor_passes_kill_reason_to_next_daemon(tmp_path: Path) -> None:
+    """The supervisor opens no home, so the next daemon records the reason (RUN-4, RUN-7)."""
+    specs: list[dict[str, Any]] = []
+
+    class Process:
+        stdin = stdout = None
+        pid = 7
+
+        def kill(self) -> None:
+            """Do nothing, because the fake process needs no signal."""
+
+        def wait(self) -> int:
+            return -9
+
+    class Clock:
+        def monotonic_ms(self) -> int:
+            return 0
+
+    supervisor = Supervisor(
+        [DaemonSpec("core", str(tmp_path), str(tmp_path))],
+        lambda spec, fields: None,
+        Clock(),  # type: ignore[arg-type]
+    )
+    (daemon,) = supervisor._daemons
+    daemon.was_ready = True
+
+    def start(command: list[str], **_: Any) -> Process:
+        specs.append(json.loads(command[-1]))
+        return Process()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("peer.service.daemon.supervisor.subprocess.Popen", start)
+        patch.setattr(Supervisor, "_read_pipe", lambda *args: None)
+        for silent_ms in (61_000, 0):
+            supervisor._check_daemon(daemon)
+            daemon.silent_ms = silent_ms
+            supervisor._check_daemon(daemon)
+            supervisor._handle_line(daemon, 7, None)
+            daemon.start_at_ms = 0
+        supervisor._check_daemon(daemon)
+    assert specs[0]["kill_reason"] is None
+    assert "61 s" in specs[1]["kill_reason"]
+    assert specs[2]["kill_reason"] is None
+
+
+def test_failed_scheduled_tick_without_daemon_records_outage(network: FolderNetwork) -> None:
+
+    core = network.peers["core"]
+    make_share_mover(network)()
+    for _ in range(2):  # Each iteration is one scheduled run.
+        with pytest.raises(ShareError):
+            run_monitored_tick(core)
+        network.clock.advance(MINUTE_MS)
+    outage = homes.get_outage(core)
+    assert outage is not None
+    assert outage.logged_at - outage.since_ms == MINUTE_MS
+    assert len(read_log(core, "failure")) == 2
+    make_share_mover(network, back=True)()
+    run_monitored_tick(core)
+    assert homes.get_outage(core) is None

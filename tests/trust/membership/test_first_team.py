@@ -1,0 +1,267 @@
+"""End-to-end tests of creating a network and joining it by invitation."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from peer.extensions.pools.signing import parse_token
+from peer.service.scheduling.service import read_service_status
+from peer.trust.stewards.invitations import parse_code
+from soma_protocol.records import replace
+from tests.support.peer_cli import PeerCli
+from tests.support.polling import wait_until
+from tests.support.scheduler_tools import FakeSchedulerTools
+
+
+class Machine(PeerCli):
+    """A CLI runner with its own home, standing in for a separate machine."""
+
+    def __init__(self, base: Path, name: str) -> None:
+        super().__init__(base, {"PEER_HOME": str(base / name), "LOGNAME": "kay"})
+
+
+@pytest.fixture
+def kay(tmp_path: Path) -> Machine:
+    """Return the machine of a steward who has created a network."""
+    machine = Machine(tmp_path, "desk")
+    machine("init", str(machine.share), "--no-passphrase")
+    return machine
+
+
+def invite_peer(kay: Machine, name: str, *options: str) -> str:
+    """Run `peer member invite` and return the code from the printed command."""
+    args = kay("member", "invite", name, *options, "--home", str(kay.base / "desk")).stdout.split()
+    assert args[:-1] == ["peer", "setup", str(kay.share), "--code"]
+    return args[-1]
+
+
+def get_fingerprints(kay: Machine) -> dict[str, str | None]:
+    """Return each member's key fingerprint, by name."""
+    return {
+        member["name"]: member["fingerprint"]
+        for member in kay("network", "show", "--json").json["members"]
+    }
+
+
+@pytest.mark.integration
+def test_two_machines_exchange_messages_after_init_invite_and_join(tmp_path: Path) -> None:
+    """JOIN-6."""
+    kay = Machine(tmp_path, "desk")
+    laptop = Machine(tmp_path, "laptop")
+    share = str(kay.share)
+    init_output = kay("init", share, "--no-passphrase").stdout
+    assert len(init_output.splitlines()) == 4
+    assert "peer member invite NAME" in init_output
+    code = invite_peer(kay, "codex")
+    joined = laptop("join", share, "--code", "-", "--json", stdin=code + "\n").json
+    assert (joined["admitted"], joined["pinned"]) == (False, True)
+
+    sent = kay("send", "codex", "why?", "--kind", "question").stdout.strip()
+    [item] = laptop("status", "--json").json["action_items"]
+    assert sent[:8] in item["remedy"], "the status must show the question, and no problem"
+    (row,) = laptop("inbox", "--json").json
+    assert (row["id"], row["from"], row["text"]) == (sent, "kay", "why?")
+    laptop("message", "reply", sent, "because")
+    (answer,) = kay("inbox", "--json").json
+    assert (answer["from"], answer["text"]) == ("codex", "because")
+
+
+@pytest.mark.integration
+def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> None:
+    tools = FakeSchedulerTools(tmp_path / "tools")
+    laptop = Machine(tmp_path, "laptop")
+    laptop.env |= tools.environment
+    share = str(kay.share)
+    code = invite_peer(kay, "codex")
+    laptop("join", share, "--code", code, "--every", "7m", code=2)
+    assert not (tmp_path / "laptop").exists(), "a failed join must create nothing"
+    output = laptop("join", share, "--code", code).stdout
+    assert "5 minutes" in output
+    assert "peer setup\n" in output, "one invitation covers all agents of a machine"
+    assert laptop("config", "schedule", "show", "--json").json["cron"] == "*/5 * * * *"
+    kay("tick")
+    laptop("tick")
+    assert (kay.share / "peers" / "codex" / "heartbeat.json").exists()
+    assert laptop("join", share, "--code", code, "--every", "never", "--json").json["every"] is None
+    assert not laptop("config", "schedule", "show", "--json").json["installed"]
+
+
+@pytest.mark.integration
+def test_init_installs_periodic_sync_for_the_stewards_own_peer(tmp_path: Path) -> None:
+    """Otherwise senders would never get receipts for messages to the steward."""
+    tools = FakeSchedulerTools(tmp_path / "tools")
+    kay = Machine(tmp_path, "desk")
+    kay.env |= tools.environment
+    init_output = kay("init", str(kay.share), "--no-passphrase").stdout
+    assert "5 minutes" in init_output
+    assert kay("config", "schedule", "show", "--json").json["installed"]
+
+
+@pytest.mark.integration
+def test_scheduled_inviter_runs_its_service_until_the_code_is_used(tmp_path: Path) -> None:
+    """JOIN-6: the next scheduled tick may be minutes away."""
+    kay = PeerCli(tmp_path, FakeSchedulerTools(tmp_path / "tools").environment)
+    kay("init", str(kay.share), "--as", "kay", "--no-passphrase")
+    try:
+        code = kay("member", "invite", "codex", "--json").json["code"]
+        joined = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", code, "--json")
+        assert joined.json["admitted"]
+        assert (kay.share / "peers" / "codex" / "heartbeat.json").exists()
+        wait_until(lambda: read_service_status(str(kay.get_peer_dir("kay"))).state == "stopped")
+    finally:
+        kay("config", "schedule", "remove")
+
+
+@pytest.mark.integration
+def test_join_without_available_scheduler_succeeds_with_warning(
+    kay: Machine, tmp_path: Path
+) -> None:
+    """JOIN-6."""
+    result = Machine(tmp_path, "laptop")(
+        "join", str(kay.share), "--code", invite_peer(kay, "codex"), "--json"
+    )
+    assert result.stderr.count("\n") == 1
+    assert "codex" in result.stderr
+    assert "`peer run`" in result.stderr
+    assert (result.json["admitted"], result.json["every"]) == (False, None)
+
+
+@pytest.mark.integration
+def test_init_derives_cluster_name_from_folder_and_user(tmp_path: Path) -> None:
+    kay = Machine(tmp_path, "desk")
+    created = kay("init", str(tmp_path / "Team Drive"), "--no-passphrase", "--json").json
+    assert (created["cluster"], created["steward"], created["mailbox"]) == (
+        "team-drive-kay",
+        "kay",
+        "kay",
+    )
+    other = kay("init", str(tmp_path / "b"), "--cluster", "lab", "--no-passphrase", "--json").json
+    assert other["cluster"] == "lab"
+
+
+@pytest.mark.integration
+def test_init_in_existing_network_explains_how_to_join(kay: Machine) -> None:
+    output = kay("init", str(kay.share), code=2).stderr
+    assert "--code CODE" in output
+
+
+def test_commands_in_empty_home_suggest_setup_and_an_invitation(tmp_path: Path) -> None:
+    new = Machine(tmp_path, "new")
+    for output in (new("doctor").stdout, new("status", code=3).stderr, new("inbox", code=3).stderr):
+        assert "peer setup" in output
+        assert "peer member invite" in output
+
+
+@pytest.mark.integration
+def test_doctor_asks_for_key_backup_until_a_restorable_one_exists(
+    kay: Machine, tmp_path: Path
+) -> None:
+    def has_reminder() -> bool:
+        return "backup" in {check["check"] for check in kay("doctor", "--json").json["checks"]}
+
+    assert has_reminder()
+    copy = Path(kay("steward", "backup", str(tmp_path / "stick"), "--json").json["copy"])
+    assert not has_reminder()
+    shutil.rmtree(tmp_path / "desk")
+    shutil.copytree(copy, tmp_path / "desk" / "stewards" / copy.name)
+    kay("halt")  # The restored key can sign.
+
+
+@pytest.mark.integration
+def test_backup_done_option_clears_doctor_reminder(kay: Machine) -> None:
+    assert kay("steward", "backup", "--done", "--json").json["copy"] is None
+    assert "backup" not in {check["check"] for check in kay("doctor", "--json").json["checks"]}
+
+
+@pytest.mark.integration
+def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path: Path) -> None:
+    code = invite_peer(kay, "codex")
+    laptop = Machine(tmp_path, "laptop")
+    kay("member", "invite", "--cancel", "codex")
+    assert "codex" not in get_fingerprints(kay)
+    output = laptop("join", str(kay.share), "--code", code, code=6).stderr
+    assert "expired" in output
+    assert "peer member invite codex" in output
+    newer = invite_peer(kay, "codex")
+    newest = invite_peer(kay, "codex")
+    laptop("join", str(kay.share), "--code", newer, code=6)
+    laptop("join", str(kay.share), "--code", newest)
+    kay("tick")
+    assert "peer member revoke codex" in kay("member", "invite", "--cancel", "codex", code=6).stderr
+
+
+@pytest.mark.integration
+def test_messages_survive_folder_outage_and_agent_hook_announces_each_once(
+    kay: Machine, tmp_path: Path
+) -> None:
+    laptop = Machine(tmp_path, "laptop")
+    away = tmp_path / "unplugged"
+
+    def run_hook(event: str) -> str:
+        options = ("--home", str(tmp_path / "laptop"), "--as", "codex")
+        return laptop("hook", event, *options, stdin='{"stop_hook_active": false}').stdout
+
+    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex", "--mine"))
+    for machine in (kay, laptop):
+        machine("tick")
+    kay("send", "codex", "in the evening", "--kind", "question")
+    kay.share.rename(away)
+    for machine, recipient in ((kay, "codex"), (laptop, "kay")):
+        machine("send", recipient, "at night", "--kind", "question")
+        for _ in range(3):
+            machine("tick", code=5)
+    assert f"cannot reach {kay.share}" in run_hook("SessionStart")
+    assert run_hook("PreToolUse") == run_hook("Stop") == ""
+    away.rename(kay.share)
+    assert "1 unread message" in run_hook("Stop")
+    kay("member", "invite", "other")  # This roster also absorbs the admission.
+    for machine in (laptop, kay, laptop):
+        machine("tick")
+    assert "2 unread messages" in run_hook("Stop")
+    assert run_hook("Stop") == "", "each message is announced once"
+    texts = [message["text"] for message in laptop("inbox", "--json").json]
+    assert texts == ["in the evening", "at night"]
+    assert [message["text"] for message in kay("inbox", "--json").json] == ["at night"]
+
+
+@pytest.mark.integration
+def test_join_explains_wrong_folder_or_missing_code_option(kay: Machine, tmp_path: Path) -> None:
+    code = invite_peer(kay, "codex")
+    laptop = Machine(tmp_path, "laptop")
+    assert "no NETWORK.json" in laptop("join", str(tmp_path), "--code", code, code=5).stderr
+    assert f"`peer join --code {code}`" in laptop("join", code, code=2).stderr
+    assert not (tmp_path / "laptop").exists()
+
+
+@pytest.mark.integration
+def test_join_rejects_truncated_or_altered_invitation_code(kay: Machine, tmp_path: Path) -> None:
+    code = invite_peer(kay, "codex")
+    other = str(replace(parse_code(code), expires_ms=0xFFFFFFFF * 60_000))
+    ended = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", other, code=6)
+    assert "`peer member invite codex`" in ended.stderr, "changing the expiry changes the key"
+    for text in ("codex", code[:-3], code + "aaaa", "."):
+        output = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", text, code=2).stderr
+        assert "`peer member invite`" in output
+
+
+def test_invitation_pasted_outside_the_shared_folder_asks_for_the_folder(tmp_path: Path) -> None:
+    peer = PeerCli(tmp_path, {})
+    assert "peer join DIR --code" in peer("join", "--code", "any", code=5).stderr
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("ending", [("invite", "--cancel"), ("revoke",)])
+def test_pool_is_shown_until_its_token_is_cancelled(kay: Machine, ending: tuple[str, ...]) -> None:
+    invite = ("member", "invite", "ci", "--workers")
+    kay(*invite, "0", code=2)
+    assert parse_token(kay(*invite, "3").stdout).share == str(kay.share)
+    kay(*invite, "5", code=2)
+    kay("member", "revoke", "ci-w01234567abcd", code=2)
+    [pool] = kay("status", "--json").json["pools"]
+    assert (pool["size"], pool["workers"], pool["coordinator"]) == (3, [], "kay")
+    kay("member", *ending, "ci")
+    kay("tick")
+    assert kay("status", "--json").json["pools"] == []
