@@ -2,8 +2,9 @@
 
 A rule id such as `PAGE-3` is defined exactly once, in bold (`**PAGE-3**`). SPEC.md defines the
 rules that other implementations rely on, and docs/internals/promises.md the further guarantees of
-this implementation. Tests and code cite ids without bold. The behaviour that a rule requires is
-checked by the tests that cite it. A table in promises.md ties the README to rules and tests.
+this implementation. An extension has both in its chapter in docs/spec. Tests and code cite ids
+without bold. The behaviour that a rule requires is checked by the tests that cite it. A table in
+promises.md ties the README to rules and tests.
 """
 
 from __future__ import annotations
@@ -20,11 +21,10 @@ import pytest
 
 from peer.interfaces.cli import cli
 from tests.docs.reference import walk_commands
+from tests.support.specification import read_specification
 
 if TYPE_CHECKING:
     from tests.conftest import Source
-
-RULE_DOCUMENTS = ("SPEC.md", "docs/internals/promises.md")
 
 RULE_DEFINITION = re.compile(r"\*\*([A-Z]+-[0-9]+)\*\*")
 RULE_ID = re.compile(r"\b([A-Z]+-[0-9]+)\b")
@@ -33,13 +33,19 @@ RULE_ID = re.compile(r"\b([A-Z]+-[0-9]+)\b")
 @pytest.fixture(scope="module")
 def rules_text(root: Path) -> str:
     """Return the text of the documents that define rules."""
-    return "\n\n".join((root / name).read_text(encoding="utf-8") for name in RULE_DOCUMENTS)
+    promises = (root / "docs/internals/promises.md").read_text(encoding="utf-8")
+    return f"{read_specification(root)}\n\n{promises}"
 
 
 @pytest.fixture(scope="module")
 def defined_rules(rules_text: str) -> set[str]:
     """Return the ids of all defined rules."""
     return set(RULE_DEFINITION.findall(rules_text))
+
+
+def test_every_extension_has_a_chapter_of_the_specification(root: Path) -> None:
+    extensions = {file.parent.name for file in root.glob("peer/extensions/*/__init__.py")}
+    assert {file.stem for file in root.glob("docs/spec/*.md")} == extensions
 
 
 def test_every_specification_rule_is_defined_once(rules_text: str, defined_rules: set[str]) -> None:

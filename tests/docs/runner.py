@@ -42,6 +42,7 @@ STANDALONE_PAGES = (
     ROOT / "README.md",
     BASE_PAGE,
     *(ROOT / "docs" / "internals").iterdir(),
+    *(ROOT / "docs" / "spec").iterdir(),
 )
 _END_OF_OUTPUT = "\x1e"
 

@@ -17,7 +17,7 @@ ROOT = Path(__file__).resolve().parents[2]
 INDEX = "docs/README.md"
 _FIRST_LINK = re.compile(r"^[|-] \[([^]]+)\]\(([^)]+\.md)\)", re.MULTILINE)
 _FILE_FENCE = re.compile(r"^```(\w+) (\S+)$", re.MULTILINE)
-_REFERENCE_PAGES = ("SPEC.md", "CHANGELOG.md", "docs/internals/")
+_REFERENCE_PAGES = ("SPEC.md", "CHANGELOG.md", "docs/internals/", "docs/spec/")
 
 
 def on_config(config: MkDocsConfig) -> None:

@@ -14,6 +14,7 @@ import pytest
 from soma_protocol import canonical
 from tests.support.samples import DOCUMENTS
 from tests.support.schemas import DIALECT, build_schemas, render_schema
+from tests.support.specification import read_specification
 from tests.support.write_schemas import FOLDER, write_schemas
 
 Schema = dict[str, Any]
@@ -253,11 +254,10 @@ def list_field_paths(schema: Schema, root_schema: Schema, prefix: str = "") -> I
 
 @pytest.mark.parametrize("name", sorted(SCHEMAS.keys() - {"network"}))
 def test_specification_table_lists_exactly_the_schema_fields(name: str, root: Path) -> None:
-    text = (root / "SPEC.md").read_text(encoding="utf-8")
-    section = re.search(rf"^### {name.capitalize()}\b.*?(?=^#)", text, re.DOTALL | re.MULTILINE)
-    assert section is not None
-    table = section[0].split("\n\n")[1]
-    documented = re.findall(r"^\| `([a-z0-9_.]+)` \|", table, re.MULTILINE)
+    """A chapter adds fields to a core document in a table under `### Heartbeat fields`."""
+    under_heading = rf"^### {name.capitalize()}\b.*\n\n((?:\|.*\n)+)"
+    tables = re.findall(under_heading, read_specification(root), re.MULTILINE)
+    documented = re.findall(r"^\| `([a-z0-9_.]+)` \|", "".join(tables), re.MULTILINE)
     signed = SCHEMAS[name]["$defs"].get("Signed", SCHEMAS[name])
     in_schema = [member for member in list_field_paths(signed, SCHEMAS[name]) if member != "type"]
     assert sorted(documented) == sorted(in_schema)

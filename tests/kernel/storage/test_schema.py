@@ -15,6 +15,7 @@ from peer.kernel.storage.database import Database
 from soma_protocol.errors import DamagedHomeError, HomeError
 from soma_protocol.messages import BODY_TYPES_BY_KIND
 from tests.support import released_formats
+from tests.support.specification import read_specification
 
 MIGRATION_HINT = "this needs a migration; see 'Changing a format' in CONTRIBUTING.md"
 
@@ -118,7 +119,7 @@ def test_changed_wire_schema_has_a_migration_rule(root: Path) -> None:
     """FORMAT-1. Like every rule, that of a migration must be cited by a test."""
     released = json.loads(released_formats.WIRE_HASHES.read_bytes())
     current = dict.fromkeys(released, "removed") | released_formats.hash_wire_schemas()
-    specification = (root / "SPEC.md").read_text(encoding="utf-8")
+    specification = read_specification(root)
     rules = "".join(re.findall(r"^- \*\*FORMAT-\d+\*\*.*(?:\n  .*)*", specification, re.MULTILINE))
     changes = [f"{name}@{value}" for name, value in current.items() - released.items()]
     assert [change for change in changes if change not in rules] == [], MIGRATION_HINT
