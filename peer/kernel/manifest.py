@@ -26,20 +26,8 @@ class Manifest:
     """
 
     requires: Sequence[str] = ()  # The names of the extensions that it imports.
-
-    # Item kinds.
-
-    # Jobs.
-
-    # Heartbeat sections.
-
-    # Tables and settings.
     tables = ""  # A file of `CREATE ... IF NOT EXISTS` statements for the home's database.
-
-    # Operations.
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
-
-    # Briefing and status.
 
     def __init__(self, package: str) -> None:
         self.package = package

@@ -287,7 +287,11 @@ ALLOWED_GLOBAL_STATE = {
     "peer/extensions/memory/embedding/__init__.py": {"load_embedder", "load_model"},
     "peer/extensions/memory/embedding/model.py": {"_build_gelu_table"},
     "peer/knowledge/questions/history.py": {"_analyze_question", "_find_objects"},
-    "peer/kernel/storage/database.py": {"_extract_tables", "_get_empty_template"},
+    "peer/kernel/storage/database.py": {
+        "_extract_tables",
+        "_get_empty_template",
+        "_read_extension_scripts",
+    },
     "peer/extensions/tasks/storage/rows.py": {"_decode_column"},
     "peer/extensions/tasks/repository/detection.py": {
         "_detections"

@@ -6,6 +6,7 @@ from peer.kernel.manifest import Manifest
 class Extension(Manifest):
     """The manifest of this extension."""
 
+    tables = "schema.sql"
     commands = {
         "charter vote": "commands.vote:command",
         "network clusters": "commands.clusters:command",

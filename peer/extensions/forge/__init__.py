@@ -7,4 +7,5 @@ class Extension(Manifest):
     """The manifest of this extension."""
 
     requires = ("code",)
+    tables = "schema.sql"
     commands = {"forge": "commands:group"}

@@ -7,6 +7,7 @@ class Extension(Manifest):
     """The manifest of this extension."""
 
     requires = ("engines",)
+    tables = "schema.sql"
     commands = {
         "knowledge export": "commands.files:export_files",
         "knowledge import": "commands.files:import_files",

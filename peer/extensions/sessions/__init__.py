@@ -7,6 +7,7 @@ class Extension(Manifest):
     """The manifest of this extension."""
 
     requires = ("engines", "memory")
+    tables = "schema.sql"
     commands = {
         "agent sessions": "commands.sessions:command",
         "connect": "commands.connect:command",

@@ -12,6 +12,7 @@ class Extension(Manifest):
     """The manifest of this extension."""
 
     requires = ("engines", "memory")
+    tables = "schema.sql"
     commands = {
         "do": "commands.do:command",
         "status report": "commands.report:command",

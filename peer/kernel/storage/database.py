@@ -10,12 +10,14 @@ from __future__ import annotations
 import os
 import re
 import sqlite3
+import zlib
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import lru_cache
 from typing import Any, TypeVar
 
+from peer.kernel.extension_points import list_manifests
 from peer.kernel.storage.migrations import MIGRATIONS
 from peer.kernel.storage.paths import OldHomeError, diagnose_unwritable_disk, make_private_file
 from peer.kernel.storage.reserve import make_room, release_reserve
@@ -25,6 +27,7 @@ BUSY_TIMEOUT_S = 30.0
 _OLDEST_VERSION = 15  # That of release 0.4.0.
 SCHEMA_VERSION = _OLDEST_VERSION + len(MIGRATIONS)  # Stored as SQLite's `user_version`.
 _SCHEMA_PATH = os.path.join(os.path.dirname(__file__), "schema.sql")
+_SELECT_SCRIPTS_STAMP = "SELECT value FROM key_value WHERE name = 'extension_tables'"
 
 # These errors are bugs in the SQL, not problems with the file.
 _PROGRAMMING_ERRORS = (
@@ -142,7 +145,7 @@ class Database:
         except OSError as error:
             # From reading the schema; SQLite raises its own errors.
             raise HomeError(
-                f"cannot read {_SCHEMA_PATH} ({error.strerror})",
+                f"cannot read {error.filename} ({error.strerror})",
                 "try again or reinstall soma-network; no data is lost",
             ) from error
 
@@ -428,6 +431,14 @@ class Database:
                     _create_schema(self._connection)
                 elif version < SCHEMA_VERSION:
                     _migrate_schema(self._connection, version)
+        self._ensure_extension_tables()
+
+    def _ensure_extension_tables(self) -> None:
+        """Create the missing tables of the extensions, if their scripts are new to this home."""
+        stamp = _read_extension_scripts()[1]
+        if self._connection.execute(_SELECT_SCRIPTS_STAMP).fetchone() != (stamp,):
+            with self.transaction(durable=not self._read_only):
+                _create_extension_tables(self._connection)
 
 
 class Store:
@@ -467,7 +478,26 @@ def _create_schema(connection: sqlite3.Connection) -> None:
     with open(_SCHEMA_PATH, encoding="utf-8") as file:
         for statement in _split_statements(file):
             connection.execute(statement)
+    _create_extension_tables(connection)
     connection.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
+
+
+def _create_extension_tables(connection: sqlite3.Connection) -> None:
+    script, stamp = _read_extension_scripts()
+    for statement in _split_statements(script.splitlines(keepends=True)):
+        connection.execute(statement)
+    connection.execute("REPLACE INTO key_value VALUES ('extension_tables', ?)", (stamp,))
+
+
+@lru_cache(maxsize=1)
+def _read_extension_scripts() -> tuple[str, int]:
+    """Return the SQL that creates the tables of all extensions, and its checksum."""
+    script = ""
+    for manifest in list_manifests():
+        if manifest.tables:
+            with open(manifest.get_path(manifest.tables), encoding="utf-8") as file:
+                script += f"{file.read()}\n"
+    return script, zlib.crc32(script.encode())
 
 
 def _migrate_schema(connection: sqlite3.Connection, version: int) -> None:

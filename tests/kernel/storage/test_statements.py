@@ -51,9 +51,8 @@ def test_every_complete_statement_names_existing_tables_and_columns() -> None:
     assert len(statements) > 500
     errors = []
     with closing(sqlite3.connect(":memory:")) as connection:
-        connection.executescript(
-            (PACKAGE / "kernel/storage/schema.sql").read_text(encoding="utf-8")
-        )
+        for schema in sorted(PACKAGE.rglob("schema.sql"), reverse=True):
+            connection.executescript(schema.read_text(encoding="utf-8"))
         for sql in statements:
             try:
                 with suppress(sqlite3.ProgrammingError):  # It compiled, but lacks its parameters.

@@ -1,0 +1,71 @@
+"""Manifests, and the loading of extensions that are distributed separately."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+import pytest
+
+from peer.interfaces.cli.groups import EXTENSION_COMMANDS
+from peer.kernel.extension_points import list_manifests
+from peer.kernel.manifest import Manifest
+from tests.support.peer_cli import PeerCli, make_network
+
+MANIFEST = """
+from peer.kernel.manifest import Manifest
+
+class Extension(Manifest):
+    requires = {requires!r}
+    tables = "schema.sql"
+    commands = {{"status tables": "command:list_tables"}}
+"""
+COMMAND = """
+from peer.interfaces.cli.commands.status import group
+
+@group.command("tables", examples=["peer status tables"])
+def list_tables(invocation):
+    print(*(row[1] for row in invocation.open_peer().home.db.read("PRAGMA table_list")))
+"""
+
+
+def install_extension(cli: PeerCli, *tables: str, requires: tuple[str, ...] = ()) -> None:
+    directory = cli.base / "site" / "peer_extensions" / "sample"
+    directory.mkdir(parents=True, exist_ok=True)
+    (directory / "__init__.py").write_text(MANIFEST.format(requires=requires))
+    (directory / "command.py").write_text(COMMAND)
+    script = "".join(f"CREATE TABLE IF NOT EXISTS {table} (value);\n" for table in tables)
+    (directory / "schema.sql").write_text(script)
+    cli.env["PYTHONPATH"] = str(cli.base / "site")
+
+
+def test_manifests_have_known_attributes_and_follow_their_requirements() -> None:
+    earlier = set[str]()
+    for manifest in list_manifests():
+        assert set(dir(type(manifest))) <= set(dir(Manifest)), "a misspelt attribute"
+        assert earlier >= set(manifest.requires)
+        earlier.add(manifest.name)
+
+
+def test_every_command_of_a_manifest_has_the_name_under_which_it_is_listed() -> None:
+    for words in EXTENSION_COMMANDS.list_names():
+        command = EXTENSION_COMMANDS.load(words)
+        assert isinstance(command, click.Command)
+        assert " " not in words or command.name == words.split()[-1]
+
+
+@pytest.mark.integration
+def test_separate_extension_adds_a_command_and_tables_to_an_existing_home(tmp_path: Path) -> None:
+    cli = make_network(tmp_path)
+    cli("status", "tables", "--as", "core", code=2)
+    install_extension(cli, "first")
+    assert "first" in cli("status", "tables", "--as", "core").stdout.split()
+    install_extension(cli, "first", "second")
+    assert {"first", "second"} <= set(cli("status", "tables", "--as", "core").stdout.split())
+
+
+@pytest.mark.integration
+def test_extension_without_its_requirement_is_refused(tmp_path: Path) -> None:
+    cli = make_network(tmp_path)
+    install_extension(cli, requires=("absent",))
+    assert "absent" in cli("inbox", "--as", "core", code=1).stderr
