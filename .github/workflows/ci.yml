@@ -30,10 +30,10 @@ jobs:
           - target: static
           - target: ${{ github.event_name == 'schedule' && 'test-slow' || 'test' }}
           - target: coverage
-          - {target: test-integration, tests: "tests/[a-c]*/"}
-          - {target: test-integration, tests: "tests/[d-i]*/"}
-          - {target: test-integration, tests: "tests/[j-s]*/"}
-          - {target: test-integration, tests: "tests/[t-z]*/"}
+          - {target: test-integration, tests: "tests/[a-d]*/"}
+          - {target: test-integration, tests: "tests/e*/"}
+          - {target: test-integration, tests: "tests/[f-j]*/"}
+          - {target: test-integration, tests: "tests/[k-z]*/"}
     runs-on: ubuntu-24.04
     timeout-minutes: 250
     steps:
