@@ -1,4 +1,4 @@
-"""A reference model of signing authority, transcribed from SPEC.md §13.
+"""A reference model of signing authority, transcribed from SPEC.md §9.
 
 It shares no authorization logic with `governance.trust`. Scope coverage and the authority table are
 literal tables.

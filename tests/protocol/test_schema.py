@@ -257,7 +257,8 @@ def test_specification_table_lists_exactly_the_schema_fields(name: str, root: Pa
     """A chapter adds fields to a core document in a table under `### Heartbeat fields`."""
     under_heading = rf"^### {name.capitalize()}\b.*\n\n((?:\|.*\n)+)"
     tables = re.findall(under_heading, read_specification(root), re.MULTILINE)
-    documented = re.findall(r"^\| `([a-z0-9_.]+)` \|", "".join(tables), re.MULTILINE)
+    first_cells = re.findall(r"^\| (`[^|]+) \|", "".join(tables), re.MULTILINE)
+    documented = re.findall(r"`([a-z0-9_.]+)`", "".join(first_cells))
     signed = SCHEMAS[name]["$defs"].get("Signed", SCHEMAS[name])
     in_schema = [member for member in list_field_paths(signed, SCHEMAS[name]) if member != "type"]
     assert sorted(documented) == sorted(in_schema)
