@@ -323,7 +323,7 @@ def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
 def test_hanging_halt_check_times_out_and_exits_with_an_error(cli: PeerCli) -> None:
     """AGENT-2: an agent program would run the tool after its own timeout."""
     program = (
-        "import threading, peer.cli, peer.extensions.sessions.commands.hook as hook;"
+        "import threading, peer.interfaces.cli, peer.extensions.sessions.commands.hook as hook;"
         "hook.HALT_CHECK_TIMEOUT_SECONDS = 0;"
         "hook.hooks.describe_halt = lambda peer: threading.Event().wait();"
         "peer.interfaces.cli.main(['hook', 'PreToolUse', '--as', 'core'])"

@@ -35,7 +35,7 @@ def test_init_and_join_do_not_run_a_planted_scheduler(peer: PeerCli) -> None:
 
 def test_program_planted_in_current_directory_is_not_found_by_library_code(peer: PeerCli) -> None:
     script = (
-        "import shutil, sys, peer.cli, peer.__main__;"
+        "import shutil, sys, peer.interfaces.cli, peer.__main__;"
         "peer.interfaces.cli.main = lambda: shutil.which('xdg-open') is not None;"
         "sys.exit(peer.__main__.main())"
     )

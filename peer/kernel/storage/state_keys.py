@@ -68,7 +68,7 @@ POOL_CLEANUP_STAMP = BytesKey("pool_cleanup_stamp")  # A digest of the hour and 
 LEASE_REQUEST = BytesKey("lease_request")  # A pool worker's signed join request.
 HAS_LEFT = IntKey("has_left")  # A flag.
 
-# Owned by peer.kernel.tick and peer.daemon.
+# Owned by peer.kernel.tick and peer.service.daemon.
 TICK = IntKey("tick")  # The number of the latest tick.
 TICK_STARTED_AT = IntKey("tick_started_at")
 TICK_ENDED_AT = IntKey("tick_ended_at")
@@ -150,7 +150,7 @@ BRIDGE_ROUTES = KeyFamily(TextKey, "bridge_routes")  # Each as `LINK>CLUSTER`.
 # Owned by peer.kernel.mail.
 RECEIVED_CHANGES = BytesKey("received_changes")  # A digest, until a tick removes their files.
 
-# Owned by peer.trust.governance and peer.voting.
+# Owned by peer.trust.governance and the votes.
 ROSTER_CACHE = TextKey("roster_cache")  # Deleted whenever a document is stored.
 NO_HALT_UNTIL = IntKey("no_halt_until")  # A wall-clock time, deleted like the above.
 APPLIED_RULES_HASH = TextKey("applied_rules_hash")
@@ -242,7 +242,7 @@ EDITED_MESSAGES = TextKey("edited_messages")
 INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")
 RESUMED_LEASES = TextKey("resumed_leases")  # The lease ID of each recent resumption of an attempt.
 
-# Owned by peer.extensions.engines.programs and peer.sandbox.
+# Owned by peer.extensions.engines.
 USER_ENVIRONMENT = TextKey("user_environment")
 CONNECTED_PROGRAMS = TextKey("connected_programs")
 ENGINE_COOLDOWN = KeyFamily(TextKey, "engine_cooldown")  # By engine: its end and the error.
@@ -256,7 +256,7 @@ SANDBOX_PROBE = TextKey("sandbox_probe")  # The last successful one.
 SESSIONS_DIGEST = BytesKey("sessions_digest")
 SESSIONS_ANNOUNCED_AT = IntKey("sessions_announced_at")
 
-# Owned by peer.integrations.
+# Owned by the extensions for sessions, forges, chats and A2A.
 AGENT_LIFECYCLE = TextKey("agent_lifecycle")  # The state and time that a hook last reported.
 HOOK_TICK_AT = IntKey("hook_tick_at")  # When a hook last started a tick.
 PUBLICATION_STAMP = IntKey("publication_stamp")  # The results that the last poll has seen.

@@ -306,7 +306,7 @@ class HaltChecker(Checker):
         return announced
 
 
-# Peers can always reach a human and vote (SPEC 16).
+# Peers can always reach a human and vote (SPEC 13).
 ALWAYS_ALLOWED_KINDS = ("escalation", "request", "digest", "erasure", "vote")
 
 

@@ -74,7 +74,7 @@ def test_proposal_is_shown_and_merged_with_one_trailer_block(shop: RepositoryPee
     assert "\n| start" in shop.list_prompts()[0]
     for command in (("show", task.id), ("diff",)):
         assert call(shop, *command)["messages"][0]["text"] == f"fix: price\n\n{SIGN_OFF}"
-    assert run_git(shop.repo, "log", "-1", "--format=%s", "peer/kernel/base/main") == "fix: price"
+    assert run_git(shop.repo, "log", "-1", "--format=%s", "peer/core/main") == "fix: price"
     call(shop, "merge")
     trailers = [SIGN_OFF, "Change-Id: Kay", f"Peer-Task: {task.id}"]
     assert read_log(shop, "%(trailers)") == trailers
@@ -165,7 +165,7 @@ def test_hook_runs_the_scripts_of_the_base_while_the_result_is_checked_out(
     run_task(shop, propose("Subject", "sed -i.log s/base/result/ tag"))
     accept_done_tasks(shop.peer)
     refresh_queues(shop.peer)
-    run_git(shop.repo, "switch", "-qc", "trial", "peer/kernel/base/main")
+    run_git(shop.repo, "switch", "-qc", "trial", "peer/core/main")
     write_hook(shop, "exit 1", "tools/commit-msg")
     write_hook(shop, '. "$(dirname "$0")/h"', ".husky/_/commit-msg")
     write_hook(shop, 'sh "$(dirname "$0")/../commit-msg" "$1"', ".husky/_/h")

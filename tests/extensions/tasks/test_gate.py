@@ -33,7 +33,7 @@ pytestmark = pytest.mark.integration
 
 __all__ = ["shop"]
 
-BRANCH = "peer/kernel/base/main"
+BRANCH = "peer/core/main"
 FINISH = """echo '{"result": "ok"}'"""
 
 

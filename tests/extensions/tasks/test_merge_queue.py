@@ -35,7 +35,7 @@ pytestmark = pytest.mark.integration
 
 __all__ = ["shop", "squad"]
 
-BRANCH = "peer/kernel/base/main"
+BRANCH = "peer/core/main"
 # A task's text is the first line of its prompt. This agent runs it as a shell command.
 OBEY = 'eval "$(printf "%s\\n" "$1" | head -n 1)"; ' + FINISH
 RESOLVE = "grep -v '^[<=>]' price.txt > merged; mv merged price.txt; echo ok"

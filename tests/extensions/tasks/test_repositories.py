@@ -39,7 +39,7 @@ def test_task_work_lands_on_the_integration_branch(shop: RepositoryPeer) -> None
     )
     assert (shop.reload(task).state, shop.reload(task).result) == ("done", "done")
     shop.cli("task", "accept", task.id, "--path", "new/ü\n.txt", "--as", "core")
-    branch = "peer/kernel/base/main"
+    branch = "peer/core/main"
     metadata = shop.get_metadata(task)
     assert (metadata["branch"], metadata["commit"]) == (
         branch,
@@ -67,7 +67,7 @@ def test_agents_own_commits_are_replaced_by_one_commit_of_its_files(
         ' echo 3 > more; touch "$(git rev-parse --git-dir)/index.lock"; echo ok'
     )
     assert shop.reload(task).state == "done"
-    branch = "peer/kernel/base/main"
+    branch = "peer/core/main"
     assert run_git(shop.repo, "log", "--format=%s", f"main..{branch}") == "one"
     assert shop.get_metadata(task)["changed"] == ["more", "price.txt", "test.sh"]
     assert run_git(shop.repo, "branch", "--format=%(refname:short)").split() == ["main", branch]
@@ -97,7 +97,7 @@ def test_work_that_fails_verification_returns_to_agent_and_fails_after_last_atte
     shop.run_worker("echo right > price.txt; echo done")
     assert shop.reload(task).state == "done"
     assert shop.read_branch_file(task, "notes") == "note\nnote\nnote", "no attempt's work is lost"
-    tree = run_git(shop.repo, "rev-parse", "peer/kernel/base/main^{tree}")
+    tree = run_git(shop.repo, "rev-parse", "peer/core/main^{tree}")
     check = {"status": 0, "output": "", "check_inputs": [], "tree": tree, "sandbox": "off"}
     assert shop.get_metadata(task)["check"].items() >= check.items()
 
@@ -163,7 +163,7 @@ def test_retention_keeps_unmerged_work_and_finally_deletes_the_git_mirror(
     shop.delete_finished_tasks()
     assert not shop.get_task_dir(idle).exists()
     assert homes.count_tasks(shop.peer) == {"done": 1, "failed": 1}
-    run_git(shop.repo, "merge", "-q", "peer/kernel/base/main")
+    run_git(shop.repo, "merge", "-q", "peer/core/main")
     shop.command(task, "merged")
     shop.run_merge_queues()
     assert not list(shop.get_task_dir(task).glob("repo*"))

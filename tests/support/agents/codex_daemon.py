@@ -1,6 +1,6 @@
 """A stand-in for the Codex daemon, with the responses that Codex 0.177 gives.
 
-tests/agents/test_codex_sessions.py checks the same behaviour against the real program.
+`make agents` checks the same behaviour against the real program.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 `install_fake_claude` puts this file on an account's PATH. If FAKE_CLAUDE_FAULT is `error`, the
 installation fails; `ignore`, it claims success without installing; `kill`, it kills its caller.
-tests/agents/test_plugin.py runs the real program.
+`make agents` runs the real program.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A stand-in for both modes of Claude Code. tests/agents/test_attach.py runs the real program.
+"""A stand-in for both modes of Claude Code. `make agents` runs the real program.
 
 With `--print`, the prompt's words select the behaviour. Otherwise it obeys typed lines, which it
 also saves in the file `typed`.

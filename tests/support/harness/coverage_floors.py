@@ -16,7 +16,7 @@ FLOOR_PERCENT = {
     "peer/interfaces/demo": 55,
     "peer/interfaces/formatting": 70,
     "peer/knowledge/gossip": 72,
-    "peer/integrations": 73,
+    "peer/extensions": 65,
     "peer/trust/membership": 70,
     "peer/kernel/platform": 55,
     "peer/service/scheduling": 65,
@@ -40,14 +40,16 @@ def main() -> int:
         for file in Path(top).rglob("*.py"):
             _, statements, _, missing, _ = coverage.analysis2(str(file))
             is_in_subpackage = top == "peer" and len(file.parts) > 2
-            for package in (top, f"peer/{file.parts[1]}") if is_in_subpackage else (top,):
+            part = f"peer/{file.parts[1]}" if is_in_subpackage else top
+            listed = FLOOR_PERCENT.keys() & {parent.as_posix() for parent in file.parents}
+            for package in {top, part, *listed}:
                 total[package] += len(statements)
                 missed[package] += len(missing)
     exit_code = 0
     for package in sorted(total):
         percent = 100 * (1 - missed[package] / total[package])
         floor = FLOOR_PERCENT.get(package, DEFAULT_FLOOR_PERCENT)
-        print(f"{package:20} {percent:5.1f} %  (floor {floor} %){'  TOO LOW' * (percent < floor)}")
+        print(f"{package:36} {percent:5.1f} %  (floor {floor} %){'  TOO LOW' * (percent < floor)}")
         exit_code |= percent < floor
     return exit_code
 

@@ -20,7 +20,7 @@ from tests.support.tasks.git_repositories import shop as plain_shop
 
 __all__ = ["BRANCH", "add_task", "call", "land", "plain_shop", "shop"]
 
-BRANCH = "peer/kernel/base/main"
+BRANCH = "peer/core/main"
 
 
 @pytest.fixture

@@ -270,7 +270,7 @@ def test_integration_branch_is_not_moved_while_it_is_checked_out(shop: Repositor
     shop.add_task()
     shop.run_until_idle("touch first; echo ok")
     task = shop.add_task()
-    run_git(shop.repo, "switch", "-q", "peer/kernel/base/main")
+    run_git(shop.repo, "switch", "-q", "peer/core/main")
     before = run_git(shop.repo, "rev-parse", "HEAD")
     shop.run_until_idle("touch second; echo ok")
     assert shop.reload(task).state == "done"
