@@ -141,7 +141,11 @@ def test_local_note_is_hidden_from_a_reader_in_another_cluster(team: Team) -> No
     assert team.search_texts(for_peer="visitor@other.eu") == []
 
 
-def test_direct_message_is_found_only_by_its_recipient(team: Team) -> None:
+def test_direct_message_is_found_only_by_its_recipient(
+    team: Team, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A direct message never reaches the server, so the reader has to embed it.
+    monkeypatch.setattr(recall, "MAX_EMBEDDINGS_PER_SEARCH", 10)
     team.publish(make_insight(DISK), to="reader")
     assert team.search_texts() == [DISK]
     assert team.search_texts(for_peer=team.author.address) == []

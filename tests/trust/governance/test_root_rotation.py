@@ -558,7 +558,8 @@ def test_effective_documents_are_independent_of_arrival_order(stewards: Stewards
                 alone.get_root_version("core"),
             )
         )
-    expected = [get_path_and_digest(documents[index])[1] for index in (5, 6, 3)]
+    # A delegate cannot delegate, so the documents that rest on eve's signature have no effect.
+    expected = [get_path_and_digest(documents[index])[1] for index in (4, 6, 2)]
     assert answers == {(*expected, 2)}
 
 
