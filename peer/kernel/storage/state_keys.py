@@ -197,7 +197,7 @@ TRIGGERS_INDEXED_ROW = IntKey("triggers_indexed_row")  # The last node in the tr
 KNOWLEDGE_STAMP = TextKey("knowledge_stamp")  # As of the last preparation for hooks.
 DISCREDITED_PEERS = TextKey("discredited_peers")  # Valid while that stamp is current.
 VECTOR_DELETION_FAILED_AT = IntKey("vector_deletion_failed_at")
-PROGRAM_DIRECTORY = KeyFamily(TextKey, "memory_directory")  # By agent program.
+PROGRAM_DIRECTORY = KeyFamily(TextKey, "program_directory")  # By agent program.
 IS_LEARNING = IntKey("is_learning")  # A flag for the fast hook, which reads no settings.
 
 # Owned by peer.extensions.tasks.
