@@ -195,7 +195,7 @@ def test_task_from_outside_a_squad_waits_for_a_steward(
     assert get_state(task) == "AUTH_REQUIRED"
     cli("tick", "--as", "kay")
     [request] = cli("steward", "approvals", "--as", "kay", "--json").json
-    cli(decision, request["id"], "--as", "kay")
+    cli("steward", decision, request["id"], "--as", "kay")
     client.call("GetTask", id=task["id"])
     if decision == "approve":
         run_agent(cli, lambda peer, task: AttemptOutcome(result="painted"))

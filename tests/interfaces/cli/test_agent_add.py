@@ -241,6 +241,7 @@ def test_host_gets_the_only_job_and_removal_stops_a_running_turn(
     assert [(job["peer"], job["installed"]) for job in jobs] == [("kay", True)]
     assert "slow" not in (tools.crontab or "")
     laptop("send", "slow", "Wait.")
+    laptop.warm = False  # The turn is found by its command line, which a fork cannot imitate fully.
     laptop("tick")
     wait_until((tmp_path / "slow/pid").exists)
     assert lock.is_held(str(laptop.get_peer_dir("slow")), TURN_LOCK)

@@ -72,7 +72,7 @@ def test_status_with_many_problems_fits_80_by_24_terminal(peer: PeerCli) -> None
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("screen", ["status", "attention"])
+@pytest.mark.parametrize("screen", ["show", "attention"])
 def test_suggested_commands_are_never_truncated_or_wrapped(peer: PeerCli, screen: str) -> None:
     command = "`peer member admit core --rekey --fingerprint hfjwz-xhum-qyyl-s2yr-ecvr-cjq2`"
     path = f"`peer member repair {'x' * 100}`"
@@ -87,7 +87,7 @@ def test_suggested_commands_are_never_truncated_or_wrapped(peer: PeerCli, screen
         homes.pause_peer(core, f"a reason that takes some of the room first: {command}; ok")
     core.home.close()
     peer.env["PEER_NAME"] = "core"
-    args = [screen]
+    args = ["status", screen]
     piped = peer(*args).stdout
     assert "…" not in piped
     for fragment in ("a new key waits " * 8).strip(), path:

@@ -121,11 +121,11 @@ def test_budget_holds_another_members_task_until_the_steward_raises_it(
     wait_until(lambda: show_task(core, task_id)["starts_at"])
     assert (show_task(core, task_id)["state"], show_task(core, task_id)["cost"]) == ("waiting", 0)
     kay("tick")
-    for command in ("status", "report"):
-        shown = kay(command, "--json").json
+    for command in ("show", "report"):
+        shown = kay("status", command, "--json").json
         assert [(row["spent"], row["exhausted"]) for row in shown["budgets"]] == [(1.5, True)]
         assert sum(item["kind"] == "cluster_budget" for item in shown["action_items"]) == 1
-        assert "$1.50" in kay(command).stdout
+        assert "$1.50" in kay("status", command).stdout
     sign_budget(kay, 10)
     core("tick")
     wait_until(lambda: show_task(core, task_id)["state"] == "done")
