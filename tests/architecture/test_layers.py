@@ -137,7 +137,7 @@ def test_import_linter_reports_deliberately_added_cycles_and_layering_violations
     result = lint_with_planted_imports(root, tmp_path, imports)
     assert result.returncode == 1, result.stdout + result.stderr
     assert "No cycles are allowed in peer.knowledge.questions." in result.stdout
-    broken = [line for line in result.stdout.splitlines() if line.endswith(" BROKEN")]
+    broken = [line for line in result.stdout.splitlines() if " BROKEN" in line]
     details = result.stdout.split("Broken contracts")[1]
     for module, imported, contract in PLANTED:
         assert any(line.startswith(contract) for line in broken), contract
