@@ -31,7 +31,7 @@ def test_reset_does_not_adopt_unused_key_that_was_stolen_with_the_home(team: Tea
 
 
 @pytest.mark.integration
-def test_confirmation_does_not_cover_what_the_thief_adds_afterwards(team: Team) -> None:
+def test_reset_confirmation_excludes_the_thiefs_later_additions(team: Team) -> None:
     """AUTH-30."""
     team.delegate_to_ann()
     plan = team.run("kay", "steward reset", code=6).stderr.split()[-1]

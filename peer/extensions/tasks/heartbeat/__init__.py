@@ -1,1 +1,1 @@
-"""What heartbeats say about tasks, and how often they are written."""
+"""Announce tasks in heartbeats, and choose the interval of heartbeats while tasks are shared."""
