@@ -17,6 +17,7 @@ from peer.extensions.sessions.runtime.registry import record_activity, register_
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -145,7 +146,7 @@ def _add_results(peer: LocalPeer, repository: Path) -> None:
     run_merge_queues(worker)  # The baseline check comes first.
     run_slot(worker, 0, make_task_runner(0))
     run_merge_queues(worker)
-    assert peer.home.tasks.count_by_state() == {"done": TASKS_PER_STATE}
+    assert peer.home[TaskStore].count_by_state() == {"done": TASKS_PER_STATE}
 
 
 def _add_tasks(peer: LocalPeer) -> None:
@@ -154,7 +155,7 @@ def _add_tasks(peer: LocalPeer) -> None:
     def start(text: str) -> Task:
         add_task(peer, text, method="noop")
         with peer.home.transaction():
-            task = peer.home.tasks.claim(0, peer.clock.wall_ms())
+            task = peer.home[TaskStore].claim(0, peer.clock.wall_ms())
         assert task is not None
         return task
 

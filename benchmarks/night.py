@@ -30,6 +30,7 @@ import psutil
 
 from benchmarks.measure import Target, compare, measure, print_verdict
 from peer import Peer
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.platform.programs import find_program
 
 ROUNDS = 3
@@ -234,7 +235,7 @@ class Team:
 def iter_until_done(peer: Peer, count: int) -> Iterator[None]:
     """Yield regularly until a number of tasks is done on a peer."""
     deadline = time.monotonic() + _TIMEOUT_S
-    while (states := peer.home.tasks.count_by_state()).get("done", 0) < count:
+    while (states := peer.home[TaskStore].count_by_state()).get("done", 0) < count:
         if {"failed", "needs_input"} & states.keys() or time.monotonic() > deadline:
             raise RuntimeError(f"the tasks have not finished: {states}")
         yield

@@ -29,6 +29,7 @@ import psutil
 from benchmarks import night
 from benchmarks.measure import print_verdict
 from peer import Peer
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.version import PEER_COMMAND
 from soma_protocol.names import get_worker_pool
 from tests.support.servers.local_nats import LocalNatsServers
@@ -189,15 +190,15 @@ class Cluster(NamedTuple):
         deadline_s = time.monotonic() + _TIMEOUT_S
         while not condition():
             self.workers.require_running()
-            states = self.coordinator.home.tasks.count_by_state()
-            failed = self.coordinator.home.tasks.list_by_state(("failed", "needs_input"))
+            states = self.coordinator.home[TaskStore].count_by_state()
+            failed = self.coordinator.home[TaskStore].list_by_state(("failed", "needs_input"))
             if failed or time.monotonic() > deadline_s:
                 raise RuntimeError(f"no progress: {states} {[task.reason for task in failed]}")
             time.sleep(0.5)
 
     def wait_for_results(self, peer: Peer, count: int) -> None:
         """Wait until at least a number of tasks is done on a peer."""
-        self.wait_until(lambda: peer.home.tasks.count_by_state().get("done", 0) >= count)
+        self.wait_until(lambda: peer.home[TaskStore].count_by_state().get("done", 0) >= count)
 
 
 def run(rounds: int) -> None:
@@ -221,7 +222,7 @@ def measure_scenario(scenario: Scenario) -> Measurement:
         _run_tasks(cluster, scenario)
         after, seconds = cluster.sum_cpu_s(), time.monotonic() - started_s
         violations = [*cluster.workers.terminate(), *_verify_results(cluster, scenario)]
-        store = cluster.coordinator.home.tasks
+        store = cluster.coordinator.home[TaskStore]
         attempts = [
             attempt
             for task in store.list_by_state(("done",))
@@ -303,11 +304,11 @@ async def _find_leader(servers: LocalNatsServers) -> int:
 
 def _verify_results(cluster: Cluster, scenario: Scenario) -> Iterator[str]:
     """Describe each task that does not have exactly one result, from a pool worker."""
-    store = cluster.coordinator.home.tasks
+    store = cluster.coordinator.home[TaskStore]
     for peer in (cluster.coordinator, cluster.submitter):
-        if (states := peer.home.tasks.count_by_state()) != {"done": scenario.tasks}:
+        if (states := peer.home[TaskStore].count_by_state()) != {"done": scenario.tasks}:
             yield f"the tasks on {peer.name} are {states}"
-    for task in cluster.submitter.home.tasks.list_by_state(("done",)):
+    for task in cluster.submitter.home[TaskStore].list_by_state(("done",)):
         original = store.get(task.id)
         attempts = store.list_attempts(original)
         authors = [attempt.worker for attempt in attempts if attempt.outcome in ("done", "landed")]

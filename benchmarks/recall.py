@@ -19,7 +19,7 @@ from benchmarks.measure import Trial, compare, measure, print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
 from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding.semantic import SemanticIndex
-from peer.extensions.memory.storage.vectors import NodeVector
+from peer.extensions.memory.storage.vectors import NodeVector, VectorStore
 from peer.kernel.mail.send import send_items
 from peer.kernel.storage import Home, create_home, open_home
 from peer.kernel.tick.phases import run_tick
@@ -248,5 +248,5 @@ def _add_random_vectors(home: Home) -> SemanticIndex:
         rows = zip(
             batch, nearest.encode_sign_bits(vectors), nearest.encode_float16(vectors), strict=True
         )
-        home.vectors.put([NodeVector(*row) for row in rows], (batch[0], batch[-1]))
+        home[VectorStore].put([NodeVector(*row) for row in rows], (batch[0], batch[-1]))
     return SemanticIndex(home)

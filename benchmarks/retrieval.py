@@ -28,7 +28,7 @@ from benchmarks import corpus, relevance
 from benchmarks.measure import print_verdict
 from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding.semantic import SemanticIndex
-from peer.extensions.memory.storage.vectors import NodeVector
+from peer.extensions.memory.storage.vectors import NodeVector, VectorStore
 from peer.kernel.storage import Home, create_home
 from peer.kernel.storage.knowledge.index import NodeFilter
 from peer.knowledge.insights import ranking
@@ -142,7 +142,7 @@ def build_home(texts: Sequence[str], vectors: Any) -> Home:
         row_ids, nearest.encode_sign_bits(vectors), nearest.encode_float16(vectors), strict=True
     )
     for row in rows:
-        home.vectors.put([NodeVector(*row)], (row[0], row[0]))
+        home[VectorStore].put([NodeVector(*row)], (row[0], row[0]))
     return home
 
 

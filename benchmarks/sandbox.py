@@ -22,6 +22,7 @@ from benchmarks.network import Network
 from peer.extensions.code.queue.merge_queue import run_merge_queues
 from peer.extensions.engines.sandbox.probe import find_sandbox_problem, run_probe
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -120,7 +121,7 @@ def _measure_task(peer: LocalPeer, repository: str, engine: str, *, no_sandbox: 
     run_slot(peer, 0, make_task_runner(0))
     run_merge_queues(peer)
     used_s = _cpu_seconds() - started_s
-    task = peer.home.tasks.get(task.id)
+    task = peer.home[TaskStore].get(task.id)
     assert task.state == "done", task.reason
     return used_s
 

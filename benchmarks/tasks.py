@@ -23,6 +23,7 @@ from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -134,7 +135,7 @@ def _measure_squad() -> None:
 
 
 def _run_until_done(coordinator: LocalPeer, peers: list[LocalPeer], ticks: list[int]) -> None:
-    while coordinator.home.tasks.count_by_state().get("done", 0) < SQUAD_TASKS:
+    while coordinator.home[TaskStore].count_by_state().get("done", 0) < SQUAD_TASKS:
         for peer in peers:
             run_tick(peer)
             ticks[0] += 1
@@ -152,7 +153,7 @@ def _compare_claims(rounds: int) -> None:
             ]
             with peer.home.transaction():
                 for number in range(count):
-                    peer.home.tasks.insert_task(
+                    peer.home[TaskStore].insert_task(
                         f"{number}", "", "noop", TaskOptions(), 0, priority=number % 5
                     )
             trials[name] = _make_claim_trial(peer)
@@ -165,7 +166,7 @@ def _make_claim_trial(peer: LocalPeer) -> Trial:
 
     def claim() -> None:
         with peer.home.transaction(durable=False):
-            task = peer.home.tasks.claim(0, 0)
+            task = peer.home[TaskStore].claim(0, 0)
         assert task is not None
         claimed.append(task)
 
@@ -173,8 +174,8 @@ def _make_claim_trial(peer: LocalPeer) -> Trial:
         seconds = measure_median(claim, CLAIMS)
         with peer.home.transaction():
             for task in claimed:
-                peer.home.tasks.apply_event(task, "released", 0)
-            peer.home.tasks.promote_due(0)
+                peer.home[TaskStore].apply_event(task, "released", 0)
+            peer.home[TaskStore].promote_due(0)
         claimed.clear()
         return seconds
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from peer.kernel.manifest import Manifest, import_member
 from soma_protocol.errors import HomeError
@@ -20,6 +20,7 @@ from soma_protocol.errors import HomeError
 T = TypeVar("T")
 _PACKAGES = ("peer.extensions", "peer_extensions")
 _manifests: list[Manifest] = []
+_hooks: dict[type, list[Any]] = {}
 
 
 class ExtensionPoint(Generic[T]):
@@ -48,6 +49,20 @@ class ExtensionPoint(Generic[T]):
         for manifest in list_manifests():
             for name, reference in getattr(manifest, self._attribute, {}).items():
                 yield manifest, name, reference
+
+
+_HOOKS = ExtensionPoint[type]("hooks")
+
+
+def list_hooks(base: type[T]) -> Sequence[T]:
+    """Return an instance of each extension's subclass of a hook class, in the order of manifests.
+
+    A *hook class* groups the places at which one part of the product calls extensions. Its methods
+    do nothing, so a subclass overrides only those that it needs. Instances have no state.
+    """
+    if base not in _hooks:
+        _hooks[base] = [subclass() for subclass in _HOOKS.load_all(base.__name__)]
+    return _hooks[base]
 
 
 def list_manifests() -> Sequence[Manifest]:

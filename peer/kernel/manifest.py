@@ -27,6 +27,8 @@ class Manifest:
 
     requires: Sequence[str] = ()  # The names of the extensions that it imports.
     tables = ""  # A file of `CREATE ... IF NOT EXISTS` statements for the home's database.
+    settings: Mapping[str, str] = {}  # A `Section` for each header in `settings.toml`.
+    hooks: Mapping[str, str] = {}  # Subclasses of hook classes, by the name of the base class.
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
 
     def __init__(self, package: str) -> None:

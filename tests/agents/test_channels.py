@@ -11,6 +11,7 @@ import pytest
 from peer import Turn
 from peer.agents.turns import launcher
 from peer.extensions.chat.scan import is_scan_due
+from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.chat.sync import sync_notifications
 from peer.extensions.chat.task_events import list_notifications
 from peer.kernel.base.config.settings import build_settings
@@ -132,7 +133,7 @@ def test_pause_of_an_agent_makes_a_scan_due(make_chat) -> None:
 def test_agent_ignores_the_notification_targets_in_the_environment(make_team, monkeypatch) -> None:
     team = make_team(research=shout)
     monkeypatch.setenv("PEER_TELEGRAM_CHAT", "42")
-    chats = [team.network.open(name).settings.telegram.chat for name in (OWNER, "research")]
+    chats = [team.network.open(name).settings[TELEGRAM].chat for name in (OWNER, "research")]
     assert chats == ["42", ""]
 
 

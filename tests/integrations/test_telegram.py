@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from peer.extensions.chat import telegram
+from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_worker
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -73,7 +74,7 @@ def test_text_from_configured_chat_runs_as_task_and_result_is_sent_once(chat: Ch
 
 def test_telegram_group_and_forwarded_messages_are_ignored(chat: Chat) -> None:
     chat("echo thief", forward_origin={})
-    url = chat.kay.settings.telegram.url
+    url = chat.kay.settings[TELEGRAM].url
     chat.kay.settings = settings.build_settings({"telegram.chat": "-42", "telegram.url": url})
     chat("echo thief", chat=-42)
     assert homes.count_tasks(chat.kay) == {}
@@ -153,7 +154,7 @@ def test_token_file_works_or_is_reported(
     (tmp_path / "token").write_bytes(content)
     values = {"telegram.chat": "42", "telegram.token": str(tmp_path / "token")}
     chat.kay.settings = settings.build_settings(
-        {**values, "telegram.url": chat.kay.settings.telegram.url}
+        {**values, "telegram.url": chat.kay.settings[TELEGRAM].url}
     )
     assert bool(chat("/report")) == is_usable
     assert ("notification:telegram-chat" in chat.network.problem_keys("kay")) != is_usable

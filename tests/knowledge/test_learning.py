@@ -21,7 +21,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.paths import get_home_root
 from soma_protocol.messages import Insight
-from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.agents.sessions import make_repository
 from tests.support.peer_cli import make_network
@@ -42,7 +41,7 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def set_consent(peer: LocalPeer, value: str) -> None:
-    peer.settings = replace(peer.settings, memory=replace(peer.settings.memory, learn=value))
+    peer.settings = peer.settings.override({"memory.learn": value})
 
 
 def get_body(node: KnowledgeNode | None) -> Insight:

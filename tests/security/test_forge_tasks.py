@@ -76,8 +76,9 @@ def test_issue_has_fewer_rights_than_the_users_task_whatever_the_settings(
 ) -> None:
     """FORGE-52."""
     peer = shop.peer
-    work = replace(peer.settings.work, sandbox="off", hosts="example.org", expose_login="hand")
-    peer.settings = replace(peer.settings, work=work)
+    peer.settings = peer.settings.override(
+        {"work.sandbox": "off", "work.hosts": "example.org", "work.expose_login": "hand"}
+    )
     shop.commit_files({".peer.toml": 'copy = ["key.log"]\ntools = ["tracker"]\n'})
     text = "Fix it\n\nSigned-off-by: User <user@example.org>"
     for task, is_own in ((shop.add_task(text), True), (add_code_task(shop, ISSUE, text), False)):

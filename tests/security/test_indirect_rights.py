@@ -125,7 +125,7 @@ def test_secret_variable_is_masked_wherever_a_server_gets_it(
 def test_reviewer_confines_the_commits_of_agents_tasks(shop: RepositoryPeer) -> None:
     """SANDBOX-5."""
     peer = shop.peer
-    peer.settings = replace(peer.settings, work=replace(peer.settings.work, sandbox="off"))
+    peer.settings = peer.settings.override({"work.sandbox": "off"})
     task = shop.add_task()
     homes.update_task_code(peer, task, has_agent_commits=True)
     task = shop.reload(task)._replace(options=replace(task.options, reviewer=peer.address))

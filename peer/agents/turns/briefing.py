@@ -14,6 +14,7 @@ from typing import TypeVar
 from peer.agents.turns import causes
 from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
+from peer.extensions.memory.settings import MEMORY
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp, one_line
@@ -286,7 +287,7 @@ def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[st
 
 def _build_digest(peer: LocalPeer) -> Row | None:
     is_new = all(turn.outcome != "done" for turn in peer.home.turns.list_turns(_SCANNED_ITEMS))
-    if not is_new or peer.settings.memory.inject != "yes":
+    if not is_new or peer.settings[MEMORY].inject != "yes":
         return None
     from peer.extensions.collective.mentor import build_digest
 

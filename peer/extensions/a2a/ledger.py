@@ -10,6 +10,7 @@ from typing import Literal, NamedTuple
 
 import orjson
 
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.storage import Home, state_keys
 
 Kind = Literal["message", "task"]
@@ -47,8 +48,8 @@ def load_entries(home: Home) -> list[Entry]:
 
 def is_open_task(home: Home, entry: Entry) -> bool:
     """Return whether an entry is an agent task that has not finished."""
-    is_stored = entry.kind == "task" and home.tasks.exists(entry.id)
-    return is_stored and not home.tasks.get(entry.id).is_finished
+    is_stored = entry.kind == "task" and home[TaskStore].exists(entry.id)
+    return is_stored and not home[TaskStore].get(entry.id).is_finished
 
 
 def store_entry(home: Home, entry: Entry) -> None:

@@ -16,6 +16,7 @@ from peer.extensions.a2a.requests import ErrorCode, RpcError, Submission, get_fi
 from peer.extensions.a2a.tasks import STATE_PREFIX, TERMINAL_STATES, build_task, get_state
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
@@ -117,7 +118,9 @@ def _send_task(peer: Peer, member: str, submission: Submission, earlier: Sequenc
             ErrorCode.UNSUPPORTED_OPERATION,
             f"{MAX_OPEN_TASKS} tasks are unfinished; wait for one, or cancel one",
         )
-    stored = [home.tasks.get(task_id) for task_id in earlier if home.tasks.exists(task_id)]
+    stored = [
+        home[TaskStore].get(task_id) for task_id in earlier if home[TaskStore].exists(task_id)
+    ]
     request = NewTask(
         submission.text,
         AGENT,
@@ -142,7 +145,7 @@ def _continue_task(peer: Peer, entry: Entry, submission: Submission) -> Entry:
             ErrorCode.UNSUPPORTED_OPERATION,
             "this task takes no further messages; send its `contextId` without a `taskId`",
         )
-    task = peer.home.tasks.get(entry.id)
+    task = peer.home[TaskStore].get(entry.id)
     action = "answer" if state == "INPUT_REQUIRED" else "tell"
     with peer.home.transaction():
         commands.stage_command(peer.local, task, action, submission.text)
@@ -163,7 +166,7 @@ def cancel_request(peer: Peer, entry: Entry) -> None:
     if state in TERMINAL_STATES:
         raise RpcError(ErrorCode.TASK_NOT_CANCELABLE, "the task has already ended")
     if entry.kind == "task":
-        pending = peer.home.tasks.get(entry.id).pending_commands
+        pending = peer.home[TaskStore].get(entry.id).pending_commands
         if not any(command.action == "cancel" for command in pending):
             peer.cancel_task(entry.id, "the A2A client cancelled it")
         return

@@ -24,6 +24,8 @@ from peer.extensions.a2a.ledger import Entry
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, qualify_state
 from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer.artifacts import unpack_pending
 from peer.extensions.tasks.views.tasks import get_displayed_state
@@ -63,7 +65,7 @@ def build_task(peer: Peer, entry: Entry, *, includes_files: bool = True) -> Row:
     """
     if entry.kind == "message":
         return _build_from_message(peer, entry)
-    task = peer.home.tasks.get(entry.id)
+    task = peer.home[TaskStore].get(entry.id)
     state, explanation = _map_task_state(peer, task)
     artifacts = []
     if state == "COMPLETED":
@@ -101,7 +103,7 @@ def _map_task_state(peer: Peer, task: Task) -> tuple[str, str]:
 
 def _build_file_artifacts(peer: Peer, task: Task, max_bytes: int) -> Iterator[Row]:
     """Yield an artifact for each file of a result, with its content while `max_bytes` lasts."""
-    if peer.home.transfers.has_pending():
+    if peer.home[TransferStore].has_pending():
         task = unpack_pending(peer.local, task)
     directory = os.path.join(get_task_dir(peer.local, task.id), RESULT_DIR)
     for name in map(os.path.basename, task.result_metadata.files):

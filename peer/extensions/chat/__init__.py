@@ -23,4 +23,5 @@ class Extension(Manifest):
     """The manifest of this extension."""
 
     requires = ("tasks",)
+    settings = {"notify": "settings:NOTIFY", "telegram": "settings:TELEGRAM"}
     commands = {"config test-notification": "command:command"}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line, truncate
@@ -43,7 +44,7 @@ def build_item_notification(peer: LocalPeer, item: ActionItem) -> Notification:
     """Return the notification for an action item."""
     key = f"{item.kind}:{item.subject}"
     if item.kind == "task_question":
-        task = peer.home.tasks.get(item.task_id)
+        task = peer.home[TaskStore].get(item.task_id)
         return _build_question_notification(f"{key}:{task.attempt}", task)
     text = one_line(item.text, _MAX_LINE_CHARS)
     remedy = one_line(item.remedy, _MAX_LINE_CHARS)

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from contextlib import closing
 
 from peer.extensions.chat.delivery import SendError
+from peer.extensions.chat.settings import NOTIFY
 from peer.extensions.chat.targets import load_target, name_targets
 from peer.kernel.base.config.settings import load_settings
 from peer.kernel.storage import open_home_in
@@ -25,7 +26,7 @@ def check_notifications(identities: Iterable[tuple[str, Identity]]) -> Findings:
         except SomaError:
             continue  # The checks of the home and the settings report this.
         check = f"{identity.name}: notifications"
-        for url, name in name_targets(settings.notify.urls).items():
+        for url, name in name_targets(settings[NOTIFY].urls).items():
             try:
                 load_target(url)
             except SendError as error:

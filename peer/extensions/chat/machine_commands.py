@@ -14,6 +14,7 @@ from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
@@ -56,7 +57,7 @@ def start_plain_task(peer: LocalPeer, text: str, key: str) -> str:
 
 def list_chat_tasks(peer: LocalPeer) -> list[Task]:
     """Return the user's unfinished tasks, and then those that ended in the last 24 hours."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     since_ms = peer.clock.wall_ms() - DAY_MS
     ended = [task for task in store.list_recent(since_ms) if task.state == "done"]
     ended += [task for task in store.list_by_state(("failed",)) if task.since_ms >= since_ms]

@@ -17,6 +17,7 @@ from contextlib import suppress
 from functools import lru_cache
 from urllib.parse import unquote
 
+from peer.extensions.chat.settings import NOTIFY, TELEGRAM
 from peer.extensions.tasks.lifecycle import leases, updates
 from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.policy.notifiers import is_own_machine, is_steward, is_unowned
@@ -65,7 +66,7 @@ def identify_target(target: str | TelegramBot) -> str:
 
 def read_bot(settings: Settings) -> TelegramBot | None:
     """Return the bot in the settings, if any. Its token is "" if it cannot be read."""
-    telegram = settings.telegram
+    telegram = settings[TELEGRAM]
     if not telegram.chat:
         return None
     return TelegramBot(telegram.url, read_secret(telegram.token), telegram.chat)
@@ -195,10 +196,10 @@ def _read_targets(peer: LocalPeer, previous: NotifierState) -> NotifierState:
         settings = peer.settings if peer.folder is None else load_settings(peer.folder, {})
     except UsageError:
         return previous
-    urls = tuple(filter(_is_portable, dict.fromkeys(settings.notify.urls.split())))[:MAX_TARGETS]
+    urls = tuple(filter(_is_portable, dict.fromkeys(settings[NOTIFY].urls.split())))[:MAX_TARGETS]
     bot = read_bot(settings)
     # A scheduled tick lacks the variables of the user's shell.
-    if bot and previous.bot and not bot.token and settings.telegram.token.isidentifier():
+    if bot and previous.bot and not bot.token and settings[TELEGRAM].token.isidentifier():
         bot = replace(bot, token=previous.bot.token)
     is_private = bot and re.fullmatch(r"[1-9][0-9]{0,19}", bot.chat)
     if not (bot and is_private and is_valid_token(bot.token) and _is_portable(bot.url)):

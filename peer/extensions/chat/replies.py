@@ -16,9 +16,11 @@ from peer.extensions.chat.task_commands import is_acting_notifier, submit_chat_c
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.engines.export.masking import Masker, collect_secrets
 from peer.extensions.forge.pull_requests.rounds import return_task
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import record_chat_message
 from peer.extensions.tasks.submission.drafts import reject_draft
 from peer.extensions.tasks.task_paths import get_task_dir
@@ -63,7 +65,7 @@ def parse_command(text: str) -> TaskCommand | None:
 def find_task(peer: LocalPeer, command: TaskCommand) -> Task | None:
     """Return a command's task if this machine has submitted it or acts as its notifier."""
     with suppress(NotFoundError, UsageError):
-        task = peer.home.tasks.get(command.prefix)
+        task = peer.home[TaskStore].get(command.prefix)
         if task.is_own or is_acting_notifier(peer, task):
             return task
     return None
@@ -85,7 +87,7 @@ def run_command(peer: LocalPeer, command: TaskCommand, message_id: str, bot_id: 
         bot_id: The fingerprint of the bot.
     """
     try:
-        stored = peer.home.tasks.get(command.prefix)
+        stored = peer.home[TaskStore].get(command.prefix)
         if message_id in stored.chat_messages.split():
             return ""
         if find_task(peer, command) is None:
@@ -117,13 +119,13 @@ def _return_result(peer: LocalPeer, task: Task, text: str, message_id: str) -> T
         return reject_draft(peer, task.id, text)
     if task.code.landed:
         refresh_queues(peer)  # The user may have merged the task by hand.
-    if peer.home.pull_requests.find_by_task(task.id):
-        return return_task(peer, peer.home.tasks.get(task.id), text)
+    if peer.home[PullRequestStore].find_by_task(task.id):
+        return return_task(peer, peer.home[TaskStore].get(task.id), text)
     return submit_chat_command(peer, task, "reject", text, message_id)
 
 
 def _record_message(peer: LocalPeer, task: Task, message_id: str) -> None:
-    record_chat_message(peer, peer.home.tasks.get_by_row_id(task.row_id), message_id)
+    record_chat_message(peer, peer.home[TaskStore].get_by_row_id(task.row_id), message_id)
 
 
 def _load_tails(peer: LocalPeer, bot_id: str) -> dict[str, int]:

@@ -11,6 +11,8 @@ import zlib
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from peer.extensions.chat.settings import NOTIFY, TELEGRAM
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys, statistics
 
@@ -77,11 +79,11 @@ def record_scan(peer: LocalPeer, mark: ScanMark, due_ms: int) -> None:
 
 
 def _list_target_settings(peer: LocalPeer) -> tuple[str, ...]:
-    return (peer.settings.notify.urls, peer.settings.telegram.chat)
+    return (peer.settings[NOTIFY].urls, peer.settings[TELEGRAM].chat)
 
 
 def _summarize_home(peer: LocalPeer) -> str:
     targets = zlib.crc32(ascii(_list_target_settings(peer)).encode())
     updates = peer.home.state.get(state_keys.NOTIFIER_UPDATES)
-    alerts = sum(peer.home.agent_sessions.list_alert_times(peer.clock.wall_ms()))
+    alerts = sum(peer.home[AgentSessionStore].list_alert_times(peer.clock.wall_ms()))
     return f"{targets} {updates} {alerts} {statistics.summarize_pending_actions(peer.home.db)}"

@@ -15,6 +15,8 @@ from peer.extensions.tasks.policy.notifiers import is_own_machine, is_steward, m
 from peer.extensions.tasks.progress import machines
 from peer.extensions.tasks.progress.assess import assess_progress, assess_standby_entry
 from peer.extensions.tasks.replication import standby
+from peer.extensions.tasks.storage.standby import StandbyStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.progress import list_pending_tasks, list_progress_items
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
@@ -49,14 +51,14 @@ def _list_dead_coordinators(peer: LocalPeer) -> Iterator[ActionItem]:
         if state.lacks_standby and is_own_machine(peer, address)
     }
     # The submitter has better information.
-    addresses -= {task.coordinator for task in peer.home.tasks.list_own_replicas()}
+    addresses -= {task.coordinator for task in peer.home[TaskStore].list_own_replicas()}
     addresses |= {
         task.coordinator
-        for task in peer.home.tasks.list_by_state(("waiting", "open", "running", "merging"))
+        for task in peer.home[TaskStore].list_by_state(("waiting", "open", "running", "merging"))
         if task.is_foreign and task.is_replica and may_notify(peer, task)
         if assess_progress(peer, task).code == "silent"
     }
-    for entry in peer.home.standby.list_active():
+    for entry in peer.home[StandbyStore].list_active():
         progress = assess_standby_entry(peer, entry)
         if progress is None or progress.state != "stalled":
             continue
@@ -72,7 +74,7 @@ def _list_dead_coordinators(peer: LocalPeer) -> Iterator[ActionItem]:
 def build_stall_notification(peer: LocalPeer, item: ActionItem) -> Notification:
     """Return a notification whose key stays the same while the duration and the tasks change."""
     code, _, name = item.subject.partition(":")
-    tasks = [*map(peer.home.tasks.get, item.tasks)]
+    tasks = [*map(peer.home[TaskStore].get, item.tasks)]
     senders = [task.coordinator or peer.address for task in tasks if task.options.is_remote]
     key = f"stalled:{item.subject}"
     neighbour = peer.home.neighbours.all().get(name) if code == "silent" else None

@@ -16,11 +16,14 @@ from peer.extensions.chat.delivery import (
     deliver_notifications,
     list_sent_keys,
 )
+from peer.extensions.chat.settings import NOTIFY
 from peer.extensions.chat.targets import list_url_channels
 from peer.extensions.chat.task_commands import is_acting_notifier
 from peer.extensions.chat.turns import Turns
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.policy.notifiers import is_steward
+from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -108,7 +111,7 @@ def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
         or (has_chat and _expects_commands(peer))
         or any(task.state not in ("needs_input", "review") for task in open_tasks)
         or any(state.lacks_standby for state in states.values())
-        or peer.home.standby.list_active()
+        or peer.home[StandbyStore].list_active()
         or peer.home.state.get(state_keys.NOTIFIER_THROTTLED)
     )
     if channel_names and is_busy:
@@ -125,7 +128,7 @@ def _expects_commands(peer: LocalPeer) -> bool:
     """Return whether this machine has anything that a command in the chat could refer to."""
     return bool(
         get_authorization(peer).list_agents()
-        or peer.home.agent_sessions.list_open()
+        or peer.home[AgentSessionStore].list_open()
         or machine_commands.list_chat_tasks(peer)
     )
 
@@ -154,7 +157,7 @@ def _list_deliveries(
     """Return each distinct channel with its notifications. Other machines' get only shared ones."""
     deliveries = {
         channel.state_key: (channel, events)
-        for channel in list_url_channels(peer, peer.settings.notify.urls)
+        for channel in list_url_channels(peer, peer.settings[NOTIFY].urls)
     }
     if bot := notifiers.read_bot(peer.settings):
         channel = telegram.build_channel(bot)

@@ -11,6 +11,7 @@ from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle.leases import is_stale_coordinator
 from peer.extensions.tasks.policy.notifiers import is_notifier
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import validate_text
@@ -47,7 +48,7 @@ def submit_chat_command(
     """
     refusal = None
     with peer.home.transaction():
-        task = peer.home.tasks.get_by_row_id(task.row_id)
+        task = peer.home[TaskStore].get_by_row_id(task.row_id)
         if message_id in task.chat_messages.split():
             return None
         _check_scope(peer, task, action)
@@ -61,7 +62,7 @@ def submit_chat_command(
     assign.sync_tasks(peer, [task])
     if refusal is not None:
         raise refusal
-    return peer.home.tasks.get_by_row_id(task.row_id)
+    return peer.home[TaskStore].get_by_row_id(task.row_id)
 
 
 def _check_scope(peer: LocalPeer, task: Task, action: str) -> None:

@@ -15,6 +15,8 @@ from peer.extensions.tasks.lifecycle.states import OPEN_STATES, is_unaccepted
 from peer.extensions.tasks.policy.notifiers import may_notify
 from peer.extensions.tasks.replication import standby
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.standby import StandbyStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.records import derive_plan_id
 from peer.extensions.tasks.views.progress import list_explaining_kinds
 from peer.extensions.tasks.views.task_items import list_task_items
@@ -52,7 +54,7 @@ def list_notifications(peer: LocalPeer) -> Iterator[Notification]:
 
 def list_open_tasks(peer: LocalPeer) -> list[Task]:
     """Return the unfinished tasks about which this machine may have to notify."""
-    tasks = peer.home.tasks.list_by_state(OPEN_STATES)
+    tasks = peer.home[TaskStore].list_by_state(OPEN_STATES)
     return [task for task in tasks if task.state != "scheduled" and may_notify(peer, task)]
 
 
@@ -75,7 +77,7 @@ def _convert_item(peer: LocalPeer, item: ActionItem) -> Notification:
     if item.kind not in _SHARED_KINDS:
         return notification
     try:
-        task = peer.home.tasks.get(item.task_id)
+        task = peer.home[TaskStore].get(item.task_id)
     except NotFoundError:  # A tick can delete an old task during the scan.
         return notification
     if not (senders := _list_senders(peer, task)):
@@ -91,7 +93,7 @@ def _convert_item(peer: LocalPeer, item: ActionItem) -> Notification:
 
 def _list_finished_work(peer: LocalPeer) -> Iterator[Notification]:
     """Yield one notification for each plan on each coordinator, and for each other remote task."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     groups = {
         (task.plan or task.id, task.allowance_holder): task
         for task in store.list_recent(peer.clock.wall_ms() - DAY_MS)
@@ -113,12 +115,12 @@ def _list_plan_members(peer: LocalPeer, task: Task) -> list[Task | TaskRecord]:
     """Return the tasks of a plan that were submitted to the same coordinator as one of them."""
     members: dict[str, Task | TaskRecord] = {}
     # A standby does not take over the tasks that need no more work.
-    for entry in peer.home.standby.list_all() if task.has_failed_over else ():
+    for entry in peer.home[StandbyStore].list_all() if task.has_failed_over else ():
         if entry.submission and entry.succession.ranks[0].address == task.allowance_holder:
             record = standby.combine_messages(peer, entry).task
             if derive_plan_id(record, entry.submitter) == task.plan:
                 members[record.id] = record
-    for other in peer.home.tasks.list_by_plan(task.plan or ""):
+    for other in peer.home[TaskStore].list_by_plan(task.plan or ""):
         if other.allowance_holder == task.allowance_holder and not other.origin.review_of:
             members[other.id] = other
     return [*members.values()]

@@ -28,6 +28,7 @@ from peer.extensions.chat.content import (
 from peer.extensions.chat.delivery import Channel, SendError
 from peer.extensions.chat.machine_commands import LABEL
 from peer.extensions.chat.notifier_exchange import identify_target, is_valid_token
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.report import build_report
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.http import HttpRequestError, post_json
@@ -342,7 +343,7 @@ def _handle_text(peer: LocalPeer, text: str, key: str, mark_used: Callable[[], N
             case ["/report"]:
                 answer = "\n".join(build_report(peer, 24).lines())
             case ["/show", task_id]:
-                answer = replies.format_task(peer, peer.home.tasks.get(task_id))
+                answer = replies.format_task(peer, peer.home[TaskStore].get(task_id))
             case [word, *_] if word.startswith("/"):
                 answer = _HELP
             case _:
@@ -365,7 +366,7 @@ def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> l
     notifications = [
         entry for entry in common if not entry.key.startswith(("question:", "agent_message:"))
     ]
-    recent = peer.home.tasks.list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
+    recent = peer.home[TaskStore].list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
     notifications += [
         Notification(task.id, replies.format_task(peer, task))
         for task in reversed(recent)

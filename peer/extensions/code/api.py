@@ -7,6 +7,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.extensions.tasks.api import TasksApi
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.storage.store import TaskStore
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import PLAN
@@ -44,14 +46,16 @@ class MergingApi(TasksApi):
         if path and not id:
             raise UsageError("--path shows a file of one task; add the task's ID")
         if path:
-            return diff.read_file_diff(self.local, self.home.tasks.get(id), path)
+            return diff.read_file_diff(self.local, self.home[TaskStore].get(id), path)
         if id and not into:
-            change = diff.read_task_diff(self.local, self.home.tasks.get(id), is_review=is_review)
+            change = diff.read_task_diff(
+                self.local, self.home[TaskStore].get(id), is_review=is_review
+            )
         else:
             self.refresh_merges()
             tasks, _ = merge.select_tasks(self.local, [id] if id else [], into)
             change = diff.read_unmerged_diff(self.local, tasks, into=into, is_review=is_review)
-        shown = map(self.home.tasks.get, change.tasks)
+        shown = map(self.home[TaskStore].get, change.tasks)
         messages = (message for task in shown for message in list_commit_messages(self.local, task))
         return replace(change, messages=tuple(messages))
 
@@ -141,14 +145,14 @@ class MergingApi(TasksApi):
         """
         self.refresh_merges()
         task = self.task(id)
-        queue = self.home.merge_queues.find(self.home.tasks.get(task.id).code.queue)
+        queue = self.home[MergeQueueStore].find(self.home[TaskStore].get(task.id).code.queue)
         has_code = task.is_unmerged or (task.state == "review" and task.method != PLAN)
         if queue is None or not task.is_own or not has_code:
             return task
         from peer.extensions.code.merging.commit_message import list_commit_messages
         from peer.extensions.code.merging.unmerged import open_task_branch
 
-        stored = self.home.tasks.get(task.id)
+        stored = self.home[TaskStore].get(task.id)
         conflicts = []
         with suppress(SomaError):  # The task is shown even if its repository is gone.
             conflicts = open_task_branch(self.local, stored).find_conflicts(stored)

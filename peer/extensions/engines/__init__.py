@@ -6,4 +6,11 @@ from peer.kernel.manifest import Manifest
 class Extension(Manifest):
     """The manifest of this extension."""
 
+    settings = {
+        "work": "settings:WORK",
+        "api": "settings:MODEL_API",
+        "providers": "settings:PROVIDERS",
+        "engines": "settings:CUSTOM_ENGINES",
+        "acp": "settings:ACP_AGENTS",
+    }
     commands = {"agent engines": "commands.engines:command"}

@@ -10,7 +10,8 @@ from ipaddress import ip_address
 from typing import Final
 from urllib.parse import urlsplit
 
-from peer.kernel.base.config.settings import ApiSettings, ProviderSettings, Settings
+from peer.extensions.engines.settings import MODEL_API, PROVIDERS, ApiSettings, ProviderSettings
+from peer.kernel.base.config.settings import Settings
 from soma_protocol.records import record
 
 API: Final = "api"
@@ -60,7 +61,10 @@ class Provider:
 
 def list_providers(settings: Settings) -> dict[str, Provider]:
     """Return all providers by name, including those that are disabled."""
-    sections: dict[str, ApiSettings | ProviderSettings] = {API: settings.api, **settings.providers}
+    sections: dict[str, ApiSettings | ProviderSettings] = {
+        API: settings[MODEL_API],
+        **settings[PROVIDERS],
+    }
     return {name: _resolve_provider(name, section) for name, section in sections.items()}
 
 
@@ -77,7 +81,11 @@ def describe_disabled_provider(settings: Settings, provider: Provider) -> str | 
     """Return the step that enables a provider, or None if tasks may already use it."""
     if not provider.url:
         return f"set its address with `peer config set {provider.section}.url URL`"
-    if settings.api.paid == "yes" or provider.is_free or (provider.is_local and not provider.key):
+    if (
+        settings[MODEL_API].paid == "yes"
+        or provider.is_free
+        or (provider.is_local and not provider.key)
+    ):
         return None
     return "allow pay-per-token usage with `peer config set api.paid yes`"
 

@@ -8,6 +8,7 @@ from contextlib import closing, suppress
 from peer.extensions.engines.base.accounts import use_user_environment
 from peer.extensions.engines.sandbox.policy import open_sandbox
 from peer.extensions.engines.sandbox.probe import find_missing_programs
+from peer.extensions.engines.settings import WORK
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage.paths import Identity
 from peer.service.doctor.findings import Finding, Findings
@@ -25,7 +26,7 @@ def check_readable_paths(identities: Iterable[tuple[str, Identity]]) -> Findings
         with suppress(SomaError, OSError):  # Other checks report these failures.
             peer = open_peer(folder, identity)
             with closing(peer.home), use_user_environment(peer, None):
-                if peer.settings.work.sandbox == "off" or find_missing_programs():
+                if peer.settings[WORK].sandbox == "off" or find_missing_programs():
                     continue
                 with open_sandbox(peer, "doctor", folder) as sandbox:
                     readable = tuple(sorted(set(sandbox.readable) - {sandbox.control}))

@@ -16,10 +16,12 @@ from peer.extensions.engines.selection.status import (
     read_cooldown,
 )
 from peer.extensions.engines.selection.usage_windows import list_windows, release_reserves
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.dispatch import select_engine
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.dispatch.select_engine import is_engine_available
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_timestamp
 from peer.kernel.storage import state_keys
@@ -38,7 +40,7 @@ def clear_cooldowns(peer: LocalPeer) -> None:
         clear_cooldown(peer, name)
     release_reserves(peer)
     with peer.home.transaction():
-        peer.home.tasks.cancel_delays(peer.clock.wall_ms())
+        peer.home[TaskStore].cancel_delays(peer.clock.wall_ms())
     start_worker(peer)
 
 
@@ -72,7 +74,7 @@ def _describe_windows(peer: LocalPeer, engine: str) -> list[dict[str, Any]]:
             "name": window.name,
             "used_percent": window.used_percent,
             "resets_at": format_timestamp(window.reset_at_ms),
-            "reserve_percent": 0 if window.is_released else peer.settings.work.reserve,
+            "reserve_percent": 0 if window.is_released else peer.settings[WORK].reserve,
         }
         for window in list_windows(peer, engine)
     ]
@@ -114,7 +116,7 @@ def describe_squad_readiness(peer: LocalPeer) -> dict[str, Any] | None:
     member = get_authorization(peer).member
     if member is None or not member.squads:
         return None
-    problem = find_sandbox_problem(peer) if peer.settings.work.sandbox == "on" else None
+    problem = find_sandbox_problem(peer) if peer.settings[WORK].sandbox == "on" else None
     return {
         "owner": find_owner_squad(peer) or None,
         "squads": list(member.squads),

@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 
-from peer.extensions.forge.storage.forge import ForgeIssue, ForgeRepository
+from peer.extensions.forge.storage.forge import (
+    ForgeIssue,
+    ForgeIssueStore,
+    ForgeRepository,
+    ForgeRepositoryStore,
+)
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer, open_peer
@@ -41,7 +48,7 @@ def list_departure_warnings(peer: LocalPeer) -> Iterator[str]:
     for repository in _list_polled(peer):
         if repository.label:
             yield f"this machine stops watching {repository.url}"
-        for row in peer.home.pull_requests.list_open(repository.url):
+        for row in peer.home[PullRequestStore].list_open(repository.url):
             yield f"{row.url} stays open, but no agent acts on its feedback"
 
 
@@ -70,7 +77,7 @@ def _list_problems(peer: LocalPeer) -> Iterator[ActionItem]:
 
 def _list_polled(peer: LocalPeer) -> list[ForgeRepository]:
     urls = statistics.list_poll_times(peer.home.db)
-    return [peer.home.forge_repositories.get(url) for url in urls]
+    return [peer.home[ForgeRepositoryStore].get(url) for url in urls]
 
 
 def _derive_poll_state(peer: LocalPeer, repository: ForgeRepository) -> str:
@@ -84,7 +91,7 @@ def _derive_poll_state(peer: LocalPeer, repository: ForgeRepository) -> str:
 
 
 def _summarize_repository(peer: LocalPeer, repository: ForgeRepository) -> Row:
-    issues = peer.home.forge_issues.list_current(repository.url)
+    issues = peer.home[ForgeIssueStore].list_current(repository.url)
     return {
         "url": repository.url,
         "path": repository.path,
@@ -98,20 +105,20 @@ def _summarize_repository(peer: LocalPeer, repository: ForgeRepository) -> Row:
         "issues": [_summarize_issue(peer, issue) for issue in issues],
         "pull_requests": [
             {"number": row.number, "url": row.url, "tasks": list(row.tasks)}
-            for row in peer.home.pull_requests.list_open(repository.url)
+            for row in peer.home[PullRequestStore].list_open(repository.url)
         ],
     }
 
 
 def _summarize_issue(peer: LocalPeer, issue: ForgeIssue) -> Row:
     state, reason = "finished" if issue.task else "refused", issue.reason
-    if peer.home.tasks.exists(issue.task):
-        task = summarize_task(peer, peer.home.tasks.get(issue.task))
+    if peer.home[TaskStore].exists(issue.task):
+        task = summarize_task(peer, peer.home[TaskStore].get(issue.task))
         state = "merged" if task.merged else task.state_label.replace(" ", "_")
         reason = task.reason or ""
         if task.needs_acceptance:
             reason = f"review it with `peer task diff {task.id[:8]}`"
-    pull_request = peer.home.pull_requests.find_by_task(issue.task)
+    pull_request = peer.home[PullRequestStore].find_by_task(issue.task)
     return {
         "number": issue.number,
         "url": issue.url,

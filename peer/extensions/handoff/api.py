@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
 from peer.extensions.code.api import MergingApi
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.storage.paths import expand_user_path
 from soma_protocol.errors import SomaError
@@ -121,7 +122,7 @@ class HandoffApi(MergingApi):
                 log(f"the agent was told to stop; `peer task retry {task.id[:8]}` restarts it")
             raise
         start_worker(self.local)
-        attempts = self.home.tasks.list_attempts(task)
+        attempts = self.home[TaskStore].list_attempts(task)
         is_lost = bool(attempts) and attempts[-1].outcome in ("lease_expired", "moved")
         session = find_open_session(self.local, task)
         return take_back.ReturnOutcome(

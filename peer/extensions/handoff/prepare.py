@@ -23,11 +23,13 @@ from peer.extensions.handoff.destination import (
 )
 from peer.extensions.handoff.returned_turns import insert_returned_turns
 from peer.extensions.handoff.source import HandoffSource, select_source
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.progress.machines import reports_sandbox
 from peer.extensions.tasks.repository.uncommitted import capture_uncommitted, describe_snapshot
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
 from peer.extensions.tasks.submission.submit import SubmittedTasks, submit_tasks
@@ -139,8 +141,8 @@ def submit_handoff(peer: LocalPeer, handoff: PreparedHandoff) -> SubmittedTasks:
         require_trusted_recipient(peer, task.options.on)
         _refuse_second_handoff(peer, handoff.source, task.key)
         if session and session.id:
-            peer.home.agent_sessions.add_task(task.id, session.id, 0)
-            peer.home.agent_sessions.dismiss_alert(session.id)
+            peer.home[AgentSessionStore].add_task(task.id, session.id, 0)
+            peer.home[AgentSessionStore].dismiss_alert(session.id)
 
     submitted = submit_tasks(peer, handoff.request, in_transaction=link_session)
     warnings = [warning for warning in submitted.warnings if warning not in handoff.warnings]
@@ -175,7 +177,7 @@ def _is_limited(source: HandoffSource, conversation: Conversation) -> bool:
 
 def _list_handoffs(peer: LocalPeer, source: HandoffSource) -> list[Task]:
     """Return all handoffs of a source's conversation, including those of its earlier runs."""
-    return peer.home.tasks.list_by_key_prefix(_compute_key_prefix(source))
+    return peer.home[TaskStore].list_by_key_prefix(_compute_key_prefix(source))
 
 
 def _refuse_second_handoff(peer: LocalPeer, source: HandoffSource, key: str | None) -> None:

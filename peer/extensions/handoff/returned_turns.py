@@ -19,6 +19,7 @@ from peer.extensions.engines.catalog import PROGRAM_NAMES, get_program
 from peer.extensions.engines.export.masking import Masker, collect_secrets
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import CONVERSATION, FILES, get_task_dir
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import mask_secrets
@@ -35,7 +36,7 @@ def list_returned_turns(
     """Return the notes, messages and tool calls of a handoff, without the output of its tools."""
     steps, is_cut = read_transcript(get_task_dir(peer, task.id), _MAX_TRANSCRIPT_BYTES)
     turns = [ConversationEntry("notice", f"Its task: {task.text}")]
-    for note in peer.home.tasks.list_notes(task):
+    for note in peer.home[TaskStore].list_notes(task):
         heading = f'The answer to "{note.question}"' if note.question else "A note to it"
         turns.append(ConversationEntry("notice", f"{heading}: {note.text}"))
     if is_cut:

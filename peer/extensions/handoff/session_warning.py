@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.extensions.sessions.storage.presence import PresenceStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 
 _WARNING = (
@@ -32,12 +35,14 @@ def check_handoffs(peer: LocalPeer, conversation: str, roots: Iterable[str]) -> 
     """
     for task_id in filter(None, (_find_handoff_id(peer, root) for root in roots)):
         with peer.home.transaction(durable=False):
-            if peer.home.presence.add_warning(conversation, task_id, "", peer.clock.wall_ms()):
+            if peer.home[PresenceStore].add_warning(
+                conversation, task_id, "", peer.clock.wall_ms()
+            ):
                 return _WARNING.format(task_id[:8])
     return ""
 
 
 def _find_handoff_id(peer: LocalPeer, root: str) -> str:
     # Most working trees have none, and then the hook need not import the task store.
-    ids = peer.home.agent_sessions.list_handoff_ids(root)
-    return next((task_id for task_id in ids if peer.home.tasks.get(task_id).is_handed_off), "")
+    ids = peer.home[AgentSessionStore].list_handoff_ids(root)
+    return next((task_id for task_id in ids if peer.home[TaskStore].get(task_id).is_handed_off), "")

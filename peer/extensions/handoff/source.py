@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from peer.extensions.engines.export.sessions import list_recorded_sessions
 from peer.extensions.sessions.runtime.registry import end_dead_sessions
-from peer.extensions.sessions.storage.agent_sessions import AgentSession
+from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.extensions.tasks.policy.provenance import get_calling_task
 from peer.extensions.tasks.storage.options import SourceSession
 from peer.kernel.base.caller import UNREGISTERED, get_agent_name
@@ -71,7 +71,7 @@ def select_source(peer: LocalPeer, directory: str, name: str = "") -> HandoffSou
     if get_agent_name(peer.caller) or peer.caller.is_agent:
         return _select_calling_session(peer, directory, name)
     end_dead_sessions(peer)
-    if named := peer.home.agent_sessions.find_by_name(name.removeprefix(f"{peer.name}/")):
+    if named := peer.home[AgentSessionStore].find_by_name(name.removeprefix(f"{peer.name}/")):
         _find_root(named.root)
         return _convert_session(named)
     root = _find_root(directory)
@@ -97,7 +97,7 @@ def _select_calling_session(peer: LocalPeer, directory: str, name: str) -> Hando
     remedy = "the user can run `peer handoff` in another terminal"
     if peer.caller.task or get_calling_task(peer):
         raise HumanNeededError("a task has no session to hand off", remedy)
-    session = peer.home.agent_sessions.get(peer.caller.session_id or UNREGISTERED)
+    session = peer.home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED)
     if name and (session is None or name not in (session.name, session.handle)):
         raise HumanNeededError("an agent can hand off only its own session", remedy)
     if session is None:
@@ -134,7 +134,7 @@ def _convert_session(session: AgentSession) -> HandoffSource:
 
 def _list_sources(peer: LocalPeer, root: str) -> list[HandoffSource]:
     """Return one source for each conversation in a working tree, most recently active first."""
-    store = peer.home.agent_sessions
+    store = peer.home[AgentSessionStore]
     sources: dict[str, HandoffSource] = {}
     for session in store.list_by_root(root):  # A resumed conversation replaces its earlier run.
         source = _convert_session(session)

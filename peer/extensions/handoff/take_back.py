@@ -20,6 +20,7 @@ from peer.extensions.code.merging.gate import require_acceptance
 from peer.extensions.code.merging.merge import check_paths, lock_merges
 from peer.extensions.code.merging.refresh import record_merge
 from peer.extensions.code.merging.unmerged import TaskCommit, UserBranch, read_commit
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.git.merge_trees import list_leftover_markers, merge_trees
 from peer.extensions.tasks.git.path_text import format_paths
@@ -34,8 +35,10 @@ from peer.extensions.tasks.lifecycle.transitions import is_allowed
 from peer.extensions.tasks.policy.acceptance import record_acceptance
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.repository.locations import find_current_worktree, locate_repository
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TakenWork
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command, submit_command
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer.artifacts import unpack_received
@@ -132,13 +135,13 @@ def select_handoff(peer: LocalPeer, prefix: str = "") -> Task:
     """
     require_user(peer.caller, "take back a handoff")
     if prefix:
-        task = peer.home.tasks.get(prefix)
+        task = peer.home[TaskStore].get(prefix)
         if not (task.origin.is_handoff and task.is_own):
             raise UsageError(
                 f"task {task.id[:8]} is not a handoff from this machine", "see `peer task list`"
             )
         return task
-    handoffs = peer.home.tasks.list_handoffs()
+    handoffs = peer.home[TaskStore].list_handoffs()
     worktree = find_current_worktree(peer)
     local = [task for task in handoffs if not worktree or task.options.repo == worktree]
     candidates = [task for task in local if task.is_open_handoff]
@@ -161,7 +164,7 @@ def is_settled(task: Task) -> bool:
 
 def request_stop(peer: LocalPeer, task: Task) -> Task:
     """Ask an active handoff to stop and deliver its work, if necessary, and return its row."""
-    task = peer.home.tasks.get(task.id)
+    task = peer.home[TaskStore].get(task.id)
     if is_settled(task) or task.is_stopping or task.pending_action in ("stop", "cancel"):
         return task
     return submit_command(peer, task, "stop")
@@ -210,7 +213,7 @@ def plan_return(
 
 
 def _open_branch(peer: LocalPeer, task: Task, *, needs_files: bool) -> UserBranch:
-    queue = peer.home.merge_queues.get(task.code.queue)
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
     locate_repository(peer, queue)  # Without the repository, a worktree is no remedy.
     try:
         branch = UserBranch(peer, queue)
@@ -288,7 +291,7 @@ def apply_return(peer: LocalPeer, plan: ReturnPlan, paths: Collection[str] = ())
         elif plan.diff.files:
             _write_files(peer, plan, paths)
         _record_return(peer, plan)
-    return peer.home.tasks.get(task.id)
+    return peer.home[TaskStore].get(task.id)
 
 
 def _write_files(peer: LocalPeer, plan: ReturnPlan, paths: Collection[str]) -> None:
@@ -350,13 +353,13 @@ def _record_return(peer: LocalPeer, plan: ReturnPlan) -> None:
     """Note the work as taken, and end the task unless more work has arrived or still can."""
     planned = plan.step.task
     taken = TakenWork(planned.latest_commit, planned.attempt, plan.directory)
-    sessions = peer.home.agent_sessions
+    sessions = peer.home[AgentSessionStore]
     if not plan.new_worktree:
         _get_journal_path(peer, planned).unlink(missing_ok=True)
     with peer.home.transaction():
-        task = peer.home.tasks.get(planned.id)
+        task = peer.home[TaskStore].get(planned.id)
         if task.origin.taken_back != taken:
-            peer.home.tasks.update(task.row_id, origin=replace(task.origin, taken_back=taken))
+            peer.home[TaskStore].update(task.row_id, origin=replace(task.origin, taken_back=taken))
             if (source := task.origin.source_session) and sessions.get(source.id):
                 sessions.add_task(task.id, source.id, 0)
         is_complete = is_settled(task) and task.latest_commit == taken.commit

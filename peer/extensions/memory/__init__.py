@@ -8,6 +8,7 @@ class Extension(Manifest):
 
     requires = ("engines",)
     tables = "schema.sql"
+    settings = {"memory": "settings:MEMORY"}
     commands = {
         "knowledge export": "commands.files:export_files",
         "knowledge import": "commands.files:import_files",

@@ -25,6 +25,7 @@ from peer.extensions.memory.markdown.references import (
     list_candidates,
     list_references,
 )
+from peer.extensions.memory.storage.imports import ImportStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.files import O_BINARY, O_NONBLOCK
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
@@ -184,7 +185,7 @@ class AgentCheckout:
             if path := body.get("repository") and source.get("path"):
                 origins.add(self._resolve_source(path))
             elif node.author == self._peer.address:
-                origins.update(self._peer.home.imports.list_files(node.id))
+                origins.update(self._peer.home[ImportStore].list_files(node.id))
             globs = (body.get("triggers") or {}).get("paths", ())
             groups += self._list_nested_files([path or "", *globs])
         return self._task_texts.contain(text) or any(

@@ -8,6 +8,7 @@ class Extension(Manifest):
 
     requires = ("engines", "memory")
     tables = "schema.sql"
+    settings = {"sessions": "settings:SESSIONS"}
     commands = {
         "agent sessions": "commands.sessions:command",
         "connect": "commands.connect:command",

@@ -15,13 +15,14 @@ from peer.extensions.sessions.runtime.registry import (
     list_live_sessions,
     list_unrecorded_deaths,
 )
-from peer.extensions.sessions.storage.agent_sessions import AgentSession
+from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.extensions.tasks.lifecycle.evidence import (
     qualify_state,
 )
 from peer.extensions.tasks.policy.notifiers import is_own_machine
 from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.tasks import HIDDEN_STATES, get_displayed_state
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.caller import UNREGISTERED
@@ -43,7 +44,7 @@ def list_stuck_session_items(peer: LocalPeer) -> Iterator[ActionItem]:
     Only a session's own peer notifies, because a heartbeat can show a state that has passed.
     """
     home = peer.home
-    stuck = (*home.agent_sessions.list_stuck(), *list_unrecorded_deaths(home))
+    stuck = (*home[AgentSessionStore].list_stuck(), *list_unrecorded_deaths(home))
     for session in {session.id: session for session in stuck}.values():
         address = f"{peer.name}/{session.name}"
         text = f"the {session.program} session {address} {_STUCK_TEXTS[session.stuck]}"
@@ -68,7 +69,7 @@ def _format_handoff(peer: LocalPeer, session: AgentSession) -> str:
     """Return the command that hands a local session off, or "" outside a repository."""
     if not session.repository:
         return ""
-    namesake = peer.home.agent_sessions.find_by_name(session.name)
+    namesake = peer.home[AgentSessionStore].find_by_name(session.name)
     if namesake is not None and namesake.id != session.id:
         return f"`peer handoff` in {session.root}"
     return f"`peer handoff --session {session.name}`"
@@ -90,11 +91,12 @@ def list_session_tasks(peer: LocalPeer) -> list[tuple[Task, str]]:
     registered, and a cleared one while its predecessor is still open. A task that needs nothing
     more comes last, and is dropped after a day if its outcome was shown.
     """
-    store = peer.home.agent_sessions
+    store = peer.home[AgentSessionStore]
     claims = {
         task_id: session_id
         for task_id, session_id in store.list_claims().items()
-        if session_id == peer.caller.session_id and _is_held(peer, peer.home.tasks.get(task_id))
+        if session_id == peer.caller.session_id
+        and _is_held(peer, peer.home[TaskStore].get(task_id))
     }
     # A claimed task is listed first, under the session that claimed it.
     submitter_ids = claims | store.list_submitter_ids() | claims
@@ -115,7 +117,7 @@ def list_session_tasks(peer: LocalPeer) -> list[tuple[Task, str]]:
     for task_id, session_id in submitter_ids.items():
         if session_id not in labels:
             continue
-        task = peer.home.tasks.get(task_id)
+        task = peer.home[TaskStore].get(task_id)
         state = "claimed by you" if task_id in claims else _describe_state(peer, task)
         entry = (task, qualify_state(task, state) + labels[session_id])
         if state not in HIDDEN_STATES:
@@ -140,7 +142,7 @@ def _is_held(peer: LocalPeer, task: Task) -> bool:
 
 
 def _find_caller_root(peer: LocalPeer) -> str | None:
-    if session := peer.home.agent_sessions.get(peer.caller.session_id or UNREGISTERED):
+    if session := peer.home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED):
         return session.root
     if not (directory := peer.caller.directory):
         return None

@@ -13,6 +13,7 @@ class Extension(Manifest):
 
     requires = ("engines", "memory")
     tables = "schema.sql"
+    settings = {"methods": "settings:CUSTOM_METHODS"}
     commands = {
         "do": "commands.do:command",
         "status report": "commands.report:command",

@@ -6,6 +6,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.interfaces.api.runtime import RuntimeApi
 from peer.kernel.base.caller import Caller, get_agent_name, require_user
 from peer.kernel.base.clock import sleep_ms
@@ -147,7 +152,7 @@ class TasksApi(RuntimeApi):
         Raises:
             TimedOutError: The plan has not finished in time. It keeps running.
         """
-        store = self.home.tasks
+        store = self.home[TaskStore]
         clock = self.local.clock
         deadline_ms = clock.monotonic_ms() + seconds * 1000
         while True:
@@ -238,7 +243,7 @@ class TasksApi(RuntimeApi):
             return _is_finished_or_blocked(row) or (row.state == "waiting" and not wait_if_deferred)
 
         task = self._wait_until(task, seconds, is_over)
-        self._update_user_branches([self.home.tasks.get(task.id)])
+        self._update_user_branches([self.home[TaskStore].get(task.id)])
         return task
 
     def wait_for_start(
@@ -259,7 +264,7 @@ class TasksApi(RuntimeApi):
 
         clock = self.local.clock
         started_ms = clock.monotonic_ms()
-        is_remote = any(self.home.tasks.get(id).options.is_remote for id in ids)
+        is_remote = any(self.home[TaskStore].get(id).options.is_remote for id in ids)
         refresh_at_ms = poll_at_ms = 0
         problem = None
         while True:
@@ -299,7 +304,7 @@ class TasksApi(RuntimeApi):
         started_ms = worker_checked_ms = clock.monotonic_ms()
         changes = None
         mail_checked_ms = started_ms - _MAIL_CHECK_INTERVAL_MS
-        while not is_over(row := self.home.tasks.get(task.id)):
+        while not is_over(row := self.home[TaskStore].get(task.id)):
             now_ms = clock.monotonic_ms()
             if now_ms - started_ms >= seconds * 1000:
                 short_id = task.id[:8]
@@ -326,7 +331,7 @@ class TasksApi(RuntimeApi):
             from peer.extensions.code.merging.peer_branch import update_user_branch
 
             with suppress(OSError):  # The branch is only a convenience.
-                update_user_branch(self.local, self.home.merge_queues.get(queue_id))
+                update_user_branch(self.local, self.home[MergeQueueStore].get(queue_id))
 
     def _mark_seen(self, task: Task) -> Task:
         """Return a task, and record that the calling session needs no notice if it has ended."""
@@ -352,7 +357,7 @@ class TasksApi(RuntimeApi):
         If that fails, `self.warning` says that the tasks may be out of date.
         """
         self.warning = None
-        if not self.home.tasks.has_delegated():
+        if not self.home[TaskStore].has_delegated():
             return
         from peer.kernel.mail.mailbox import poll_for_changes
 
@@ -370,7 +375,7 @@ class TasksApi(RuntimeApi):
         elapsed_ms = self.local.clock.wall_ms() - self.home.state.get(state_keys.LAST_WALL_MS)
         return abs(elapsed_ms) > _SILENCE_CHECK_INTERVAL_MS and any(
             task.state not in SETTLED_STATES or task.pending_action not in (None, "merged")
-            for task in self.home.tasks.list_own_replicas()
+            for task in self.home[TaskStore].list_own_replicas()
         )
 
     def _describe_obstacle(self, tasks: Sequence[Task]) -> str:
@@ -451,14 +456,14 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.views.task_details import get_task_details
 
-        row = self.home.tasks.get(id)
-        if self.home.transfers.has_pending():
+        row = self.home[TaskStore].get(id)
+        if self.home[TransferStore].has_pending():
             from peer.extensions.tasks.transfer.artifacts import unpack_pending
 
             # This completes the task's folder. Its record can be shown in any case.
             with suppress(OSError, SomaError):
                 row = unpack_pending(self.local, row)
-        if row.code.landed and row.code.queue in self.home.merge_queues.list_changed():
+        if row.code.landed and row.code.queue in self.home[MergeQueueStore].list_changed():
             self.refresh_merges()  # The worker has not yet published the branch that is shown.
         details = get_task_details(self.local, row)
         if row.method == PLAN and row.is_own and row.result is not None:
@@ -494,7 +499,7 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: The task can no longer be cancelled.
         """
-        if self.home.tasks.get(id).code.landed:
+        if self.home[TaskStore].get(id).code.landed:
             self.refresh_merges()
         task = self._submit_command(id, "cancel", reason)
         return self._start_worker_for(self._mark_seen(task))
@@ -515,9 +520,9 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.submission.attach import attach_task
 
-        task = self.home.tasks.get(id)
+        task = self.home[TaskStore].get(id)
         attach_task(self.local, task)
-        return self._start_worker_for(self.home.tasks.get_by_row_id(task.row_id))
+        return self._start_worker_for(self.home[TaskStore].get_by_row_id(task.row_id))
 
     def claim_task(self, id: str = "") -> TaskSummary:
         """Claim a task to do it manually, and return the updated task.
@@ -538,7 +543,7 @@ class TasksApi(RuntimeApi):
 
     def release_orphaned_tasks(self) -> None:
         """Release the tasks of agent sessions that have ended now, instead of in the next tick."""
-        if not self.home.agent_sessions.list_claims():
+        if not self.home[AgentSessionStore].list_claims():
             return  # Skips a slow import.
         from peer.extensions.tasks.dispatch import assign, claims
 
@@ -638,7 +643,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.submission.repair import submit_repair
 
-        return self._start_worker_for(submit_repair(self.local, self.home.tasks.get(id)))
+        return self._start_worker_for(submit_repair(self.local, self.home[TaskStore].get(id)))
 
     def accept_task(self, id: str) -> TaskSummary:
         """Accept one task's result as `accept_results` does, and return the updated task."""
@@ -667,7 +672,7 @@ class TasksApi(RuntimeApi):
         from peer.extensions.code.merging.gate import accept_results
 
         require_user(self.caller, "accept a result")
-        tasks = list(dict.fromkeys(map(self.home.tasks.get, ids)))
+        tasks = list(dict.fromkeys(map(self.home[TaskStore].get, ids)))
         findings = accept_results(self.local, tasks, paths, shown)
         self._update_user_branches(tasks if paths else ())
         if not all(task.is_finished for task in tasks):
@@ -719,14 +724,14 @@ class TasksApi(RuntimeApi):
             UsageError: The task has no such result.
         """
         require_user(self.caller, "reject a result")
-        if self.home.tasks.get(id).method == PLAN:
+        if self.home[TaskStore].get(id).method == PLAN:
             from peer.extensions.tasks.submission.drafts import reject_draft
 
             return self._start_worker_for(reject_draft(self.local, id, reason))
-        if self.home.tasks.get(id).code.landed:
+        if self.home[TaskStore].get(id).code.landed:
             self.refresh_merges()  # The user may have merged the task by hand.
-        task = self.home.tasks.get(id)
-        if self.home.pull_requests.find_by_task(task.id):
+        task = self.home[TaskStore].get(id)
+        if self.home[PullRequestStore].find_by_task(task.id):
             from peer.extensions.forge.pull_requests.rounds import return_task
 
             return self._start_worker_for(return_task(self.local, task, reason))
@@ -754,7 +759,7 @@ class TasksApi(RuntimeApi):
     ) -> Task:
         from peer.extensions.tasks.submission.commands import submit_command
 
-        return submit_command(self.local, self.home.tasks.get(id), action, text, data)
+        return submit_command(self.local, self.home[TaskStore].get(id), action, text, data)
 
     def _start_worker_for(self, task: Task) -> TaskSummary:
         """Start a worker for any runnable tasks, and return the API model of the changed task."""

@@ -15,6 +15,7 @@ from contextlib import closing, suppress
 
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle.transitions import release_task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base import lock
 from peer.kernel.base.departure import DEPARTURE_REASON, announce_departure
 from peer.kernel.base.local_peer import LocalPeer, open_peer
@@ -68,7 +69,7 @@ def _release_attempts(peer: LocalPeer) -> int:
     """Decline the assigned attempts that no worker has returned, and count them."""
     return sum(
         release_task(peer, task, f"{peer.name} {DEPARTURE_REASON}")
-        for task in peer.home.tasks.list_foreign(peer.address)
+        for task in peer.home[TaskStore].list_foreign(peer.address)
         if task.is_replica and task.runs_here
     )
 

@@ -15,6 +15,7 @@ from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.readers import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import identify_repository
@@ -95,7 +96,7 @@ def _select_for_agent(
         return []
     if any(is_external(peer, reader) for reader in list_readers(peer, task)):
         return []
-    submitter = peer.home.tasks.list_ancestry(task)[-1].submitter
+    submitter = peer.home[TaskStore].list_ancestry(task)[-1].submitter
     return [work for work in matches if work.submitter != submitter]
 
 

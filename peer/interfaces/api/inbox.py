@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.interfaces.api.base import PeerBase
 from peer.kernel.storage import state_keys
 from soma_protocol.errors import (
@@ -122,7 +123,7 @@ class InboxApi(PeerBase):
     def _route_inbox(self, *, unread: bool) -> list[int] | None:
         """Route new messages, and return the row ids of the caller's, or None if it sees all."""
         session_id = self.caller.session_id
-        if session_id is None and not self.home.agent_sessions.list_open():
+        if session_id is None and not self.home[AgentSessionStore].list_open():
             return None
         from peer.extensions.sessions.runtime.inbox import list_unread_messages
         from peer.extensions.sessions.runtime.routing import route_messages
@@ -134,7 +135,7 @@ class InboxApi(PeerBase):
         row_ids = [message.row_id for message in list_unread_messages(self.local, session_id)]
         if unread:
             return row_ids
-        read = self.home.messages.get_by_row_ids(self.home.agent_sessions.list_read(session_id))
+        read = self.home.messages.get_by_row_ids(self.home[AgentSessionStore].list_read(session_id))
         readable_ids = {message.id for message in self.filter_readable(self._to_messages(read))}
         return row_ids + [message.row_id for message in read if message.id in readable_ids]
 

@@ -8,6 +8,9 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from peer.extensions.memory.settings import MEMORY
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.api.base import PeerBase
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.caller import get_agent_name, require_user
@@ -81,7 +84,7 @@ class KnowledgeApi(PeerBase):
             [topic] = validate_topics(topic)
         if not self.folder:  # A simulated peer must not depend on this machine's embedding model.
             hybrid = False
-        session = self.home.agent_sessions.get(self.caller.session_id or 0)
+        session = self.home[AgentSessionStore].get(self.caller.session_id or 0)
         request = Query(
             text=query,
             topic=topic,
@@ -94,7 +97,7 @@ class KnowledgeApi(PeerBase):
         )
         has_squad_items = self.home.knowledge.has_squad_items()
         squads = load_own_squads(self.home, self.identity) if has_squad_items else ()
-        url = "" if hybrid is False else load_settings(self.folder, os.environ).memory.postgres
+        url = "" if hybrid is False else load_settings(self.folder, os.environ)[MEMORY].postgres
         search = KnowledgeSearch(
             self.home,
             self.address,
@@ -131,7 +134,7 @@ class KnowledgeApi(PeerBase):
         if self.caller.task is not None:
             from peer.extensions.tasks.learning.file_history import open_task_history
 
-            return open_task_history(self.local, self.home.tasks.get(self.caller.task.id))
+            return open_task_history(self.local, self.home[TaskStore].get(self.caller.task.id))
         directory = self.caller.directory
         if self.caller.is_agent:
             from peer.knowledge.insights.scope import find_caller_directory

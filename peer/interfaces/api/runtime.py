@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.interfaces.api.base import PeerBase
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.caller import get_agent_name
@@ -132,7 +133,7 @@ class RuntimeApi(PeerBase):
 
     def refresh_merges(self) -> None:
         """Make the merge state and the `peer/` branches follow git. Cheap if no ref has moved."""
-        if not self.home.merge_queues.list_all():
+        if not self.home[MergeQueueStore].list_all():
             return
         from peer.extensions.code.merging.stamps import has_stale_queue
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_command
 from peer.interfaces.formatting.output import format_examples, print_note
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
@@ -275,7 +276,7 @@ def _check_task_access(task_id: str) -> None:
     from peer.extensions.tasks.policy.permissions import get_access_level
 
     with _build_invocation().open_peer() as peer:
-        if get_access_level(peer.local, peer.home.tasks.get(task_id)) != "own":
+        if get_access_level(peer.local, peer.home[TaskStore].get(task_id)) != "own":
             raise HumanNeededError(
                 "an agent that runs another peer's task cannot read or add tasks and messages"
             )

@@ -18,6 +18,8 @@ from peer.extensions.code.views.result_items import list_result_items
 from peer.extensions.collective.voting.proposals import list_proposals
 from peer.extensions.forge.views import list_stale_poll_items
 from peer.extensions.sessions.views import list_stuck_session_items
+from peer.extensions.tasks.storage.standby import StandbyStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.progress import (
     list_pending_tasks,
     list_progress_items,
@@ -70,7 +72,7 @@ def list_action_items(
         items.append(_convert_problem(peer, outage))
     items += _list_own_items(peer, summarize=summarize)
     items[:0] = list(list_progress_items(peer, list_pending_tasks(peer), items))
-    items += list_standby_items(peer, peer.home.standby.list_active())
+    items += list_standby_items(peer, peer.home[StandbyStore].list_active())
     items = [_redact_untrusted(peer, item) for item in _omit_repeated_silences(items)]
     if peer.caller.session_id is not None:
         items = list(_restrict_to_agent(peer, items))
@@ -98,8 +100,8 @@ def _redact_untrusted(peer: LocalPeer, item: ActionItem) -> ActionItem:
     if not peer.caller.is_agent:
         return item
     author = item.sender
-    if item.task_id and peer.home.tasks.exists(item.task_id):
-        author = peer.short_name(peer.home.tasks.get(item.task_id).submitter) or author
+    if item.task_id and peer.home[TaskStore].exists(item.task_id):
+        author = peer.short_name(peer.home[TaskStore].get(item.task_id).submitter) or author
     if not is_hidden_from_caller(peer, author):
         return item
     text = f"{author}: {item.kind.replace('_', ' ')} {WITHHELD_TEXT}"

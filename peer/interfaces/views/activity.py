@@ -17,6 +17,7 @@ from peer.extensions.tasks.lifecycle.evidence import (
     summarize_evidence,
 )
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.sections import Entry
 from peer.kernel.base.text import JsonModel, format_timestamp, one_line
@@ -149,7 +150,7 @@ def _summarize_tasks(peer: LocalPeer, since_ms: int) -> RankedEntries:
     """Yield one entry for the completed tasks and one for each failure reason."""
     finished = [
         task
-        for task in peer.home.tasks.list_by_state(("done", "failed"), limit=MAX_SCANNED)
+        for task in peer.home[TaskStore].list_by_state(("done", "failed"), limit=MAX_SCANNED)
         if task.since_ms >= since_ms and not is_hidden_from_caller(peer, task.submitter)
     ]
     for (state, _), tasks in _group_by(finished, _get_outcome_key):

@@ -15,6 +15,7 @@ from dataclasses import replace
 from peer.extensions.collective.voting import proposals
 from peer.extensions.memory.selection.situation import build_scope
 from peer.extensions.sessions.runtime.inbox import find_hidden_ids, may_read
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.views import list_session_tasks
 from peer.extensions.tasks.dispatch.claims import release_orphaned_tasks
 from peer.interfaces.views.action_items import list_action_items
@@ -388,7 +389,7 @@ class _EntryCollector:
         yield BriefingEntry(
             f"{peer.name}, a peer of {cluster}; your full address is {peer.address}"
         )
-        if session := self._home.agent_sessions.get(peer.caller.session_id or UNREGISTERED):
+        if session := self._home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED):
             yield BriefingEntry(f"this session's address is {peer.name}/{session.name}")
         if machines := list_own_machines(peer):
             yield BriefingEntry(f"your user's other machines: {', '.join(machines)}")

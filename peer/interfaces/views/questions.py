@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from peer.extensions.sessions.runtime.routing import load_readable_head
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.workspace.hints import prepend_hints
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.agent_config import is_agent_home
@@ -36,7 +38,7 @@ def list_task_questions(
     peer: LocalPeer, select: Callable[[Task], bool] = is_awaiting_user
 ) -> Iterator[ActionItem]:
     """Yield an item for each task that is waiting for an answer, oldest task first."""
-    for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
+    for task in reversed(peer.home[TaskStore].list_by_state(("needs_input",))):
         if is_paused_by_baseline(task) or not select(task):
             continue
         short_id = task.id[:8]
@@ -127,13 +129,13 @@ def _is_for_user(peer: LocalPeer, message: StoredMessage) -> bool:
     """Return whether a message is for a steward or from an agent, and is meant for no session."""
     head = load_readable_head(message)
     if head is not None and _is_from_trusted_turn(peer, message):
-        is_for_session = peer.home.agent_sessions.get_sender_id(head.re or "") is not None
+        is_for_session = peer.home[AgentSessionStore].get_sender_id(head.re or "") is not None
         return not (is_for_session or is_agent_home(peer.home))
     if head is None or head.to_session:
         return False
     if not message.is_internal:
         return get_authorization(peer).is_mailbox
-    return bool(head.agent) and peer.home.agent_sessions.get_sender_id(head.re or "") is None
+    return bool(head.agent) and peer.home[AgentSessionStore].get_sender_id(head.re or "") is None
 
 
 def _is_from_trusted_turn(peer: LocalPeer, message: StoredMessage) -> bool:

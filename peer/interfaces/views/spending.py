@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from peer.extensions.tasks.budgets.cluster import list_cluster_budgets
 from peer.extensions.tasks.labels import DIMENSIONS, format_label, select_dimension
-from peer.extensions.tasks.storage.spending import Usage
+from peer.extensions.tasks.storage.spending import SpendingStore, Usage
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.delivery import spending
@@ -54,12 +54,12 @@ def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
     now_ms = peer.clock.wall_ms()
     own_usage = [
         usage._replace(is_private=False)
-        for usage in peer.home.spending.list_local_usage(since_ms, now_ms)
+        for usage in peer.home[SpendingStore].list_local_usage(since_ms, now_ms)
     ]
     members = {peer.address: MemberUsage(peer.address, "current", now_ms, own_usage)}
     members |= {member.address: member for member in _read_local_peers(peer, since_ms)}
     delegated: dict[str, list[Usage]] = {}
-    for worker, usage in peer.home.spending.list_delegated_usage(since_ms, now_ms):
+    for worker, usage in peer.home[SpendingStore].list_delegated_usage(since_ms, now_ms):
         model = f"unknown, run by {peer.short_name(worker)}"
         delegated.setdefault(worker, []).append(usage._replace(model=model, is_private=False))
     names = {*get_authorization(peer).active_members, *spending.list_reporters(peer)}

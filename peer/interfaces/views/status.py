@@ -12,6 +12,7 @@ from peer.extensions.pools.views import list_pools
 from peer.extensions.sessions.runtime.presence import list_cluster_sessions
 from peer.extensions.tasks.budgets.cluster import list_cluster_budgets
 from peer.extensions.tasks.progress.start import assess_start
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.progress import count_troubled_tasks
 from peer.extensions.tasks.views.task_items import summarize_last_day
 from peer.interfaces.views.action_items import find_outage, list_action_items
@@ -93,7 +94,7 @@ def build_status(peer: LocalPeer) -> Status:
         approval_requests=sum(item.kind == "approval" for item in action_items),
         pending_votes=_count_pending_votes(peer),
         steward_summary=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
-        tasks=home.tasks.count_by_state(),
+        tasks=home[TaskStore].count_by_state(),
         troubled_tasks=count_troubled_tasks(peer),
         may_sleep=start.may_sleep,
         start_summary=None if start.stage == "idle" else start.summary,

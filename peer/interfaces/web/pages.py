@@ -15,6 +15,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from peer.extensions.code.web import merging
 from peer.extensions.code.web.changes import build_lines_fragment
 from peer.extensions.tasks.lifecycle.evidence import describe_evidence
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.web import plans, task_list, tasks
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import charts, filters, graphs, knowledge, messages, network, team
@@ -133,7 +134,7 @@ def _get_member_keys(peer: Peer) -> dict[str, str]:
 def _name_task(peer: Peer, task_id: str) -> str:
     """Return a task's name or the start of its text, or its short id if it has been deleted."""
     try:
-        task = peer.home.tasks.get(task_id)
+        task = peer.home[TaskStore].get(task_id)
     except (NotFoundError, UsageError):
         return task_id[:8]
     return task.name or filters.format_title(task.text or task.method)

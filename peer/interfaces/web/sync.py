@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from threading import Thread
 
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.live_output import request_output
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base import lock
@@ -82,7 +83,7 @@ class DashboardSync:
             for task_id in self._visible_tasks.copy():
                 self._visible_tasks.discard(task_id)
                 with suppress(NotFoundError, UsageError):
-                    request_output(peer.local, peer.home.tasks.get(task_id))
+                    request_output(peer.local, peer.home[TaskStore].get(task_id))
             if lock.is_held(peer.folder, lock.DAEMON_LOCK):
                 outage = peer.home.problems.get_outage()
                 return outage.text if outage else ""

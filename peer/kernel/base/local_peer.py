@@ -308,9 +308,7 @@ def _load_peer_settings(folder: str, host_settings: Settings | None) -> Settings
     return replace(
         settings,
         schedule=(host_settings or load_settings(host_folder, os.environ)).schedule,
-        work=replace(settings.work, worker="no"),
-        notify=Settings().notify,
-        telegram=Settings().telegram,
+        is_hosted=True,
     )
 
 

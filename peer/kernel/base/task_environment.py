@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 
+from peer.extensions.engines.settings import WORK
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.caller import AGENT_MARKERS, TURN_VARIABLE
 from peer.kernel.base.local_peer import LocalPeer
 
@@ -53,7 +55,7 @@ def list_worker_slots(peer: LocalPeer) -> range:
 
     Each agent that waits for its subtasks adds a slot, so that it cannot starve them.
     """
-    return range(peer.settings.work.slots + peer.home.tasks.count_waiting_for_subtasks())
+    return range(peer.settings[WORK].slots + peer.home[TaskStore].count_waiting_for_subtasks())
 
 
 def name_merge_lock(queue_id: str) -> str:

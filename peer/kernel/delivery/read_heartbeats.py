@@ -15,6 +15,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from peer.extensions.sessions.runtime.announcements import store_remote_sessions
+from peer.extensions.sessions.storage.presence import PresenceStore
 from peer.extensions.tasks.heartbeat import announced_tasks
 from peer.kernel.base.clock import ClockReading, read_clock
 from peer.kernel.base.encryption.keyring import find_cluster_key
@@ -121,7 +122,7 @@ class _PrivateFieldWriter:
     def __init__(self, peer: LocalPeer) -> None:
         self._peer = peer
         self._with_spending = set(spending.list_reporters(peer))
-        self._with_sessions = peer.home.presence.list_remote_peers()
+        self._with_sessions = peer.home[PresenceStore].list_remote_peers()
         self._with_tasks = set(announced_tasks.list_announcers(peer))
         self._compared: set[bytes] = set()  # Peers that tick in step witness the same pages.
 

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from itertools import accumulate
 
 from peer.extensions.collective.voting import store as votes
+from peer.extensions.collective.voting.store import VoteStore
 from peer.kernel.base import ingest
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -131,7 +132,7 @@ def recover_lasting_items(peer: LocalPeer, page: Page) -> None:
             home.lasting.mark_recovered(item.id, page.header.key)
             ingest.ingest_knowledge(peer, item, ALL)
             if votes.find_vote_error(item, peer.identity.network) is None:
-                votes.store_vote(home.votes, item, peer.identity.network)
+                votes.store_vote(home[VoteStore], item, peer.identity.network)
 
 
 def _recover_relay(peer: LocalPeer, relay_id: str, relay: Relay) -> bool:

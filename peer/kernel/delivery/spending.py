@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from peer.extensions.tasks.heartbeat.announced_tasks import is_announcing
-from peer.extensions.tasks.storage.spending import Usage
+from peer.extensions.tasks.storage.spending import SpendingStore, Usage
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import find_secret, mask_secrets
 from peer.kernel.storage import state_keys
@@ -42,7 +42,7 @@ def build_own_report(peer: LocalPeer, free_bytes: int = MAX_SPENDING_BYTES) -> S
         free_bytes: The room for the report in the heartbeat.
     """
     now_ms = peer.clock.wall_ms()
-    runs = peer.home.spending.list_local_usage(now_ms - REPORTED_DAYS * DAY_MS, now_ms)
+    runs = peer.home[SpendingStore].list_local_usage(now_ms - REPORTED_DAYS * DAY_MS, now_ms)
     if not runs:
         return None
     may_name = is_announcing(peer)
@@ -228,4 +228,4 @@ def list_usage_by_member(peer: LocalPeer, since_ms: int) -> dict[str, list[Usage
         name: list_remote_usage(peer, name, since_ms)
         for name in list_reporters(peer)
         if is_report_valid(peer, name)
-    } | {peer.name: peer.home.spending.list_local_usage(since_ms, peer.clock.wall_ms())}
+    } | {peer.name: peer.home[SpendingStore].list_local_usage(since_ms, peer.clock.wall_ms())}

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.effective_documents import load_effective_roster
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.mail.message import Message
@@ -206,7 +207,7 @@ class Mailbox:
             return False
         if reply.auto or reply.agent != stored.agent:
             return True  # The home's own knowledge answered the question, or another program did.
-        sessions = self.home.agent_sessions
+        sessions = self.home[AgentSessionStore]
         return sessions.get_sender_id(reply.id) != sessions.get_sender_id(stored.id)
 
     def list_feed(self, author: str | None, max_items: int) -> list[Message]:
@@ -298,7 +299,9 @@ class Mailbox:
     def _describe_sessions(self, stored: StoredMessage, head: Row) -> Row:
         """Return a message's session fields, and the local `session` that it is assigned to."""
         fields = {name: head[name] for name in _SESSION_FIELDS if head.get(name)}
-        assignment = None if stored.is_local else self.home.agent_sessions.get_assignment(stored.id)
+        assignment = (
+            None if stored.is_local else self.home[AgentSessionStore].get_assignment(stored.id)
+        )
         return fields | ({"session": assignment.session_name} if assignment else {})
 
     def _describe_goals(self, author: str, body: Row) -> Row:

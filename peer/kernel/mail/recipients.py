@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Sequence
 
 from peer.extensions.engines.catalog import PROGRAM_NAMES
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -51,7 +52,7 @@ def _is_local_program(peer: LocalPeer, name: str) -> bool:
     """Return whether an agent program is connected to the local peer, or has a session there."""
     return name in PROGRAM_NAMES and (
         name in (peer.home.state.get(state_keys.CONNECTED_PROGRAMS) or "").split()
-        or any(session.program == name for session in peer.home.agent_sessions.list_open())
+        or any(session.program == name for session in peer.home[AgentSessionStore].list_open())
     )
 
 
@@ -216,7 +217,9 @@ def _check_internal_reply(peer: LocalPeer, parent: StoredMessage) -> None:
     short_id = parent.id[:8]
     if parent.auto:
         raise UsageError(f"{short_id} is a notification from this peer and needs no reply")
-    is_same_session = peer.home.agent_sessions.get_sender_id(parent.id) == peer.caller.session_id
+    is_same_session = (
+        peer.home[AgentSessionStore].get_sender_id(parent.id) == peer.caller.session_id
+    )
     if is_same_session and parent.agent == get_agent_name(peer.caller):
         raise UsageError(
             f"{short_id} is your own message; follow up with `peer send {peer.name}/SESSION TEXT "

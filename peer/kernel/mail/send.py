@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Literal
 
+from peer.extensions.collective.voting.store import VoteStore
 from peer.extensions.sessions.runtime.sender import SenderFields, describe_sender, record_sent
 from peer.kernel.base.agent_config import exports_insights
 from peer.kernel.base.local_peer import LocalPeer
@@ -826,7 +827,7 @@ def _index_own_items(peer: LocalPeer, audience: str, items: list[Item]) -> None:
             from peer.extensions.collective.voting import store as votes
 
             if votes.find_vote_error(item, peer.identity.network) is None:
-                votes.store_vote(peer.home.votes, item, peer.identity.network)
+                votes.store_vote(peer.home[VoteStore], item, peer.identity.network)
 
 
 def _register_files(peer: LocalPeer, composed: list[Item], *, is_outgoing: bool = True) -> None:

@@ -17,6 +17,7 @@ from typing import Any
 
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.runtime.withheld import DESCRIPTIONS
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import JsonModel, format_timestamp
@@ -202,7 +203,7 @@ def _merge_events(first: list[MessageEvent], second: list[MessageEvent]) -> list
 
 def _find_wake_problem(home: Home, message: StoredMessage) -> str | None:
     """Return why the live session of a received direct message has no wake-up mechanism."""
-    assignment = home.agent_sessions.get_assignment(message.id)
+    assignment = home[AgentSessionStore].get_assignment(message.id)
     if assignment is None or message.audience == ALL:
         return None
     for session in list_live_sessions(home):

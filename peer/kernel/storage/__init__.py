@@ -17,31 +17,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Generic, Self, TypeVar, overload
 
 from peer.kernel.storage import state_keys
-from peer.kernel.storage.database import Database
+from peer.kernel.storage.database import Database, Store
 from peer.kernel.storage.paths import DATABASE_FILE
 
 if TYPE_CHECKING:
-    from peer.extensions.collective.voting.store import VoteStore
-    from peer.extensions.forge.storage.forge import ForgeIssueStore, ForgeRepositoryStore
-    from peer.extensions.forge.storage.pull_requests import PullRequestStore
-    from peer.extensions.memory.storage.imports import ImportStore
-    from peer.extensions.memory.storage.lesson_cues import LessonCueStore
-    from peer.extensions.memory.storage.shown_insights import ShownInsightStore
-    from peer.extensions.memory.storage.triggers import TriggerStore
-    from peer.extensions.memory.storage.vectors import VectorStore
-    from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-    from peer.extensions.sessions.storage.presence import PresenceStore
-    from peer.extensions.sessions.storage.wakes import WakeStore
-    from peer.extensions.tasks.storage.allowances import AllowanceStore
-    from peer.extensions.tasks.storage.lessons import LessonStore
-    from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
-    from peer.extensions.tasks.storage.private_records import PrivateRecordStore
-    from peer.extensions.tasks.storage.results import TaskResultStore
-    from peer.extensions.tasks.storage.spending import SpendingStore
-    from peer.extensions.tasks.storage.standby import StandbyStore
-    from peer.extensions.tasks.storage.store import TaskStore
-    from peer.extensions.tasks.storage.sync import TaskSyncStore
-    from peer.extensions.tasks.storage.transfers import TransferStore
     from peer.kernel.storage.governance.approvals import ApprovalStore
     from peer.kernel.storage.governance.documents import DocumentStore
     from peer.kernel.storage.governance.escalations import EscalationStore
@@ -66,7 +45,7 @@ if TYPE_CHECKING:
     from peer.kernel.storage.turns import TurnStore
 
 
-StoreT = TypeVar("StoreT")
+StoreT = TypeVar("StoreT", bound=Store)
 
 
 class _LazyStore(Generic[StoreT]):
@@ -98,11 +77,11 @@ class _LazyStore(Generic[StoreT]):
 
 
 class Home:
-    """All stores of one identity, sharing a single database connection."""
+    """All stores of one identity, sharing a single database connection.
 
-    agent_sessions: _LazyStore[AgentSessionStore] = _LazyStore(
-        "peer.extensions.sessions.storage.agent_sessions", "AgentSessionStore"
-    )
+    The stores of the core are attributes. That of an extension is `home[ITS_CLASS]`.
+    """
+
     approvals: _LazyStore[ApprovalStore] = _LazyStore(".governance.approvals", "ApprovalStore")
     attachments: _LazyStore[AttachmentStore] = _LazyStore(".mail.attachments", "AttachmentStore")
     documents: _LazyStore[DocumentStore] = _LazyStore(".governance.documents", "DocumentStore")
@@ -111,23 +90,8 @@ class Home:
         ".governance.escalations", "EscalationStore"
     )
     expiry: _LazyStore[ExpiryStore] = _LazyStore(".mail.expiry", "ExpiryStore")
-    forge_issues: _LazyStore[ForgeIssueStore] = _LazyStore(
-        "peer.extensions.forge.storage.forge", "ForgeIssueStore"
-    )
-    forge_repositories: _LazyStore[ForgeRepositoryStore] = _LazyStore(
-        "peer.extensions.forge.storage.forge", "ForgeRepositoryStore"
-    )
-    imports: _LazyStore[ImportStore] = _LazyStore(
-        "peer.extensions.memory.storage.imports", "ImportStore"
-    )
     knowledge: _LazyStore[KnowledgeStore] = _LazyStore(".knowledge.graph", "KnowledgeStore")
     knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore(".knowledge.index", "KnowledgeIndex")
-    lesson_cues: _LazyStore[LessonCueStore] = _LazyStore(
-        "peer.extensions.memory.storage.lesson_cues", "LessonCueStore"
-    )
-    lessons: _LazyStore[LessonStore] = _LazyStore(
-        "peer.extensions.tasks.storage.lessons", "LessonStore"
-    )
     message_events: _LazyStore[MessageEventStore] = _LazyStore(
         ".mail.message_events", "MessageEventStore"
     )
@@ -137,12 +101,6 @@ class Home:
     )
     neighbours: _LazyStore[NeighbourStore] = _LazyStore(".neighbours", "NeighbourStore")
     problems: _LazyStore[ProblemStore] = _LazyStore(".problems", "ProblemStore")
-    presence: _LazyStore[PresenceStore] = _LazyStore(
-        "peer.extensions.sessions.storage.presence", "PresenceStore"
-    )
-    private_records: _LazyStore[PrivateRecordStore] = _LazyStore(
-        "peer.extensions.tasks.storage.private_records", "PrivateRecordStore"
-    )
     quarantine: _LazyStore[QuarantineStore] = _LazyStore(".mail.quarantine", "QuarantineStore")
     receipts: _LazyStore[ReceiptStore] = _LazyStore(".mail.receipts", "ReceiptStore")
     received: _LazyStore[ReceivedStore] = _LazyStore(".mail.received", "ReceivedStore")
@@ -150,49 +108,19 @@ class Home:
     relays: _LazyStore[RelayStore] = _LazyStore(".knowledge.relays", "RelayStore")
     retention: _LazyStore[RetentionStore] = _LazyStore(".mail.retention", "RetentionStore")
     sent: _LazyStore[SentStore] = _LazyStore(".mail.sent", "SentStore")
-    shown_insights: _LazyStore[ShownInsightStore] = _LazyStore(
-        "peer.extensions.memory.storage.shown_insights", "ShownInsightStore"
-    )
-    triggers: _LazyStore[TriggerStore] = _LazyStore(
-        "peer.extensions.memory.storage.triggers", "TriggerStore"
-    )
     state: _LazyStore[KeyValueStore] = _LazyStore(".key_value", "KeyValueStore")
-    merge_queues: _LazyStore[MergeQueueStore] = _LazyStore(
-        "peer.extensions.tasks.storage.merge_queues", "MergeQueueStore"
-    )
-    allowances: _LazyStore[AllowanceStore] = _LazyStore(
-        "peer.extensions.tasks.storage.allowances", "AllowanceStore"
-    )
-    task_results: _LazyStore[TaskResultStore] = _LazyStore(
-        "peer.extensions.tasks.storage.results", "TaskResultStore"
-    )
-    pull_requests: _LazyStore[PullRequestStore] = _LazyStore(
-        "peer.extensions.forge.storage.pull_requests", "PullRequestStore"
-    )
-    spending: _LazyStore[SpendingStore] = _LazyStore(
-        "peer.extensions.tasks.storage.spending", "SpendingStore"
-    )
-    standby: _LazyStore[StandbyStore] = _LazyStore(
-        "peer.extensions.tasks.storage.standby", "StandbyStore"
-    )
-    task_sync: _LazyStore[TaskSyncStore] = _LazyStore(
-        "peer.extensions.tasks.storage.sync", "TaskSyncStore"
-    )
-    tasks: _LazyStore[TaskStore] = _LazyStore("peer.extensions.tasks.storage.store", "TaskStore")
-    transfers: _LazyStore[TransferStore] = _LazyStore(
-        "peer.extensions.tasks.storage.transfers", "TransferStore"
-    )
     turns: _LazyStore[TurnStore] = _LazyStore(".turns", "TurnStore")
-    vectors: _LazyStore[VectorStore] = _LazyStore(
-        "peer.extensions.memory.storage.vectors", "VectorStore"
-    )
-    votes: _LazyStore[VoteStore] = _LazyStore(
-        "peer.extensions.collective.voting.store", "VoteStore"
-    )
-    wakes: _LazyStore[WakeStore] = _LazyStore("peer.extensions.sessions.storage.wakes", "WakeStore")
 
     def __init__(self, db: Database) -> None:
         self.db = db
+
+    def __getitem__(self, store_type: type[StoreT]) -> StoreT:
+        """Return this home's instance of a store, which is created on first access."""
+        name = f"{store_type.__module__}:{store_type.__name__}"
+        if name not in vars(self):
+            vars(self)[name] = store_type(self.db)
+        store: StoreT = vars(self)[name]
+        return store
 
     def transaction(self, *, durable: bool = True) -> AbstractContextManager[None]:
         """Return a context manager for an atomic write; see `Database.transaction`."""

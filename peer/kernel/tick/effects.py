@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections import deque
 
 from peer.extensions.collective.voting import store as votes
+from peer.extensions.collective.voting.store import VoteStore
 from peer.kernel.base import ingest
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
@@ -254,7 +255,7 @@ def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: s
         case RecordEscalation(topic=topic, resolved=resolved):
             home.escalations.update_topic(author, topic, item.id, resolved=resolved, now_ms=now_ms)
         case CountVote():
-            votes.store_vote(peer.home.votes, item, peer.identity.network)
+            votes.store_vote(peer.home[VoteStore], item, peer.identity.network)
         case HandleTask():
             from peer.extensions.tasks.replication.receive import (
                 receive_task_message,  # Most peers exchange no tasks.

@@ -16,8 +16,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
+from peer.extensions.engines.settings import WORK
 from peer.extensions.sessions.runtime.withheld import update_wake_problems
 from peer.extensions.tasks.heartbeat.cadence import shorten_promised_interval
+from peer.extensions.tasks.storage.lessons import LessonStore
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
@@ -372,7 +374,7 @@ def _sync_tasks(tick: _Tick) -> None:
     in_squad = member is not None and any(
         role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
     )
-    has_offer = peer.settings.work.worker != "auto"
+    has_offer = peer.settings[WORK].worker != "auto"
     has_fault = peer.home.problems.list_open("machine_fault")
     if in_squad or has_offer or has_fault or statistics.has_any_task(peer.home.db):
         from peer.extensions.tasks.dispatch import announcements, assign, assignee, claims, holds
@@ -395,7 +397,7 @@ def _sync_tasks(tick: _Tick) -> None:
             allowances.top_up_empty_allowances(peer)
             claims.advertise_tasks(peer)
             assign.dispatch_pending(peer, may_pack=False)
-            if peer.home.lessons.list_due():
+            if peer.home[LessonStore].list_due():
                 from peer.extensions.tasks.learning.lessons import settle_lessons
 
                 report.problems += settle_lessons(peer)
@@ -410,7 +412,7 @@ def _advertise_engines(peer: LocalPeer, *, may_act: bool) -> None:
     The search for programs is too slow for every idle tick, so it is repeated hourly, and after a
     change of the settings or of the user's environment.
     """
-    work = peer.settings.work
+    work = peer.settings[WORK]
     stamp = f"{peer.clock.wall_ms() // HOUR_MS} {may_act} {work.light} {work.normal} {work.hard}"
     if peer.home.state.get(state_keys.ENGINES_STAMP) == stamp:
         return

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Literal
 
+from peer.extensions.memory.settings import MEMORY
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import one_line
@@ -86,7 +87,7 @@ def _rate_insights(
     peer: LocalPeer, prefix: str, verdict: Verdict, reason: str, *, may_wait: bool = False
 ) -> dict[str, Sent]:
     """Rate the insights with an id prefix and return the results by id. Raise if none was rated."""
-    if peer.settings.memory.feedback == "no":
+    if peer.settings[MEMORY].feedback == "no":
         raise UsageError(
             "feedback from agents is disabled; the user can enable it with `peer config set "
             "memory.feedback yes`"

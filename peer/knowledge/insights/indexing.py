@@ -11,6 +11,8 @@ import os
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
+from peer.extensions.memory.settings import MEMORY
+from peer.extensions.memory.storage.vectors import VectorStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.storage import state_keys, statistics
@@ -63,9 +65,9 @@ def embed_new_items(peer: LocalPeer, report: TickReport) -> None:
         return
     marker = get_marker_path(peer.folder)
     is_enabled = os.path.isfile(marker)
-    if (is_enabled or peer.settings.memory.postgres) and peer.home.vectors.list_deletions():
+    if (is_enabled or peer.settings[MEMORY].postgres) and peer.home[VectorStore].list_deletions():
         _delete_with_backoff(peer, report)
-    if not is_enabled or not peer.home.vectors.count_unembedded():
+    if not is_enabled or not peer.home[VectorStore].count_unembedded():
         return
     model_dir = os.fsdecode(read_private(marker))
     if not os.path.isdir(model_dir) or not peer.should_continue():
@@ -74,7 +76,7 @@ def embed_new_items(peer: LocalPeer, report: TickReport) -> None:
     from peer.extensions.memory.embedding.postgres import open_shared_index
     from peer.extensions.memory.embedding.semantic import SemanticIndex
 
-    shared = open_shared_index(peer.settings.memory.postgres, peer.identity)
+    shared = open_shared_index(peer.settings[MEMORY].postgres, peer.identity)
     try:
         with (
             embedding.wrap_model_errors(),
@@ -94,10 +96,10 @@ def apply_deletions(home: Home, shared: SharedIndex | None) -> None:
     Raises:
         SharedIndexError: The server failed. The remaining deletions stay queued.
     """
-    while item_ids := home.vectors.list_deletions():
+    while item_ids := home[VectorStore].list_deletions():
         if shared is not None:
             shared.delete(item_ids)
-        home.vectors.finish_deletions(item_ids)
+        home[VectorStore].finish_deletions(item_ids)
 
 
 def _delete_with_backoff(peer: LocalPeer, report: TickReport) -> None:
@@ -106,7 +108,7 @@ def _delete_with_backoff(peer: LocalPeer, report: TickReport) -> None:
         return
     from peer.extensions.memory.embedding.postgres import SharedIndexError, open_shared_index
 
-    shared = open_shared_index(peer.settings.memory.postgres, peer.identity)
+    shared = open_shared_index(peer.settings[MEMORY].postgres, peer.identity)
     try:
         apply_deletions(peer.home, shared)
     except SharedIndexError as error:

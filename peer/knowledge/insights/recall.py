@@ -23,7 +23,7 @@ from peer.extensions.memory.embedding.postgres import SharedIndex
 from peer.extensions.memory.embedding.semantic import SemanticIndex
 from peer.extensions.memory.staleness import FileHistory
 from peer.extensions.tasks.learning import private_search
-from peer.extensions.tasks.storage.private_records import PrivateRecord
+from peer.extensions.tasks.storage.private_records import PrivateRecord, PrivateRecordStore
 from peer.kernel.base.text import JsonModel
 from peer.kernel.base.validation import check_utf8, parse_duration_ms
 from peer.kernel.storage import Home
@@ -290,7 +290,7 @@ class KnowledgeSearch:
         """Search the outcomes of tasks and turns. Without words, a kind must be named."""
         if not query.private or query.cursor or not (query.text.strip() or query.kinds):
             return []
-        store = self._home.private_records
+        store = self._home[PrivateRecordStore]
         record_filter = private_search.RecordFilter(
             kinds=query.kinds or private_search.KINDS,
             topic=query.topic,

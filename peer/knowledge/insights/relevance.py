@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import closing
 
+from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.triggers.headings import extract_heading
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -196,7 +197,7 @@ def match_insights(
     if not peer.home.knowledge_index.count_insights() or not split_words(text):
         return TextMatches()
     search = _WordSearch(peer, text, scope, _list_backers(peer))
-    uses_model = semantic and peer.settings.memory.semantic == "auto"
+    uses_model = semantic and peer.settings[MEMORY].semantic == "auto"
     cosines = (
         _compare_meanings(peer, search.text, search.filter, search.row_ids) if uses_model else {}
     )
@@ -360,7 +361,7 @@ def _compare_meanings(
 
     if embedding.list_missing_requirements():
         return {}
-    shared = open_shared_index(peer.settings.memory.postgres, peer.identity)
+    shared = open_shared_index(peer.settings[MEMORY].postgres, peer.identity)
     try:
         with (
             embedding.wrap_model_errors(),

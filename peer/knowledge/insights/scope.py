@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Collection
 
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import identify_repository, normalize_url
@@ -57,7 +58,7 @@ def find_caller_directory(peer: LocalPeer) -> str | None:
         return None
     if caller.directory or caller.session_id is None:
         return caller.directory
-    if session := peer.home.agent_sessions.get(caller.session_id):
+    if session := peer.home[AgentSessionStore].get(caller.session_id):
         return session.root
     try:
         return os.getcwd()  # An agent program starts its MCP server in its own directory.

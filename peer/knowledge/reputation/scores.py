@@ -25,7 +25,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
 
-from peer.extensions.tasks.storage.results import TaskResult
+from peer.extensions.tasks.storage.results import TaskResult, TaskResultStore
 from peer.kernel.base.effective_documents import load_effective_roster
 from peer.kernel.storage import Home, state_keys, statistics
 from peer.kernel.storage.governance.misbehaviour import MisbehaviourProof
@@ -242,7 +242,7 @@ class _Ledger:
         """The stored results, without those of earlier holders of a reused name."""
         return [
             result
-            for result in self.home.task_results.list_all()
+            for result in self.home[TaskResultStore].list_all()
             if (member := self._find_member(result.worker)) is None
             or not member.reuse_count
             or member.get_key_state(result.key or "") in ("active", "retired")

@@ -16,12 +16,14 @@ from collections.abc import Callable
 
 from peer.extensions.forge.schedule import is_poll_due
 from peer.extensions.sessions.runtime.registry import list_unrecorded_deaths
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.heartbeat.cadence import (
     BUSY_TICK_INTERVAL_MS,
     awaits_first_heartbeat,
     is_ticking_often,
 )
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base import lock
 from peer.kernel.base.config.settings import RunSettings
 from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
@@ -230,7 +232,7 @@ class DaemonLoop:
         if self._now_ms() - self._last_tick_ms < BUSY_TICK_INTERVAL_MS:
             return None
         home = self._peer.home
-        alert_times = home.agent_sessions.list_alert_times(self._peer.clock.wall_ms())
+        alert_times = home[AgentSessionStore].list_alert_times(self._peer.clock.wall_ms())
         is_due = max(alert_times, default=0) > self._last_tick_wall_ms
         return "home" if is_due or list_unrecorded_deaths(home) else None
 
@@ -424,6 +426,6 @@ def _may_scan_often(peer: LocalPeer) -> bool:
 def _has_dead_worker(peer: LocalPeer) -> bool:
     return peer.folder is not None and any(
         not lock.is_held(peer.folder, slot_lock_name(task.slot or 0))
-        for task in peer.home.tasks.list_running()
+        for task in peer.home[TaskStore].list_running()
         if task.slot != AWAITING_SLOT
     )

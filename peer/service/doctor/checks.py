@@ -15,6 +15,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 
 from peer.extensions.engines.sandbox.doctor import check_sandbox
+from peer.extensions.engines.settings import WORK
 from peer.kernel.base import keys, lock
 from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.clock import Clock
@@ -456,7 +457,7 @@ def _inhibits_sleep(folder: str, identity: Identity) -> bool:
     except SomaError:
         return False  # Other checks report a peer that cannot be opened.
     with closing(peer.home):
-        return peer.settings.work.awake == "yes"
+        return peer.settings[WORK].awake == "yes"
 
 
 def _check_git_remote(identity: Identity) -> Findings:

@@ -17,6 +17,7 @@ from typing import Any
 from peer.agents.turns.directory import SCRIPT_SUFFIXES
 from peer.agents.turns.schedule import validate_schedule
 from peer.extensions.engines.sandbox.probe import find_sandbox_problem
+from peer.extensions.engines.settings import check_host_names
 from peer.extensions.engines.turns.engine_options import (
     approve_mcp_servers,
     check_engines,
@@ -28,7 +29,6 @@ from peer.kernel.base.agent_config import (
     is_agent_home,
     load_agent_config,
 )
-from peer.kernel.base.config.setting_checks import check_host_names
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import check_utf8, parse_duration_ms
 from peer.kernel.platform.drives import is_inside

@@ -18,6 +18,7 @@ from peer.extensions.engines.readiness import NO_AGENT, check_agents
 from peer.extensions.engines.sandbox.doctor import check_sandbox
 from peer.extensions.engines.sandbox.launch import SRT_PACKAGE, tools_directory
 from peer.extensions.engines.sandbox.probe import find_missing_programs
+from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.extensions.sessions.connect.connect import connect_agent
 from peer.extensions.sessions.connect.connections import list_installed_agents
 from peer.extensions.sessions.connect.manual_steps import check_search_path, list_manual_steps
@@ -129,10 +130,10 @@ def plan_setup(home: str, network: NetworkChoice) -> SetupPlan:
         folder = get_identity_dir(home, "peers", identity.address, identity.network)
         scheduler = find_installed_scheduler(folder, identity)
     settings = load_settings(folder, os.environ)
-    has_engine = settings.engines or settings.acp
+    has_engine = settings[CUSTOM_ENGINES] or settings[ACP_AGENTS]
     if not has_engine and not any(find_program(agent.name) for agent in agents):
         missing.insert(0, NO_AGENT.text)
-    uses_sandbox = settings.work.sandbox == "on"
+    uses_sandbox = settings[WORK].sandbox == "on"
     for problem in find_missing_programs() if uses_sandbox else ():
         if problem.is_installable:
             changes.append(f"install the sandbox ({SRT_PACKAGE}) with npm in {tools_directory()}")

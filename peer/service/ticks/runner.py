@@ -17,6 +17,8 @@ from types import TracebackType
 from typing import Any, Self
 
 from peer.extensions.chat.scan import is_scan_due
+from peer.extensions.chat.settings import TELEGRAM
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import (
     find_host_folder,
@@ -85,11 +87,13 @@ def _run_linked_tick(peer: LocalPeer) -> TickReport:
 def _start_worker(peer: LocalPeer) -> None:
     """Start the worker process if there is work. It does not need the shared folder."""
     with suppress(HomeError):
-        if any(row.stuck or row.state == "busy" for row in peer.home.agent_sessions.list_open()):
+        if any(
+            row.stuck or row.state == "busy" for row in peer.home[AgentSessionStore].list_open()
+        ):
             from peer.extensions.sessions.runtime.registry import end_dead_sessions
 
             end_dead_sessions(peer)  # This starts the delay of the notification about them.
-        has_work = peer.settings.telegram.chat or statistics.has_task_work(peer.home.db)
+        has_work = peer.settings[TELEGRAM].chat or statistics.has_task_work(peer.home.db)
         if peer.folder is not None and (
             has_work or is_scan_due(peer) or _is_poll_due(peer) or list_open_workspaces(peer)
         ):

@@ -19,6 +19,7 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING
 
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import Authorization, get_authorization
@@ -274,7 +275,7 @@ def _apply_decision(peer: LocalPeer, auth: Authorization, request: ApprovalRecor
     if request.effect == RUN_EFFECT:  # Policy is checked again when the task starts.
         if is_approved:
             peer.home.approvals.drop_item(request.item, "approved", "", now)
-            peer.home.tasks.approve(get_task_id(peer, request), now)
+            peer.home[TaskStore].approve(get_task_id(peer, request), now)
         return
     evaluation = evaluate_policy(peer, peer.home.messages.get(request.item).kind, request.audience)
     if evaluation.verdict == "forbidden":
@@ -301,10 +302,10 @@ def _close_if_obsolete(peer: LocalPeer, request: ApprovalRecord) -> bool:
     now = peer.clock.wall_ms()
     if request.effect == RUN_EFFECT:
         task_id = get_task_id(peer, request)
-        if peer.home.tasks.is_awaiting_approval(task_id):
+        if peer.home[TaskStore].is_awaiting_approval(task_id):
             return False
         reason = "the task has ended or moved"
-        peer.home.tasks.approve(task_id, now)  # Retrying the task creates a new request.
+        peer.home[TaskStore].approve(task_id, now)  # Retrying the task creates a new request.
     elif request.kind == Insight.kind and peer.home.approvals.is_superseded(request.item):
         reason = "the insight was superseded"
     elif request.audience != ALL and is_former_member(peer, request.audience):
@@ -423,7 +424,7 @@ def _report_rejection(peer: LocalPeer, request: ApprovalRecord, reason: str) -> 
     """Fail the task, or open a problem for the item, of a request that was not approved."""
     short_id = request.item[:8]
     if request.effect == RUN_EFFECT:  # The reason is shown in the list of failed tasks.
-        peer.home.tasks.deny(get_task_id(peer, request), reason, peer.clock.wall_ms())
+        peer.home[TaskStore].deny(get_task_id(peer, request), reason, peer.clock.wall_ms())
         return
     peer.home.problems.open(
         "denied_item",

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from peer.extensions.sessions.runtime.withheld import Reason
-from peer.extensions.sessions.storage.agent_sessions import RoutedMessage
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore, RoutedMessage
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.mail.messages import INTERNAL, StoredMessage
 from peer.trust.governance.muting import is_muted
@@ -51,7 +51,7 @@ def find_readable_ids(
     """Return the ids of the received messages that are trusted or that an agent asked for."""
     trusted_ids = find_trusted_ids(peer, messages)
     others = [message for message in messages if message.id not in trusted_ids]
-    replies = peer.home.agent_sessions.list_first_replies() if others else set()
+    replies = peer.home[AgentSessionStore].list_first_replies() if others else set()
     return trusted_ids | {
         message.id
         for message in others

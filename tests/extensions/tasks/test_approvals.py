@@ -16,7 +16,6 @@ from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.governance.request import parse_request
 from soma_protocol.messages import Note, Request, TaskRequest
-from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.network import DAY_MS
 from tests.support.tasks import commands
@@ -172,7 +171,7 @@ def test_shell_task_added_by_an_agent_skips_approval_only_if_a_charter_rule_name
         assert submit.add_task(core, "make clean", method="shell", parent=parent).awaiting_approval
         with pytest.raises(UsageError, match=r"work\.shell"):
             submit.add_task(core, "make clean", method="shell")
-        core.settings = replace(core.settings, work=replace(core.settings.work, shell="yes"))  # noqa: S604 - the setting
+        core.settings = core.settings.override({"work.shell": "yes"})
         assert not submit.add_task(core, "make clean", method="shell").awaiting_approval
         assert (
             bool(

@@ -43,7 +43,7 @@ from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage.paths import select_identity
 from peer.extensions.code.workspace.checks import run_checks
 peer = open_peer(*select_identity(sys.argv[1], "peers", "core", None))
-[queue] = peer.home.merge_queues.list_all()
+[queue] = peer.home[MergeQueueStore].list_all()
 run_checks(peer, queue, queue.state.root)
 """
 

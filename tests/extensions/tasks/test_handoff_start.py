@@ -292,7 +292,7 @@ def test_session_has_one_handoff_at_a_time(desk: Desk) -> None:
 def test_handoff_never_runs_unconfined(desk: Desk) -> None:
     """HANDOFF-15."""
     peer = desk.peer
-    peer.settings = replace(peer.settings, work=replace(peer.settings.work, sandbox="off"))
+    peer.settings = peer.settings.override({"work.sandbox": "off"})
     task = desk.hand_off("finish it")
     assert not confinement.is_trusted(peer, task)
     assert not confinement.runs_unconfined(peer, task)

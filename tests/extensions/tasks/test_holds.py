@@ -47,7 +47,7 @@ def set_squad(network: Network, *names: str) -> None:
 
 
 def set_shell(peer: LocalPeer, value: str) -> None:
-    peer.settings = replace(peer.settings, work=replace(peer.settings.work, shell=value))
+    peer.settings = peer.settings.override({"work.shell": value})
 
 
 def hold_insight() -> tuple[Network, str]:

@@ -20,7 +20,6 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.workspace.cleanup import release_workspaces
 from peer.kernel.tick.phases import run_tick
-from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.tasks.git_repositories import (
     FINISH,
@@ -102,9 +101,7 @@ def test_warning_names_the_unmerged_task_that_requires_a_missing_sandbox(
     monkeypatch.setattr(
         "peer.extensions.tasks.policy.confinement.find_sandbox_problem", lambda _: problem
     )
-    shop.peer.settings = replace(
-        shop.peer.settings, work=replace(shop.peer.settings.work, sandbox="on")
-    )
+    shop.peer.settings = shop.peer.settings.override({"work.sandbox": "on"})
     earlier = shop.add_task(by_agent=True)
     assert earlier.id[:8] in str(describe_missing_confinement(shop.peer, earlier.options))
     homes.apply_task_event(shop.peer, earlier, "cancelled", 0)

@@ -19,7 +19,6 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands, submit
 from soma_protocol.errors import HumanNeededError, SomaError
-from soma_protocol.records import replace
 from soma_protocol.tasks import MAX_SUBTASK_DEPTH
 from tests.support import homes
 from tests.support.peer_cli import PeerCli
@@ -223,7 +222,7 @@ def test_agent_can_modify_only_its_own_subtasks(user_home: UserHome, peer: Peer)
 @pytest.mark.parametrize("name", ["shell", "noop", "agent", "tidy", "Shell", "a b"])
 def test_skill_with_reserved_or_invalid_name_is_ignored(peer: Peer, name: str) -> None:
     with peer:
-        settings = replace(peer.local.settings, methods={"tidy": "true"})
+        settings = peer.local.settings.override({"methods.tidy": "true"})
         peer.local.settings = settings
         skill = Path(peer.folder) / "skills" / name
         skill.mkdir(parents=True)

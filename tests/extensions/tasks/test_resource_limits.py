@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.engines.resource_limits import parse_limits
 from peer.extensions.tasks.lifecycle import faults
-from peer.extensions.tasks.resource_limits import parse_limits
 from peer.extensions.tasks.workspace import resources
 from peer.kernel.platform import disks
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
@@ -38,7 +38,7 @@ def set_limit(monkeypatch: pytest.MonkeyPatch, home: Path, limit: str) -> None:
         monkeypatch.setattr(resources, "MINUTE_MS", 1_000)
     if limit.startswith("free_disk"):
         monkeypatch.setattr(disks, "read_disk_space", read_space)
-        monkeypatch.setattr("peer.extensions.tasks.resource_limits._MAX_FLOOR_BYTES", 2 << 20)
+        monkeypatch.setattr("peer.extensions.engines.resource_limits._MAX_FLOOR_BYTES", 2 << 20)
 
 
 @pytest.mark.parametrize(("disk_mb", "floor_mb"), [(100, 16), (8_000, 400), (500_000, 2_048)])

@@ -26,7 +26,6 @@ from peer.trust.governance import policy
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
-from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
@@ -155,9 +154,7 @@ def test_task_is_assigned_to_a_peer_with_an_engine_and_matching_labels() -> None
     core = network.peers["core"]
     scout = network.peers["scout"]
     core.settings = settings.build_settings({"work.normal": "nobody", "work.labels": "sales"})
-    scout.settings = replace(
-        scout.settings, work=replace(scout.settings.work, labels="build tests")
-    )
+    scout.settings = scout.settings.override({"work.labels": "build tests"})
     network.run_rounds(2)
     task = dispatch_task(network, "fix it", squad="dev", labels=("tests", "nightly"))
     assert homes.get_task(core, task.id).assignee == scout.address

@@ -119,8 +119,8 @@ def test_cancelled_task_is_killed_through_the_wrapper(cli: PeerCli) -> None:
         "from peer.kernel.base.local_peer import open_peer\n"
         "from peer.kernel.storage.paths import select_identity\n"
         f"peer = open_peer(*select_identity({str(cli.home)!r}, 'peers', 'core', None))\n"
-        "[task] = peer.home.tasks.list_running()\n"
-        "with peer.home.transaction(): peer.home.tasks.apply_event(task, 'cancelled', 1)\n"
+        "[task] = peer.home[TaskStore].list_running()\n"
+        "with peer.home.transaction(): peer.home[TaskStore].apply_event(task, 'cancelled', 1)\n"
     )
     task = run_task(peer, f"echo $$ > {pid}; env -u PEER_TASK sleep 100 & {stop}; wait")
     assert task.state == "cancelled"

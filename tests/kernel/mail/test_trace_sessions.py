@@ -13,7 +13,6 @@ from peer import Peer
 from peer.extensions.sessions.runtime import inbox, waking
 from peer.extensions.sessions.runtime.registry import register_session
 from peer.kernel.base.caller import Caller
-from peer.kernel.base.config.settings import SessionSettings
 from soma_protocol import limits, peer_documents
 from soma_protocol.peer_documents import MessageProgress, ProgressEvent, Receipt, verify_receipt
 from soma_registry import layout
@@ -146,7 +145,7 @@ def test_receipt_is_rewritten_once_for_many_events_and_stays_bounded(team: Team)
 def test_receipt_reveals_nothing_if_sessions_are_not_published(team: Team) -> None:
     """SESS-57."""
     local = team.scout.local
-    local.settings = replace(local.settings, sessions=SessionSettings(publish="no"))
+    local.settings = local.settings.override({"sessions.publish": "no"})
     item_id = team.send()
     number = team.read_receipt().seq
     team.wake()

@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.storage import statistics
 from tests.support import homes
@@ -86,8 +87,8 @@ def test_statistics_list_expired_task_leases_by_their_code(
     task = homes.add_task(home, "t" * 26, "a task", 1_000)
     run_id = homes.start_run(home, task, "scout@lab.eu", 1_000)
     with home.transaction():
-        home.tasks.end_run(run_id, reason, 2_000)
+        home[TaskStore].end_run(run_id, reason, 2_000)
         if has_code:
-            home.tasks.mark_lease_expired(task)
+            home[TaskStore].mark_lease_expired(task)
     expected = [(task.row_id, "scout@lab.eu", 2_000)] if is_listed else []
     assert statistics.list_expired_leases(home.db, 1_500) == expected

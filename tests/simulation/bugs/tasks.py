@@ -124,7 +124,7 @@ BUGS = (
         (
             Edit(
                 "peer.extensions.tasks.replication.takeover:check_own_epoch",
-                "peer.home.tasks.list_coordinated_for_others()",
+                "peer.home[TaskStore].list_coordinated_for_others()",
                 "()",
             ),
         ),

@@ -36,7 +36,9 @@ def make_repository(path: Path, origin: str = "") -> Path:
 
 def configure_sessions(peer: LocalPeer, **values: Any) -> None:
     """Change `[sessions]` settings of an open peer."""
-    peer.settings = replace(peer.settings, sessions=replace(peer.settings.sessions, **values))
+    peer.settings = peer.settings.override(
+        {f"sessions.{key}": value for key, value in values.items()}
+    )
 
 
 class FakeAgent:

@@ -4,8 +4,17 @@ from __future__ import annotations
 
 from typing import Unpack
 
-from peer.extensions.forge.storage.forge import ForgeIssue, ForgeRepository
-from peer.extensions.forge.storage.pull_requests import PullRequestChanges, PullRequestRow
+from peer.extensions.forge.storage.forge import (
+    ForgeIssue,
+    ForgeIssueStore,
+    ForgeRepository,
+    ForgeRepositoryStore,
+)
+from peer.extensions.forge.storage.pull_requests import (
+    PullRequestChanges,
+    PullRequestRow,
+    PullRequestStore,
+)
 from tests.support.homes._base import HomeOwner, _get_home
 
 
@@ -13,25 +22,25 @@ def register_forge_repository(owner: HomeOwner, url: str, path: str) -> ForgeRep
     """Add a repository with its clone, and return its row."""
     home = _get_home(owner)
     with home.db.atomic():
-        home.forge_repositories.register(url, path)
-    return home.forge_repositories.get(url)
+        home[ForgeRepositoryStore].register(url, path)
+    return home[ForgeRepositoryStore].get(url)
 
 
 def put_forge_issue(owner: HomeOwner, issue: ForgeIssue) -> None:
     """Add an issue, or replace all but its `feedback`."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).forge_issues.put(issue)
+        _get_home(owner)[ForgeIssueStore].put(issue)
 
 
 def list_pull_requests(owner: HomeOwner) -> list[PullRequestRow]:
     """Return all pull requests, oldest first."""
-    return _get_home(owner).pull_requests.list_all()
+    return _get_home(owner)[PullRequestStore].list_all()
 
 
 def add_pull_request(owner: HomeOwner, row: PullRequestRow) -> None:
     """Add the row of a pull request."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).pull_requests.add(row)
+        _get_home(owner)[PullRequestStore].add(row)
 
 
 def update_pull_request(
@@ -39,4 +48,4 @@ def update_pull_request(
 ) -> None:
     """Change some columns of a branch's pull request."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).pull_requests.update(branch, **changes)
+        _get_home(owner)[PullRequestStore].update(branch, **changes)

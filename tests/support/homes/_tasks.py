@@ -5,13 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Unpack
 
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.forge.storage.forge import ForgeRepositoryStore
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.options import (
     DEFAULT_TASK_OPTIONS,
     USER_ORIGIN,
     TaskOptions,
     TaskOrigin,
 )
+from peer.extensions.tasks.storage.results import TaskResultStore
 from peer.extensions.tasks.storage.rows import (
     AgentRun,
     ResultMetadata,
@@ -21,7 +25,9 @@ from peer.extensions.tasks.storage.rows import (
     TaskNote,
     encode_column,
 )
-from peer.extensions.tasks.storage.standby import StandbyEntry
+from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.kernel.storage import statistics
 from soma_protocol.records import replace
 from soma_protocol.tasks import Event, Outcome, State
@@ -30,37 +36,37 @@ from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_
 
 def get_task(owner: HomeOwner, task_id: str) -> Task:
     """Return the current state of a task, or raise `NotFoundError`."""
-    return _get_home(owner).tasks.get(task_id)
+    return _get_home(owner)[TaskStore].get(task_id)
 
 
 def list_tasks(owner: HomeOwner, *states: State) -> list[Task]:
     """Return the tasks in these states, newest first."""
-    return _get_home(owner).tasks.list_by_state(states)
+    return _get_home(owner)[TaskStore].list_by_state(states)
 
 
 def count_tasks(owner: HomeOwner) -> dict[str, int]:
     """Count the tasks in each state."""
-    return _get_home(owner).tasks.count_by_state()
+    return _get_home(owner)[TaskStore].count_by_state()
 
 
 def list_running_tasks(owner: HomeOwner) -> list[Task]:
     """Return the tasks that are running in local workers."""
-    return _get_home(owner).tasks.list_running()
+    return _get_home(owner)[TaskStore].list_running()
 
 
 def list_received_tasks(owner: HomeOwner) -> list[Task]:
     """Return the unfinished tasks received from other peers."""
-    return _get_home(owner).tasks.list_foreign("")
+    return _get_home(owner)[TaskStore].list_foreign("")
 
 
 def list_dispatched_tasks(owner: HomeOwner) -> list[Task]:
     """Return the tasks that are running on other peers."""
-    return _get_home(owner).tasks.list_dispatched()
+    return _get_home(owner)[TaskStore].list_dispatched()
 
 
 def has_open_task(owner: HomeOwner) -> bool:
     """Return whether any task is ready for a local worker."""
-    return _get_home(owner).tasks.has_open_task()
+    return _get_home(owner)[TaskStore].has_open_task()
 
 
 def has_task_work(owner: HomeOwner) -> bool:
@@ -75,27 +81,27 @@ def has_recurring_task(owner: ReadableHome) -> bool:
 
 def list_plan_tasks(owner: HomeOwner, task: Task) -> list[Task]:
     """Return all tasks of a task's plan."""
-    return _get_home(owner).tasks.list_by_plan(task.plan or "")
+    return _get_home(owner)[TaskStore].list_by_plan(task.plan or "")
 
 
 def list_subtasks(owner: HomeOwner, task: Task) -> list[Task]:
     """Return the tasks that a task created, oldest first."""
-    return _get_home(owner).tasks.list_subtasks(task)
+    return _get_home(owner)[TaskStore].list_subtasks(task)
 
 
 def list_task_ancestry(owner: HomeOwner, task: Task) -> list[Task]:
     """Return a task, the task that created it, and so on."""
-    return _get_home(owner).tasks.list_ancestry(task)
+    return _get_home(owner)[TaskStore].list_ancestry(task)
 
 
 def list_task_notes(owner: HomeOwner, task: Task, *, undelivered: bool = False) -> list[TaskNote]:
     """Return a task's notes, oldest first, optionally only the undelivered ones."""
-    return _get_home(owner).tasks.list_notes(task, undelivered=undelivered)
+    return _get_home(owner)[TaskStore].list_notes(task, undelivered=undelivered)
 
 
 def sum_usage(owner: HomeOwner, task: Task | None = None) -> tuple[int, int]:
     """Return the tokens and micro-USD used by all runs, or by a task and its subtasks."""
-    store = _get_home(owner).tasks
+    store = _get_home(owner)[TaskStore]
     return store.sum_usage(0) if task is None else store.sum_task_usage(task)
 
 
@@ -109,7 +115,7 @@ def add_task(
 ) -> Task:
     """Add an agent task, bypassing policy."""
     with _get_home(owner).db.atomic():
-        return _get_home(owner).tasks.insert_task(
+        return _get_home(owner)[TaskStore].insert_task(
             task_id, text, "agent", options, now_ms, origin=origin
         )
 
@@ -119,7 +125,7 @@ def add_plan_tasks(owner: HomeOwner, plan: str, after: dict[str, list[str]]) -> 
     tasks: dict[str, Task] = {}
     with _get_home(owner).db.atomic():
         for letter, name in zip("abcdefghijklmnopqrstuvwxyz", after, strict=False):
-            tasks[name] = _get_home(owner).tasks.insert_task(
+            tasks[name] = _get_home(owner)[TaskStore].insert_task(
                 letter * 26,
                 f"Write the {name}.",
                 "agent",
@@ -135,7 +141,7 @@ def add_plan_tasks(owner: HomeOwner, plan: str, after: dict[str, list[str]]) -> 
 def claim_task(owner: HomeOwner, slot: int, now_ms: int) -> Task | None:
     """Start the next open task in a worker slot, or return None."""
     with _get_home(owner).db.atomic():
-        return _get_home(owner).tasks.claim(slot, now_ms)
+        return _get_home(owner)[TaskStore].claim(slot, now_ms)
 
 
 def apply_task_event(
@@ -143,68 +149,68 @@ def apply_task_event(
 ) -> None:
     """Apply an event to a task, and set further columns."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.apply_event(task, event, now_ms, **changes)
+        _get_home(owner)[TaskStore].apply_event(task, event, now_ms, **changes)
 
 
 def add_task_note(owner: HomeOwner, task: Task, sender: str, text: str, now_ms: int) -> None:
     """Add a note to a task."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.add_note(task, sender, text, now_ms)
+        _get_home(owner)[TaskStore].add_note(task, sender, text, now_ms)
 
 
 def mark_notes_delivered(owner: HomeOwner, notes: Iterable[TaskNote]) -> None:
     """Mark notes as delivered to their agent."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.mark_notes_delivered(notes)
+        _get_home(owner)[TaskStore].mark_notes_delivered(notes)
 
 
 def start_run(owner: HomeOwner, task: Task, engine: str, now_ms: int, model: str = "") -> int:
     """Start an agent run for a task, and return its row id."""
     with _get_home(owner).db.atomic():
-        return _get_home(owner).tasks.start_run(task, engine, model, None, now_ms)
+        return _get_home(owner)[TaskStore].start_run(task, engine, model, None, now_ms)
 
 
 def list_task_runs(owner: HomeOwner, task: Task) -> list[AgentRun]:
     """Return a task's agent runs, oldest first."""
-    return _get_home(owner).tasks.list_runs(task)
+    return _get_home(owner)[TaskStore].list_runs(task)
 
 
 def set_run_usage(owner: HomeOwner, run_id: int, tokens: int, micro_usd: int) -> None:
     """Set a run's total usage."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.update_run(run_id, None, tokens, micro_usd)
+        _get_home(owner)[TaskStore].update_run(run_id, None, tokens, micro_usd)
 
 
 def add_resumable_run(owner: HomeOwner, task: Task, engine: str) -> None:
     """Add an unfinished agent run that has a session."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.start_run(task, engine, "", "session", 0)
+        _get_home(owner)[TaskStore].start_run(task, engine, "", "session", 0)
 
 
 def set_repository_budget(owner: HomeOwner, url: str, micro_usd: int) -> None:
     """Set the daily budget of a repository on a forge."""
     home = _get_home(owner)
     with home.db.atomic():
-        home.forge_repositories.register(url, "")
-        home.forge_repositories.update(url, daily_budget=micro_usd)
+        home[ForgeRepositoryStore].register(url, "")
+        home[ForgeRepositoryStore].update(url, daily_budget=micro_usd)
 
 
 def mark_run_free(owner: HomeOwner, run_id: int) -> None:
     """Record that a run's engine has reported a cost of zero."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.mark_run_free(run_id)
+        _get_home(owner)[TaskStore].mark_run_free(run_id)
 
 
 def submit_result(owner: HomeOwner, task: Task, result: str, metadata: ResultMetadata) -> None:
     """Submit a result for the task's current attempt."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.submit_result(task.id, task.attempt, result, metadata)
+        _get_home(owner)[TaskStore].submit_result(task.id, task.attempt, result, metadata)
 
 
 def submit_question(owner: HomeOwner, task: Task, question: str) -> None:
     """Save a question as the agent of a running task would."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.submit_question(task, question)
+        _get_home(owner)[TaskStore].submit_question(task, question)
 
 
 def set_result_metadata(owner: HomeOwner, metadata: ResultMetadata) -> None:
@@ -215,29 +221,29 @@ def set_result_metadata(owner: HomeOwner, metadata: ResultMetadata) -> None:
 
 def list_dependencies(owner: HomeOwner, task: Task) -> list[Task]:
     """Return the tasks that a task depends on, oldest first."""
-    return _get_home(owner).tasks.list_dependencies(task)
+    return _get_home(owner)[TaskStore].list_dependencies(task)
 
 
 def list_attempts(owner: HomeOwner, task: Task) -> list[TaskAttempt]:
     """Return the attempts at a task, oldest first."""
-    return _get_home(owner).tasks.list_attempts(task)
+    return _get_home(owner)[TaskStore].list_attempts(task)
 
 
 def get_merge_queue(owner: HomeOwner, task: Task) -> MergeQueue:
     """Return the merge queue of a task with a repository."""
-    return _get_home(owner).merge_queues.get(task.code.queue)
+    return _get_home(owner)[MergeQueueStore].get(task.code.queue)
 
 
 def mark_pull_request_open(owner: HomeOwner, branch: str) -> None:
     """Treat a pushed branch as if a forge had opened its pull request."""
     home = _get_home(owner)
     with home.transaction():
-        home.pull_requests.update(branch, state="open")
+        home[PullRequestStore].update(branch, state="open")
 
 
 def update_task_code(owner: HomeOwner, task: Task, **changes: object) -> None:
     """Change fields of a task's `TaskCode`."""
-    tasks = _get_home(owner).tasks
+    tasks = _get_home(owner)[TaskStore]
     with _get_home(owner).db.atomic():
         tasks.set_code(task, replace(tasks.get(task.id).code, **changes))
 
@@ -246,27 +252,27 @@ def set_task_options(owner: HomeOwner, task: Task, **changes: object) -> None:
     """Change some of a task's options without validating them."""
     options = replace(get_task(owner, task.id).options, **changes)
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.update(task.row_id, options=options)
+        _get_home(owner)[TaskStore].update(task.row_id, options=options)
 
 
 def put_merge_queue(owner: HomeOwner, queue: MergeQueue) -> None:
     """Add or replace a merge queue."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).merge_queues.put(queue)
+        _get_home(owner)[MergeQueueStore].put(queue)
 
 
 def set_term(owner: HomeOwner, task: Task, term: int) -> None:
     """Make a task look as if it had been given to a coordinator several times."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).tasks.update(task.row_id, term=term)
+        _get_home(owner)[TaskStore].update(task.row_id, term=term)
 
 
 def set_submitter(owner: HomeOwner, task: Task, submitter: str) -> Task:
     """Make a local task look as if another peer had submitted it here, and return it."""
     home = _get_home(owner)
     with home.transaction():
-        home.tasks.update(task.row_id, submitter=submitter)
-    return home.tasks.get(task.id)
+        home[TaskStore].update(task.row_id, submitter=submitter)
+    return home[TaskStore].get(task.id)
 
 
 def store_task_origin(owner: HomeOwner, task: Task, text: str) -> None:
@@ -281,32 +287,32 @@ def move_to_merge_queue(owner: HomeOwner, task: Task, queue: MergeQueue, coordin
     home = _get_home(owner)
     state = replace(queue.state, id=queue.id[::-1])
     with home.transaction():
-        home.merge_queues.put(queue._replace(coordinator=coordinator, state=state))
-        home.tasks.set_code(task, replace(task.code, queue=state.id, authors=(coordinator,)))
+        home[MergeQueueStore].put(queue._replace(coordinator=coordinator, state=state))
+        home[TaskStore].set_code(task, replace(task.code, queue=state.id, authors=(coordinator,)))
 
 
 def record_result(owner: HomeOwner, task: Task, worker: str, outcome: Outcome) -> None:
     """Add the verdict on a task's first attempt to a worker's record."""
     home = _get_home(owner)
     with home.db.atomic():
-        home.task_results.record(task, 1, worker, outcome)
+        home[TaskResultStore].record(task, 1, worker, outcome)
 
 
 def delete_tasks(owner: HomeOwner, tasks: Iterable[Task]) -> None:
     """Delete finished tasks, as `work.keep_days` does."""
     home = _get_home(owner)
     with home.db.atomic():
-        home.tasks.delete(tasks)
+        home[TaskStore].delete(tasks)
 
 
 def get_choices(owner: HomeOwner, task: Task) -> dict[int, str]:
     """Return the reasons for the choice of a task's workers, by attempt."""
-    return _get_home(owner).tasks.get_choices(task)
+    return _get_home(owner)[TaskStore].get_choices(task)
 
 
 def list_recorded_outcomes(owner: HomeOwner, task: Task) -> list[Outcome]:
     """Return the outcomes of a task that count for or against its workers."""
-    results = _get_home(owner).task_results.list_all()
+    results = _get_home(owner)[TaskResultStore].list_all()
     return [result.outcome for result in results if result.task_id == task.id]
 
 
@@ -314,58 +320,58 @@ def update_task(owner: HomeOwner, task: Task, **changes: Unpack[TaskChanges]) ->
     """Set columns of a task, bypassing the state machine, and return the new row."""
     home = _get_home(owner)
     with home.transaction():
-        home.tasks.update(task.row_id, **changes)
-    return home.tasks.get(task.id)
+        home[TaskStore].update(task.row_id, **changes)
+    return home[TaskStore].get(task.id)
 
 
 def has_task(owner: HomeOwner, task_id: str) -> bool:
     """Return whether a task is known."""
-    return _get_home(owner).tasks.exists(task_id)
+    return _get_home(owner)[TaskStore].exists(task_id)
 
 
 def list_own_replicas(owner: HomeOwner) -> list[Task]:
     """Return the user's tasks that other peers coordinate."""
-    return _get_home(owner).tasks.list_own_replicas()
+    return _get_home(owner)[TaskStore].list_own_replicas()
 
 
 def list_standby_entries(owner: HomeOwner) -> list[StandbyEntry]:
     """Return the tasks for which the peer is a standby."""
-    return _get_home(owner).standby.list_all()
+    return _get_home(owner)[StandbyStore].list_all()
 
 
 def add_dependencies(owner: HomeOwner, task: Task, predecessors: list[Task]) -> None:
     """Make a task depend on others."""
     home = _get_home(owner)
     with home.db.atomic(durable=False):
-        home.tasks.add_dependencies(task, predecessors)
+        home[TaskStore].add_dependencies(task, predecessors)
 
 
 def end_backoff(owner: HomeOwner, task: Task, now_ms: int) -> None:
     """Let a postponed task start at once."""
     home = _get_home(owner)
     with home.db.atomic(durable=False):
-        home.tasks.update(task.row_id, not_before_ms=0)
-        home.tasks.promote_due(now_ms)
+        home[TaskStore].update(task.row_id, not_before_ms=0)
+        home[TaskStore].promote_due(now_ms)
 
 
 def forget_task(owner: HomeOwner, task: Task) -> None:
     """Delete a task with its merge queue and transfers, as restoring an older backup does."""
     home = _get_home(owner)
     with home.db.atomic(durable=False):
-        home.tasks.delete([task])
-        home.merge_queues.delete(task.code.queue or "")
-        home.transfers.prune()
+        home[TaskStore].delete([task])
+        home[MergeQueueStore].delete(task.code.queue or "")
+        home[TransferStore].prune()
 
 
 def list_awaiting_dispatch(owner: HomeOwner) -> list[Task]:
     """Return the tasks that the next dispatch examines."""
-    return _get_home(owner).tasks.list_awaiting_dispatch()
+    return _get_home(owner)[TaskStore].list_awaiting_dispatch()
 
 
 def mark_finished_tasks_seen(owner: HomeOwner) -> int:
     """Record that sessions were shown the ends of their tasks, and count the new ones."""
     home = _get_home(owner)
     with home.transaction():
-        finished = home.agent_sessions.list_finished_tasks()
-        home.agent_sessions.mark_tasks_seen(finished)
+        finished = home[AgentSessionStore].list_finished_tasks()
+        home[AgentSessionStore].mark_tasks_seen(finished)
     return len(finished)

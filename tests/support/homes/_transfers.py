@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import replace
 from soma_protocol.tasks import State
@@ -13,17 +14,17 @@ from soma_protocol.tasks import State
 
 def get_task_queue(peer: LocalPeer, task: Task) -> MergeQueue:
     """Return a task's merge queue."""
-    return peer.home.merge_queues.get(task.code.queue)
+    return peer.home[MergeQueueStore].get(task.code.queue)
 
 
 def await_result(peer: LocalPeer, task: Task) -> Task:
     """Make a task `merging`, as after the message in which a worker reports its first attempt."""
     with peer.home.transaction():
         base = get_task_queue(peer, task).state.tip if task.code.queue else None
-        peer.home.tasks.set_code(task, replace(task.code, base=base))
+        peer.home[TaskStore].set_code(task, replace(task.code, base=base))
         sql = "UPDATE task SET state = 'merging', attempt = 1, result = 'ok' WHERE id = ?"
         peer.home.db.write(sql, task.id)
-    return peer.home.tasks.get(task.id)
+    return peer.home[TaskStore].get(task.id)
 
 
 def store_replica(
@@ -37,10 +38,12 @@ def store_replica(
     with peer.home.transaction():
         queue = get_task_queue(peer, task)
         state = replace(queue.state, **queue_changes)
-        peer.home.merge_queues.put(queue._replace(coordinator=coordinator, state=state))
+        peer.home[MergeQueueStore].put(queue._replace(coordinator=coordinator, state=state))
         peer.home.db.write("UPDATE task SET coordinator = ? WHERE id = ?", coordinator, task.id)
-        peer.home.tasks.set_code(task, replace(peer.home.tasks.get(task.id).code, **code_changes))
-    return peer.home.tasks.get(task.id)
+        peer.home[TaskStore].set_code(
+            task, replace(peer.home[TaskStore].get(task.id).code, **code_changes)
+        )
+    return peer.home[TaskStore].get(task.id)
 
 
 def count_received_attachments(peer: LocalPeer) -> int:
@@ -51,5 +54,5 @@ def count_received_attachments(peer: LocalPeer) -> int:
 def set_replica_state(peer: LocalPeer, task: Task, state: State) -> None:
     """Give a replica the state of a record that confirms all of the user's commands."""
     with peer.home.transaction():
-        peer.home.tasks.update(task.row_id, pending_commands=(), attempt=1, assignee="")
-        peer.home.tasks.set_replica_state(task, state, peer.clock.wall_ms())
+        peer.home[TaskStore].update(task.row_id, pending_commands=(), attempt=1, assignee="")
+        peer.home[TaskStore].set_replica_state(task, state, peer.clock.wall_ms())

@@ -35,7 +35,6 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage.paths import select_identity
 from soma_protocol import wire
-from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.peer_cli import make_network
 
@@ -202,8 +201,7 @@ class RepositoryPeer:
 
     def delete_finished_tasks(self) -> None:
         """Run the daily clean-up as if all finished tasks were old."""
-        keep_nothing = replace(self.peer.settings.work, keep_days=0)
-        self.peer.settings = replace(self.peer.settings, work=keep_nothing)
+        self.peer.settings = self.peer.settings.override({"work.keep_days": 0})
         retention.delete_old_tasks(self.peer)
 
 

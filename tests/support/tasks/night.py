@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from peer.extensions.chat.scan import is_scan_due
+from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.chat.sync import sync_notifications
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -83,7 +84,7 @@ class Night:
                 self.network.tick(name)
                 if work:
                     run_ready_tasks(self[name])
-                if is_scan_due(self[name]) or self[name].settings.telegram.chat:
+                if is_scan_due(self[name]) or self[name].settings[TELEGRAM].chat:
                     sync_notifications(self[name])
 
     def submit(self, **options: Any) -> Task:

@@ -20,6 +20,7 @@ from peer.extensions.forge.pull_requests.selection import select_pull_requests
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import list_changed_tests
 from peer.extensions.tasks.policy.acceptance import Finding, record_shown
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.kernel.base.caller import get_agent_name
@@ -65,7 +66,7 @@ def ask_about_findings(
 def _confirm_finding(peer: Peer, finding: Finding) -> bool:
     if not finding.path:
         detail = " (no check has run on this result)" if finding.reason == "unchecked" else ""
-        if paths := list_changed_tests(peer.home.tasks.get(finding.task)):
+        if paths := list_changed_tests(peer.home[TaskStore].get(finding.task)):
             names = output.sanitize_line(format_paths(paths))
             output.print_line(f"Changed tests or their setup: {names}", err=True)
         return click.confirm(f"Evidence: {finding.description}{detail}. Accept?", err=True)

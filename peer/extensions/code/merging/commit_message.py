@@ -24,7 +24,9 @@ from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.lifecycle.merge_records import recall_landing
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.artifacts import unpack_received
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
@@ -180,7 +182,7 @@ def complete_messages(
 def _load_message(peer: LocalPeer, task: Task, index: int) -> CommitMessage:
     if edited := _load_edits(peer).get(task.id, {}).get(str(index)):
         return CommitMessage(task.id, index, edited, True)
-    queue = peer.home.merge_queues.get(task.code.queue)
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
     mirror = open_mirror(peer, queue)
     if index < len(task.code.landed):
         message = saved_work.read_message(peer, mirror, task, task.code.landed[index])
@@ -234,7 +236,7 @@ def _validate_message(peer: LocalPeer, text: str, label: str) -> Message:
 
 def _load_edits(peer: LocalPeer) -> dict[str, dict[str, str]]:
     """Return the edited messages of unmerged tasks, by task ID and index."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     edits = json.loads(peer.home.state.get(state_keys.EDITED_MESSAGES) or "{}")
     return {
         task_id: texts

@@ -43,6 +43,7 @@ from peer.extensions.tasks.lifecycle.merge_records import recall_landing
 from peer.extensions.tasks.policy.acceptance import Finding, record_shown
 from peer.extensions.tasks.policy.user_review import list_shown_commits, record_diff
 from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.transfer.artifacts import unpack_received
 from peer.kernel.base.local_peer import LocalPeer
@@ -165,7 +166,7 @@ def _open_commits(peer: LocalPeer, task: Task) -> tuple[Task, TaskMirror, list[T
     hashes = list_shown_commits(task)
     if not hashes and not task.attempt:
         raise NotFoundError(f"task {short_id} has no commits yet; try again after it has run")
-    mirror = open_mirror(peer, peer.home.merge_queues.get(code.queue))
+    mirror = open_mirror(peer, peer.home[MergeQueueStore].get(code.queue))
     commits = [read_commit(mirror, task, commit) for commit in hashes]
     return task, mirror, commits
 
@@ -266,7 +267,7 @@ def _read_files(
     if not ranges:
         return []
     checks = {commit.task.options.check for commit in commits}
-    checks.add(peer.home.merge_queues.get(commits[0].task.code.queue).state.config.check)
+    checks.add(peer.home[MergeQueueStore].get(commits[0].task.code.queue).state.config.check)
     files = []
     for base, tip in ranges:
         changes = read(mirror.git, base, tip)

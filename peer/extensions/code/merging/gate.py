@@ -27,6 +27,7 @@ from peer.extensions.code.merging.ranges import Range, list_ranges
 from peer.extensions.code.merging.self_running import Triggers, classify_attachment
 from peer.extensions.code.merging.unmerged import TaskCommit, recall_commit
 from peer.extensions.code.verification.detected_check import list_check_changing_paths
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.saved_work import find_message_secret
@@ -38,7 +39,9 @@ from peer.extensions.tasks.policy.acceptance import FileReason, Finding, compute
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.repository.locations import locate_repository
 from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer.artifacts import unpack_received
@@ -208,7 +211,7 @@ def _accept_result(
     digests = {finding.digest for finding in findings if not finding.is_accepted}
     if shown is None:
         shown = acceptance.load_shown_digests(peer, task)
-    is_replaced = list_shown_commits(peer.home.tasks.get(task.id)) != list_shown_commits(task)
+    is_replaced = list_shown_commits(peer.home[TaskStore].get(task.id)) != list_shown_commits(task)
     if is_replaced or (shown is not None and not digests.issubset(shown)):
         raise HumanNeededError(
             f"task {task.id[:8]} has changed since you saw it, so nothing was accepted",
@@ -260,13 +263,13 @@ class _Inspector:
     def __init__(
         self, peer: LocalPeer, task: Task, repository: UserRepository | None = None
     ) -> None:
-        queue = peer.home.merge_queues.get(task.code.queue)
+        queue = peer.home[MergeQueueStore].get(task.code.queue)
         self._peer = peer
         self._task = task
         self._mirror = open_mirror(peer, queue)
         self._patches: dict[Range, list[FilePatch]] = {}
         self._is_detected = bool(queue.state.config.detected)
-        request = peer.home.pull_requests.find_by_task(task.id)
+        request = peer.home[PullRequestStore].find_by_task(task.id)
         is_followed = request is not None and request.state in ("pending", "open")
         self._is_pushed_automatically = bool(
             is_followed or task.options.pull_request or task.origin.forge

@@ -35,8 +35,9 @@ from peer.extensions.tasks.lifecycle.merge_records import (
     recall_landing,
 )
 from peer.extensions.tasks.repository.repositories import open_mirror
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.artifacts import unpack_received
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
@@ -74,7 +75,7 @@ def compare_tasks(
     for task in tasks:
         record = load_merge_record(peer, task)
         if task.code.landed and (record.head, *record.arrivals) != (head, *task.code.landed):
-            queue = peer.home.merge_queues.get(task.code.queue)
+            queue = peer.home[MergeQueueStore].get(task.code.queue)
             history = history or _History(peer, queue, repository, head)
             if not all(commit in history.changes for commit in task.code.landed):
                 continue
@@ -102,7 +103,7 @@ class _History:
             GIT_LITERAL_PATHSPECS="1",
         )
         self._owners: dict[str, Task] = {}
-        for task in peer.home.tasks.list_by_queue(queue.id):
+        for task in peer.home[TaskStore].list_by_queue(queue.id):
             with suppress(SomaError):
                 has_commits = recall_landing(task).code.landed
                 verified = recall_landing(unpack_received(peer, task)) if has_commits else task

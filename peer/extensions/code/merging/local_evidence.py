@@ -16,6 +16,7 @@ from peer.extensions.tasks.lifecycle.merge_records import recall_landing
 from peer.extensions.tasks.policy.acceptance import record_local_check
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import project, replace
 from soma_protocol.task_messages import CheckSummary
@@ -56,10 +57,10 @@ def revise_evidence(
         with peer.home.transaction():
             if check := task.result_metadata.check:
                 record_local_check(peer, task, check)
-            current = recall_landing(peer.home.tasks.get(task.id))
+            current = recall_landing(peer.home[TaskStore].get(task.id))
             if (current.state, current.code.landed) == (task.state, task.code.landed):
                 metadata = replace(current.result_metadata, check=check)
-                peer.home.tasks.update(task.row_id, result_metadata=metadata)
+                peer.home[TaskStore].update(task.row_id, result_metadata=metadata)
     return downgraded
 
 

@@ -72,7 +72,9 @@ from peer.extensions.tasks.policy.user_review import (
     find_missing_review,
     load_reviewed_commits,
 )
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base import lock
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
@@ -208,7 +210,7 @@ def merge_tasks(
         tasks, skipped = select_tasks(peer, ids, into)
         landed = [task for task in tasks if task.code.landed]
         for task in () if into else landed:
-            if peer.home.merge_queues.get(task.code.queue).state.pull_request:
+            if peer.home[MergeQueueStore].get(task.code.queue).state.pull_request:
                 raise UsageError(
                     f"task {task.id[:8]} belongs to a pull request, not to a branch of yours",
                     "add `--pr` to publish it, or `--into BRANCH` to merge it here",
@@ -301,7 +303,7 @@ def _record_unchanged(peer: LocalPeer, tasks: Sequence[Task]) -> None:
     """Let the coordinators delete the working directories of the tasks that have no commits."""
     for members in split_by_target(peer, [task for task in tasks if not task.code.landed]):
         with suppress(SomaError):
-            stage_merged(peer, peer.home.merge_queues.get(members[0].code.queue), members)
+            stage_merged(peer, peer.home[MergeQueueStore].get(members[0].code.queue), members)
             sync_tasks(peer, members)
 
 
@@ -406,7 +408,7 @@ def select_tasks(
     Raises:
         UsageError: A task that `ids` names, or one of its predecessors, cannot be merged yet.
     """
-    requested = [recall_landing(peer.home.tasks.get(prefix)) for prefix in ids]
+    requested = [recall_landing(peer.home[TaskStore].get(prefix)) for prefix in ids]
     for task in requested:
         if task.is_foreign or task.code.queue is None:
             raise UsageError(
@@ -552,7 +554,7 @@ def _check_undone_changes(
     for task, parent, commit in originals:
         code = task.code
         revision = code.first_revision if commit == code.landed[0] else code.last_revision
-        unmerged = list_unmerged_tasks(peer, peer.home.merge_queues.get(code.queue))
+        unmerged = list_unmerged_tasks(peer, peer.home[MergeQueueStore].get(code.queue))
         for other in map(recall_landing, unmerged):
             is_earlier = other.code.landed and other.code.first_revision < revision
             if other.id in selected_ids or not is_earlier or get_target(peer, other) != branch.name:

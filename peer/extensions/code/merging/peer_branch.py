@@ -16,7 +16,8 @@ from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
 from peer.extensions.tasks.policy.acceptance import list_unaccepted_paths
 from peer.extensions.tasks.repository.locations import locate_repository
 from peer.extensions.tasks.repository.repositories import open_mirror
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.artifacts import unpack_queue
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
@@ -52,9 +53,9 @@ def _publish_branch(peer: LocalPeer, queue: MergeQueue, repository: UserReposito
         return
     assert peer.folder is not None
     with lock.wait_for_lock(peer.folder, _BRANCH_LOCK, lambda: None):
-        queue = unpack_queue(peer, peer.home.merge_queues.get(queue.id))
+        queue = unpack_queue(peer, peer.home[MergeQueueStore].get(queue.id))
         mirror = open_mirror(peer, queue)
-        members = peer.home.tasks.list_by_queue(queue.id)
+        members = peer.home[TaskStore].list_by_queue(queue.id)
         has_commits = any(task.code.landed and not task.is_merged for task in members)
         tip = _find_offered_commit(peer, queue, repository) if has_commits else ""
         coordinator = peer.short_name(queue.coordinator or peer.address)
@@ -96,7 +97,7 @@ def _check_trailers(peer: LocalPeer, queue: MergeQueue, repository: UserReposito
         task.id for other in list_user_queues(peer) for task in list_unmerged_tasks(peer, other)
     }
     owners = {commit: [task.id] for task in tasks for commit in task.code.landed}
-    members = peer.home.tasks.list_by_queue(queue.id)
+    members = peer.home[TaskStore].list_by_queue(queue.id)
     landed = {commit: task for task in members for commit in task.code.landed}
     revisions = f"{queue.state.root}..{queue.state.tip}"
     listing = open_mirror(peer, queue).git.run("log", "-z", "--format=%H%n%B", revisions, "--")
@@ -118,7 +119,7 @@ def _find_offered_commit(peer: LocalPeer, queue: MergeQueue, repository: UserRep
     options = ("--reverse", "--topo-order")
     history = open_mirror(peer, queue).git.run("rev-list", *options, revisions, "--").split()
     passed = set[str]()
-    for task in peer.home.tasks.list_by_queue(queue.id):
+    for task in peer.home[TaskStore].list_by_queue(queue.id):
         if any(commit in history for commit in task.code.landed):
             with suppress(AcceptanceNeededError):
                 if list_unaccepted_paths(peer, task) is None:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from peer.extensions.code.merging.unmerged import TaskCommit
 from peer.extensions.tasks.git.merge_trees import merge_trees
 from peer.extensions.tasks.git.mirror import TaskMirror
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.kernel.base.local_peer import LocalPeer
 
 Range = tuple[str, str]  # A commit, and the commit or tree to compare with it.
@@ -39,7 +40,7 @@ def _list_untrusted_ranges(
     the user's branch.
     """
     separate = [(step.parent, step.commit) for step in commits]
-    origin = peer.home.merge_queues.find_submitted_state(commits[0].task.code.queue)
+    origin = peer.home[MergeQueueStore].find_submitted_state(commits[0].task.code.queue)
     if origin is None or not mirror.git.resolve_commit(origin.root):
         return separate
     tip = origin.root

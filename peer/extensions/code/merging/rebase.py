@@ -22,6 +22,7 @@ from peer.extensions.tasks.repository.repositories import open_mirror, prepare_s
 from peer.extensions.tasks.repository.uncommitted import capture_uncommitted, describe_snapshot
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
@@ -60,7 +61,7 @@ def rebase_queues(
     """
     require_user(peer.caller, "rebase tasks")
     refresh_queues(peer)
-    named = [peer.home.tasks.get(task_id)] if task_id else []
+    named = [peer.home[TaskStore].get(task_id)] if task_id else []
     rebuilt = []
     errors = [] if failures is None else failures
     for queue in select_queues(peer, named, into):

@@ -17,6 +17,7 @@ from peer.extensions.code.merging.unmerged import (
 from peer.extensions.code.workspace.checks import CheckResult, run_checks
 from peer.extensions.tasks.git.clone.manifest import load_manifest
 from peer.extensions.tasks.repository.repo_config import read_repository_config
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.workspace.hints import describe_refusals
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
@@ -174,7 +175,7 @@ def _collect_passes(
     git = branch.mirror.git
     passes: dict[tuple[str, str], str] = {}
     for task, _, commit in checked:
-        state = peer.home.merge_queues.get(task.code.queue).state
+        state = peer.home[MergeQueueStore].get(task.code.queue).state
         if task.code.is_withdrawn or (
             not task.code.first_revision
             and git.query("merge-base", state.root, f"{commit}^") != state.root

@@ -16,8 +16,11 @@ from peer.extensions.tasks.replication import lost_tasks
 from peer.extensions.tasks.replication.lost_tasks import LostTask
 from peer.extensions.tasks.repository.locations import locate_repository
 from peer.extensions.tasks.repository.repositories import open_mirror, prepare_submission
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.transfer import commit_transfer, records, submissions
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
@@ -56,7 +59,7 @@ def select_recoverable(peer: LocalPeer, tasks: Sequence[LostTask], path: str) ->
 
 def _is_clone(peer: LocalPeer, state: MergeQueueState, path: str) -> bool:
     repository = UserRepository(path)
-    for queue in peer.home.merge_queues.list_all():
+    for queue in peer.home[MergeQueueStore].list_all():
         # A coordinator must not reach the mirror of another of the user's repositories.
         if not queue.submitter and queue.state.repository == state.repository:
             try:
@@ -99,7 +102,7 @@ def recover_tasks(peer: LocalPeer, tasks: Sequence[LostTask], path: str) -> list
                 updates.send_update(peer, task.coordinator, event)
         lost_tasks.forget_recovered_tasks(peer)
     updates.flush_outbox(peer, [task.coordinator for task in tasks])
-    return [peer.home.tasks.get(task.record.id) for task in tasks]
+    return [peer.home[TaskStore].get(task.record.id) for task in tasks]
 
 
 def _open_queue(peer: LocalPeer, task: LostTask, path: str) -> str:
@@ -125,12 +128,12 @@ def _open_queue(peer: LocalPeer, task: LostTask, path: str) -> str:
     with peer.home.transaction():
         submissions.store_own_queue(peer, task.coordinator, own, path)
         channel = commit_transfer.name_channel(peer, queue, task.coordinator)
-        peer.home.transfers.flag_commits(channel, [shared, own.root], "sent")
+        peer.home[TransferStore].flag_commits(channel, [shared, own.root], "sent")
     return shared
 
 
 def _add_task(peer: LocalPeer, lost: LostTask, path: str) -> None:
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     record = lost.record
     if store.exists(record.id):
         store.delete([store.get(record.id)])
@@ -167,12 +170,12 @@ def _add_task(peer: LocalPeer, lost: LostTask, path: str) -> None:
         task,
         [other for other in predecessors if other.is_own and other.coordinator == lost.coordinator],
     )
-    peer.home.task_sync.subscribe(task.row_id, lost.coordinator, 0)
+    peer.home[TaskSyncStore].subscribe(task.row_id, lost.coordinator, 0)
     if succession and not record.options.files:  # A new submission would lack the input files.
-        peer.home.task_sync.set_standbys(task.row_id, task.standbys)
+        peer.home[TaskSyncStore].set_standbys(task.row_id, task.standbys)
     if record.queue is not None:
         # Only a task's own commits are ever merged, so the commits below them need no verification.
-        queue = peer.home.merge_queues.get(record.queue.id)
+        queue = peer.home[MergeQueueStore].get(record.queue.id)
         channel = commit_transfer.name_channel(peer, queue, lost.coordinator)
         bases = filter(None, (record.queue.root, record.code.base))
-        peer.home.transfers.flag_commits(channel, bases, "sent")
+        peer.home[TransferStore].flag_commits(channel, bases, "sent")

@@ -24,6 +24,7 @@ from peer.extensions.code.merging.unmerged import (
     read_commit,
     split_by_target,
 )
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.lifecycle.merge_records import (
@@ -44,8 +45,9 @@ from peer.extensions.tasks.repository.locations import (
     record_location,
 )
 from peer.extensions.tasks.repository.repo_config import read_repository_config
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
@@ -133,7 +135,7 @@ def stage_merged(
     data = {"queue": wire.dump(_describe_head(peer, queue, tasks, repository)), "merged": is_merged}
     with peer.home.transaction():
         for task in tasks:
-            current = recall_landing(peer.home.tasks.get_by_row_id(task.row_id))
+            current = recall_landing(peer.home[TaskStore].get_by_row_id(task.row_id))
             if not current.code.landed and has_unaccepted_evidence(peer, current):
                 continue  # The user can still reject it.
             # If the task has gained a commit meanwhile, the next refresh decides.
@@ -159,8 +161,8 @@ def _follow_repository(
         # In another worktree, HEAD would name another branch.
         if repository.path != queue.path and queue.state.target != "HEAD":
             with peer.home.transaction():
-                queue = peer.home.merge_queues.get(queue.id)._replace(path=repository.path)
-                peer.home.merge_queues.put(queue)
+                queue = peer.home[MergeQueueStore].get(queue.id)._replace(path=repository.path)
+                peer.home[MergeQueueStore].put(queue)
     return queue, repository
 
 
@@ -168,13 +170,13 @@ def _list_done_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
     """Return a queue's done tasks with commits, except those about which a forge decides."""
     return [
         task
-        for task in peer.home.tasks.list_by_queue(queue.id)
+        for task in peer.home[TaskStore].list_by_queue(queue.id)
         if is_ready(task) and task.code.landed and not _is_decided_by_forge(peer, task)
     ]
 
 
 def _is_decided_by_forge(peer: LocalPeer, task: Task) -> bool:
-    row = peer.home.pull_requests.find_by_task(task.id)
+    row = peer.home[PullRequestStore].find_by_task(task.id)
     return row is not None and row.state in ("open", "merged")
 
 
@@ -211,7 +213,7 @@ def _compare_with_branches(
     else:
         repository = branch.repository
         head = branch.head
-        if branch.is_remote and (row := peer.home.pull_requests.find_by_task(tasks[0].id)):
+        if branch.is_remote and (row := peer.home[PullRequestStore].find_by_task(tasks[0].id)):
             # On an unknown host, only the user's next fetch reveals the merge.
             head = repository.git.resolve_commit(f"refs/remotes/{row.remote}/{row.base}") or head
         records = compare_tasks(peer, repository, head, tasks)
@@ -297,7 +299,7 @@ def _describe_head(
     peer: LocalPeer, queue: MergeQueue, tasks: Sequence[Task], repository: UserRepository | None
 ) -> MergeQueueState:
     """Return a queue at the user's latest commit, from which a takeover of other tasks starts."""
-    submitted = peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
+    submitted = peer.home[MergeQueueStore].find_submitted_state(queue.id) or queue.state
     if queue.state.partition:  # It does not follow the user's commits.
         return submitted
     ids = {task.id for task in tasks}

@@ -15,7 +15,9 @@ from peer.extensions.tasks.git.user_repository import UserRepository, name_branc
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.repository.locations import locate_repository
 from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer.artifacts import unpack_received
 from peer.kernel.base.local_peer import LocalPeer
@@ -58,7 +60,7 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
         UsageError: A target file or branch already exists.
         HumanNeededError: The result, or a commit below it, has a file that needs acceptance.
     """
-    task = unpack_received(peer, peer.home.tasks.get(prefix))
+    task = unpack_received(peer, peer.home[TaskStore].get(prefix))
     metadata = task.result_metadata
     names = [os.path.basename(name) for name in metadata.files]
     repo = task.options.repo
@@ -88,7 +90,7 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
     if commit is None:
         require_acceptance(peer, [task], is_side_branch=True)
     else:
-        queue = peer.home.merge_queues.get(task.code.queue)
+        queue = peer.home[MergeQueueStore].get(task.code.queue)
         mirror = open_mirror(peer, queue)
         # Another peer's task has no repository of this user, so the default is the current one.
         target_repo = folder if into or task.is_foreign else locate_repository(peer, queue).path
@@ -107,10 +109,10 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
 
 def _check_history(peer: LocalPeer, task: Task, tip: str, repository: UserRepository) -> None:
     """Pass a task's commit through the gate, with the unmerged commits on which it builds."""
-    queue = peer.home.merge_queues.get(task.code.queue)
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
     mirror = open_mirror(peer, queue)
-    root = (peer.home.merge_queues.find_submitted_state(queue.id) or queue.state).root
-    members = [*peer.home.tasks.list_by_queue(queue.id), task]
+    root = (peer.home[MergeQueueStore].find_submitted_state(queue.id) or queue.state).root
+    members = [*peer.home[TaskStore].list_by_queue(queue.id), task]
     owners = {commit: member for member in members for commit in list_shown_commits(member)}
     history = mirror.git.run("rev-list", tip, f"^{root}", "--").split()
     tasks = [task, *(owners[commit] for commit in history if commit in owners)]

@@ -11,6 +11,8 @@ from contextlib import suppress
 
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.code.workspace import worktree
+from peer.extensions.engines.settings import WORK
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.git.mirror import list_mirrors
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.kept_work import list_kept_queues
@@ -18,7 +20,11 @@ from peer.extensions.tasks.lifecycle.merge_records import load_merge_record
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.repository.repositories import open_mirror, release_unused_commits
 from peer.extensions.tasks.repository.repository_data import prune_repository_data
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.standby import StandbyStore
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.task_paths import OMITTED_DIR, WORKSPACE, get_task_dir
 from peer.extensions.tasks.workspace.in_use import unregister_workspace
 from peer.kernel.base.local_peer import LocalPeer
@@ -39,34 +45,34 @@ def delete_old_tasks(peer: LocalPeer) -> None:
     """
     day = peer.home.state.age_days
     with peer.home.transaction():
-        peer.home.tasks.record_finish_day(day)
+        peer.home[TaskStore].record_finish_day(day)
     if any(
         task.is_own and task.code.merged
-        for task in peer.home.tasks.list_prunable(day - peer.settings.work.keep_days)
+        for task in peer.home[TaskStore].list_prunable(day - peer.settings[WORK].keep_days)
     ):
         refresh_queues(peer, may_move=False)  # After a reset, these may be the only copies.
-    last_day = day - peer.settings.work.keep_days
-    overdue = peer.home.tasks.list_prunable(last_day - _UNCONFIRMED_MERGE_DAYS)
+    last_day = day - peer.settings[WORK].keep_days
+    overdue = peer.home[TaskStore].list_prunable(last_day - _UNCONFIRMED_MERGE_DAYS)
     blockers = {
         task: _delete_task_files(peer, task)
-        for task in peer.home.tasks.list_prunable(last_day)
+        for task in peer.home[TaskStore].list_prunable(last_day)
         if not _is_code_needed(peer, task)
         if not _is_merge_unconfirmed(peer, task) or task in overdue
     }
     reasons = [reason for reason in blockers.values() if reason]
     with peer.home.transaction():
         now_ms = peer.clock.wall_ms()
-        peer.home.tasks.delete(task for task, reason in blockers.items() if not reason)
+        peer.home[TaskStore].delete(task for task, reason in blockers.items() if not reason)
         kept_queues = list_kept_queues(peer) | _prune_standby_entries(peer)
         unused_queues = [
             queue.id
-            for queue in peer.home.merge_queues.list_all()
-            if not peer.home.tasks.list_by_queue(queue.id) and queue.id not in kept_queues
+            for queue in peer.home[MergeQueueStore].list_all()
+            if not peer.home[TaskStore].list_by_queue(queue.id) and queue.id not in kept_queues
         ]
         for queue_id in unused_queues:
-            peer.home.merge_queues.delete(queue_id)
+            peer.home[MergeQueueStore].delete(queue_id)
         _delete_unused_records(peer)
-        peer.home.transfers.prune()
+        peer.home[TransferStore].prune()
         if reasons:
             text = reasons[0]
             if len(reasons) > 1:
@@ -82,16 +88,16 @@ def delete_old_tasks(peer: LocalPeer) -> None:
 
 def _prune_standby_entries(peer: LocalPeer) -> set[str]:
     """Stop standing by for old tasks, and return the merge queues of the others."""
-    for entry in peer.home.standby.list_all():
+    for entry in peer.home[StandbyStore].list_all():
         if entry.day < peer.home.state.age_days - _STANDBY_DAYS:
-            peer.home.standby.delete(entry)
+            peer.home[StandbyStore].delete(entry)
             peer.home.attachments.release([entry.submission, entry.checkpoint])
-    return {entry.queue_id for entry in peer.home.standby.list_all()}
+    return {entry.queue_id for entry in peer.home[StandbyStore].list_all()}
 
 
 def _delete_unused_records(peer: LocalPeer) -> None:
     home = peer.home
-    queues = home.merge_queues.list_all()
+    queues = home[MergeQueueStore].list_all()
     ids = {name for queue in queues for name in (queue.id, queue.state.repository)}
     for family in (
         state_keys.ACCEPTANCE,
@@ -103,11 +109,11 @@ def _delete_unused_records(peer: LocalPeer) -> None:
         state_keys.GIT_DIRECTORY,
     ):
         for suffix in list(home.state.list_suffixes(family)):
-            if suffix not in ids and not home.tasks.exists(suffix):
+            if suffix not in ids and not home[TaskStore].exists(suffix):
                 home.state.delete(family[suffix])
-    for row in home.pull_requests.list_all():
-        if not any(map(home.tasks.exists, row.tasks)):
-            home.pull_requests.delete(row.branch)
+    for row in home[PullRequestStore].list_all():
+        if not any(map(home[TaskStore].exists, row.tasks)):
+            home[PullRequestStore].delete(row.branch)
     home.problems.resolve_all("stranded_tasks", peer.clock.wall_ms(), keep=ids)
 
 
@@ -125,9 +131,9 @@ def _is_code_needed(peer: LocalPeer, task: Task) -> bool:
     if task.is_handed_off:
         return True
     if code.merged:
-        others = peer.home.tasks.list_by_queue(code.queue) if code.first_revision else ()
+        others = peer.home[TaskStore].list_by_queue(code.queue) if code.first_revision else ()
         return any(map(has_unmerged_commits, others))
-    row = peer.home.pull_requests.find_by_task(task.id)
+    row = peer.home[PullRequestStore].find_by_task(task.id)
     if row is not None and row.state == "open":
         return True
     return bool(code.landed) or (task.state != "cancelled" and bool(code.saved))
@@ -161,7 +167,7 @@ def _check_working_directory(peer: LocalPeer, task: Task) -> None:
         return
     if state.has_unsaved_work:
         raise SomaError(f"{directory} may hold work that never reached your repository")
-    config = peer.home.merge_queues.get(task.code.queue).state.config
+    config = peer.home[MergeQueueStore].get(task.code.queue).state.config
     if state.omitted_paths and not (config.setup or config.copy):  # These leave files anyway.
         paths = [
             path for path in state.omitted_paths if os.path.lexists(os.path.join(directory, path))
@@ -170,7 +176,7 @@ def _check_working_directory(peer: LocalPeer, task: Task) -> None:
 
 
 def _delete_unused_mirrors(peer: LocalPeer, folder: str, deleted_queue_ids: list[str]) -> None:
-    names = {open_mirror(peer, queue).name for queue in peer.home.merge_queues.list_all()}
+    names = {open_mirror(peer, queue).name for queue in peer.home[MergeQueueStore].list_all()}
     # A failure must not fail the tick; the next call tries again.
     for mirror in list_mirrors(folder):
         with suppress(OSError, SomaError):

@@ -13,6 +13,7 @@ from peer.extensions.tasks.policy.acceptance import list_unaccepted_paths
 from peer.extensions.tasks.policy.provenance import get_calling_task
 from peer.extensions.tasks.repository.mirrors import name_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import MIRRORS
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -39,7 +40,7 @@ def compute_stamp(peer: LocalPeer, queue: MergeQueue, read_refs: Callable[[str],
             get_target(peer, task),
             list_unaccepted_paths(peer, task),
         )
-        for task in peer.home.tasks.list_by_queue(queue.id)
+        for task in peer.home[TaskStore].list_by_queue(queue.id)
     ]
     assert peer.folder is not None
     has_mirror = os.path.isdir(

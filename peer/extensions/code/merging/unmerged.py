@@ -39,8 +39,9 @@ from peer.extensions.tasks.repository.locations import (
 )
 from peer.extensions.tasks.repository.remote_base import RemoteBase
 from peer.extensions.tasks.repository.repositories import open_mirror, store_clone
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.artifacts import unpack_queue, unpack_received
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.shell import quote_argument
@@ -137,7 +138,7 @@ class UserBranch:
 
     def _follow_rename(self) -> None:
         """Take the branch's new name, or raise StrandedError."""
-        tasks = self._peer.home.tasks.list_by_queue(self.queue.id)
+        tasks = self._peer.home[TaskStore].list_by_queue(self.queue.id)
         since_s = max((task.added_at for task in tasks), default=0) // 1_000
         if not (name := self.repository.find_renamed_branch(self.name, since_s)):
             raise self._build_stranded_error(f"the branch {self.name} no longer exists")
@@ -235,7 +236,7 @@ class UserBranch:
         if self._remote:
             return self._remote.commit, None
         if self.is_remote:
-            submitted = self._peer.home.merge_queues.find_submitted_state(self.queue.id)
+            submitted = self._peer.home[MergeQueueStore].find_submitted_state(self.queue.id)
             return (submitted or self.queue.state).root, None
         if self.name == "HEAD":
             return self.repository.git.resolve_commit("HEAD"), self.repository.working_tree
@@ -344,7 +345,7 @@ def open_task_branch(
     peer: LocalPeer, task: Task, into: str = "", repository: UserRepository | None = None
 ) -> UserBranch:
     """Open the branch into which a task is merged, or the branch `into` of its repository."""
-    queue = peer.home.merge_queues.get(task.code.queue)
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
     return UserBranch(
         peer, queue, into or load_merge_record(peer, task).branch, repository=repository
     )
@@ -352,7 +353,7 @@ def open_task_branch(
 
 def describe_target(peer: LocalPeer, task: Task, into: str = "") -> str:
     """Name a task's branch, or the branch `into` of its repository, as `NAME in DIRECTORY`."""
-    return f"{into or get_target(peer, task)} in {peer.home.merge_queues.get(task.code.queue).path}"
+    return f"{into or get_target(peer, task)} in {peer.home[MergeQueueStore].get(task.code.queue).path}"
 
 
 def split_by_target(peer: LocalPeer, tasks: Sequence[Task], into: str = "") -> list[list[Task]]:
@@ -483,7 +484,7 @@ def list_tasks_elsewhere(peer: LocalPeer) -> list[Task]:
 
 def list_unmerged_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
     """Return a queue's tasks, in any state, that are not merged; each after its dependencies."""
-    return [task for task in peer.home.tasks.list_by_queue(queue.id) if not task.is_merged]
+    return [task for task in peer.home[TaskStore].list_by_queue(queue.id) if not task.is_merged]
 
 
 @contextmanager

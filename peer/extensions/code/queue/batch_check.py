@@ -29,6 +29,7 @@ from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.repository.repositories import require_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import project, replace
 from soma_protocol.task_messages import CheckSummary
@@ -218,7 +219,7 @@ class BatchCheck:
         state = self._queue.state
         owners = {
             commit: other
-            for other in self._peer.home.tasks.list_by_queue(state.id)
+            for other in self._peer.home[TaskStore].list_by_queue(state.id)
             if other.id != self._stack[0].task.id
             for commit in other.code.landed
         }

@@ -7,8 +7,9 @@ from typing import NamedTuple
 
 from peer.extensions.code.queue.batching import Candidate
 from peer.extensions.tasks.lifecycle import merge_state
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import replace
 
@@ -56,13 +57,13 @@ def record_batch(peer: LocalPeer, queue: MergeQueue, results: Sequence[PassedRes
     Returns:
         False, without any change, if the queue or one of the tasks has changed during the checks.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     if not all(merge_state.is_current(peer, queue, result.task) for result in results):
         return False
     for task, commit, metadata in results:
         merge_state.update_authors(peer, store.get(task.id))
         merge_state.record_landing(peer, queue, task, commit, metadata)
-        queue = peer.home.merge_queues.get(queue.id)
+        queue = peer.home[MergeQueueStore].get(queue.id)
     # The commits below the top are unchecked, so a cancellation must withdraw the whole batch.
     if len(results) > 1 and any(result.metadata.check for result in results):
         for task in (store.get(result.task.id) for result in results):

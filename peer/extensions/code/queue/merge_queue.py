@@ -48,8 +48,9 @@ from peer.extensions.tasks.repository.repositories import (
     release_unused_commits,
     require_mirror,
 )
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
@@ -109,14 +110,14 @@ def run_merge_queues(
                     if not is_searching or should_stop() or find_work_blocker(peer):
                         break
                 release_workspaces(peer)
-                if peer.folder and peer.home.tasks.exists(queue_id):
+                if peer.folder and peer.home[TaskStore].exists(queue_id):
                     _delete_task_lock(peer, queue_id)
 
 
 def _delete_task_lock(peer: LocalPeer, task_id: str) -> None:
     """Delete the lock file of a task without a repository, unless the task is still waiting."""
-    is_queue = peer.home.merge_queues.find(task_id) is not None  # Another peer chose the ID.
-    if peer.home.tasks.get(task_id).is_finished and not is_queue:
+    is_queue = peer.home[MergeQueueStore].find(task_id) is not None  # Another peer chose the ID.
+    if peer.home[TaskStore].get(task_id).is_finished and not is_queue:
         with suppress(OSError):
             os.unlink(os.path.join(peer.folder or "", name_merge_lock(task_id)))
 
@@ -134,7 +135,7 @@ def _run_next_step(
     if task is None:
         return False
     reload_settings(peer)
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     step = _Step(peer, task, should_stop)
     with _postpone_on_error(peer, [step]), ExitStack() as logs:
         if queue and task.state == "merging" and not merge_state.is_baseline_due(queue, task):
@@ -170,24 +171,24 @@ def _postpone_on_error(peer: LocalPeer, steps: Sequence[_Step]) -> Iterator[None
 
 def _publish_changes(peer: LocalPeer, queue_id: str) -> None:
     """Set the user's branch to a queue's recorded tip, and delete the checkouts of merged tasks."""
-    changes = peer.home.merge_queues.list_changed().get(queue_id)
+    changes = peer.home[MergeQueueStore].list_changed().get(queue_id)
     if changes is None:
         return
-    if (queue := peer.home.merge_queues.find(queue_id)) is not None:
+    if (queue := peer.home[MergeQueueStore].find(queue_id)) is not None:
         # After a failure, the user's commands update the branch, and retention deletes the files.
         with suppress(OSError):
             update_user_branch(peer, queue)
         with suppress(OSError, SomaError):
             _delete_merged_workspaces(peer, queue)
     with peer.home.transaction(durable=False):
-        peer.home.merge_queues.clear_changes(queue_id, changes)
+        peer.home[MergeQueueStore].clear_changes(queue_id, changes)
 
 
 def _delete_merged_workspaces(peer: LocalPeer, queue: MergeQueue) -> None:
     home = peer.home
     merged = [
         task
-        for task in home.tasks.list_by_queue(queue.id)
+        for task in home[TaskStore].list_by_queue(queue.id)
         if task.code.merged and has_state(get_task_dir(peer, task.id))
     ]
     for task in merged:
@@ -236,7 +237,7 @@ class _Batch:
             step.log(line)
 
     def _stack_result(self, task_id: str) -> Placement:
-        step = _Step(self._peer, self._peer.home.tasks.get(task_id), self._should_stop)
+        step = _Step(self._peer, self._peer.home[TaskStore].get(task_id), self._should_stop)
         with _postpone_on_error(self._peer, [step]), ExitStack() as log:
             if step.task.state != "merging" or not step.prepare(log):
                 return "removed"
@@ -293,7 +294,9 @@ class _Step:
                     merge_state.fail_task(peer, task, str(error))
             return False  # The task now belongs under its queue's lock.
         if task.code.queue is not None:
-            self._queue = artifacts.unpack_queue(peer, peer.home.merge_queues.get(task.code.queue))
+            self._queue = artifacts.unpack_queue(
+                peer, peer.home[MergeQueueStore].get(task.code.queue)
+            )
         try:
             self.task = artifacts.unpack_received(peer, task)
         except SomaError as error:
@@ -322,7 +325,7 @@ class _Step:
             if decision.verdict == "forbidden":
                 merge_state.fail_task(peer, task, decision.rule)
             elif merge_state.is_current(peer, self._queue, task):
-                peer.home.tasks.update(task.row_id, awaiting_approval=True)
+                peer.home[TaskStore].update(task.row_id, awaiting_approval=True)
                 permissions.request_run_approval(peer, task, decision)
         return False
 
@@ -363,7 +366,7 @@ class _Step:
             other.options.check == command
             and other.state in ("open", "running", "merging", "done")
             and not (other.code.needs_baseline or other.code.merged)
-            for other in peer.home.tasks.list_by_queue(queue.id)
+            for other in peer.home[TaskStore].list_by_queue(queue.id)
         ):
             self.log("--- baseline of the task's check")
             # The tip has the task's predecessors, which may have added the program.
@@ -392,7 +395,9 @@ class _Step:
                 return None
             if merge_state.fail_without_predecessor(peer, self.task):
                 return None
-            task = self.task = merge_state.update_authors(peer, peer.home.tasks.get(self.task.id))
+            task = self.task = merge_state.update_authors(
+                peer, peer.home[TaskStore].get(self.task.id)
+            )
         mirror = require_mirror(peer, queue)
         parent = stack[-1].head if stack else queue.state.tip
         tree = self._merge_result(queue, mirror, parent)
@@ -402,7 +407,7 @@ class _Step:
             # The results below may have the same changes, and do not land if they go to review.
             is_uncertain = parent != queue.state.tip and merge_state.is_review_due(task)
             return None if is_uncertain else StackedResult(task, parent, parent, tree)
-        attempts = peer.home.tasks.list_attempts(task)
+        attempts = peer.home[TaskStore].list_attempts(task)
         author = (attempts[-1].worker if attempts else "") or peer.address
         message = saved_work.propose_message(peer, mirror, task, parent).format(task.id)
         commit = mirror.git.create_commit(tree, [parent], author, message)

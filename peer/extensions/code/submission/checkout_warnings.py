@@ -31,6 +31,7 @@ from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
 from peer.extensions.tasks.repository.detection import describe_missing_programs, detect_in_commit
 from peer.extensions.tasks.repository.network_access import find_access_blocker
 from peer.extensions.tasks.repository.repo_config import read_repository_config
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.tool_servers.offers import (
@@ -397,7 +398,7 @@ def list_access_warnings(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
     """Return the approvals that submitted tasks may have to wait for."""
     warnings = []
     for task in tasks:
-        queue = peer.home.merge_queues.find(task.code.queue)
+        queue = peer.home[MergeQueueStore].find(task.code.queue)
         if queue is None or task.is_finished:
             continue
         config = queue.state.config

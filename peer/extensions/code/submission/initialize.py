@@ -24,7 +24,7 @@ from peer.extensions.tasks.repository.repo_config import (
     sets_commands,
 )
 from peer.extensions.tasks.repository.repositories import name_queue, prepare_submission
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.workspace.hints import describe_refusals
 from peer.extensions.tasks.workspace.runner import AccessNeededError, CheckBlockedError
 from peer.kernel.base.caller import require_user
@@ -149,13 +149,13 @@ def _try_commands(
     queue_id = name_queue(peer.address, peer.address, state.repository, _TRIAL_TARGET)
     queue = MergeQueue("", "", repository.path, replace(state, id=queue_id))
     with peer.home.transaction():
-        peer.home.merge_queues.delete(queue_id)
+        peer.home[MergeQueueStore].delete(queue_id)
     try:
         result = run_checks(peer, queue, state.root, log=log)
     except CheckBlockedError as error:
         if isinstance(error, AccessNeededError):  # Only a stored queue's request can be approved.
             with peer.home.transaction():
-                peer.home.merge_queues.put(queue)
+                peer.home[MergeQueueStore].put(queue)
         return Trial("not_tried", (str(error),))
     if not result.status:
         return Trial("passed", sandbox=result.sandbox)

@@ -12,6 +12,7 @@ from peer.extensions.code.views.results import (
     needs_acceptance,
 )
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import (
     Evidence,
@@ -23,6 +24,7 @@ from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, i
 from peer.extensions.tasks.policy.acceptance import STRANGER_DESCRIPTION, has_unaccepted_evidence
 from peer.extensions.tasks.progress.assess import lacks_commits
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.interfaces.views.questions import is_awaiting_user
 from peer.kernel.base.local_peer import LocalPeer
@@ -79,7 +81,7 @@ def list_result_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Ac
 
 def _list_handoff_items(peer: LocalPeer) -> Iterator[ActionItem]:
     """Yield an item for each handoff that is done, or was stopped but not taken back."""
-    for task in peer.home.tasks.list_handoffs():
+    for task in peer.home[TaskStore].list_handoffs():
         if task.is_open_handoff and task.state in ("done", "cancelled") and is_awaiting_user(task):
             short_id = task.id[:8]
             state = "is done" if task.state == "done" else "has stopped"
@@ -92,7 +94,7 @@ def _list_pull_request_items(peer: LocalPeer, tasks: Sequence[Task]) -> Iterator
     """Yield an item for each pull request that waits for a person. The poll publishes the rest."""
     items = {}
     for task in tasks:
-        row = peer.home.pull_requests.find_by_task(task.id)
+        row = peer.home[PullRequestStore].find_by_task(task.id)
         if row is None or not is_for_pull_request(peer, task):
             continue
         short_id = task.id[:8]

@@ -9,12 +9,14 @@ from collections.abc import Sequence
 from typing import Literal
 
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.labels import parse_label
 from peer.extensions.tasks.lifecycle.baselines import list_merge_predecessors
 from peer.extensions.tasks.lifecycle.merge_records import is_reverted
 from peer.extensions.tasks.lifecycle.merge_state import is_left_behind
 from peer.extensions.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.views.models import PullRequestSummary
 from peer.kernel.base.local_peer import LocalPeer
 
@@ -23,7 +25,7 @@ def list_open_results(peer: LocalPeer, label: str = "") -> list[Task]:
     """Return the user's done tasks to merge or to accept, optionally only those with a label."""
     return [
         task
-        for task in peer.home.tasks.list_checkable_results()
+        for task in peer.home[TaskStore].list_checkable_results()
         if not label or parse_label(label) in task.options.labels
         if is_unmerged(task) or needs_acceptance(peer, task)
     ]
@@ -46,7 +48,7 @@ def summarize_pull_request(peer: LocalPeer, task: Task) -> PullRequestSummary | 
     """Return the stored state of an own task's pull request, or None if it is not to have one."""
     if task.is_foreign or task.code.queue is None:
         return None
-    row = peer.home.pull_requests.find_by_task(task.id)
+    row = peer.home[PullRequestStore].find_by_task(task.id)
     has_no_work = task.discards_changes or (task.is_finished and not task.code.landed)
     if row is None and (has_no_work or not task.options.pull_request):
         return None
@@ -114,6 +116,6 @@ def is_on_peer_branch(peer: LocalPeer, task: Task) -> bool:
     revision = task.code.last_revision if len(task.code.landed) > 1 else task.code.first_revision
     return not any(
         list_unaccepted_paths(peer, other)
-        for other in peer.home.tasks.list_by_queue(task.code.queue or "")
+        for other in peer.home[TaskStore].list_by_queue(task.code.queue or "")
         if other.id == task.id or 0 < other.code.first_revision <= revision
     )

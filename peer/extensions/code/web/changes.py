@@ -18,6 +18,8 @@ from peer.extensions.code.views.diff import describe_file_change, escape_path
 from peer.extensions.code.web.highlight import highlight_snippets
 from peer.extensions.code.web.patches import DiffLine, mark_changed_words, parse_patch
 from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import sanitize_text
 from peer.interfaces.web.models import Page, PageRequest
@@ -40,7 +42,7 @@ _IMAGE_SIGNATURE = re.compile(  # SVG is excluded because it can contain scripts
 
 def _read_diff(peer: Peer, scope: Mapping[str, str]) -> TaskDiff:
     if "task" in scope:
-        return read_task_diff(peer.local, peer.home.tasks.get(scope["task"]))
+        return read_task_diff(peer.local, peer.home[TaskStore].get(scope["task"]))
     tasks, _ = select_tasks(peer.local, scope.get("tasks", "").split(), everywhere=True)
     return read_unmerged_diff(peer.local, tasks)
 
@@ -218,8 +220,8 @@ def _read_image(peer: Peer, diff: TaskDiff, blob: str) -> tuple[bytes, str] | No
 
 
 def _read_blob(peer: Peer, diff: TaskDiff, blob: str, max_bytes: int) -> bytes | None:
-    for queue_id in {peer.home.tasks.get(task_id).code.queue for task_id in diff.tasks}:
-        git = open_mirror(peer.local, peer.home.merge_queues.get(queue_id)).git
+    for queue_id in {peer.home[TaskStore].get(task_id).code.queue for task_id in diff.tasks}:
+        git = open_mirror(peer.local, peer.home[MergeQueueStore].get(queue_id)).git
         output = git.run_bounded("cat-file", "blob", blob, max_bytes=max_bytes)
         if not output.error:
             return output.stdout

@@ -15,6 +15,7 @@ from peer.extensions.code.views.diff import escape_path, format_task_command
 from peer.extensions.tasks.lifecycle.merge_records import get_target
 from peer.extensions.tasks.policy.acceptance import Finding
 from peer.extensions.tasks.policy.user_review import list_shown_commits
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.models import TaskSummary
 from peer.interfaces.web.models import Form, FormResult
@@ -24,7 +25,7 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 def identify_result(peer: Peer, task_id: str) -> str:
     """Return the form value that names a task's current result. Call it before reading the diff."""
-    task = peer.home.tasks.get(task_id)
+    task = peer.home[TaskStore].get(task_id)
     return ":".join([str(task.attempt), *list_shown_commits(task)])
 
 
@@ -36,7 +37,7 @@ def describe_result(peer: Peer, task: TaskSummary, changes: Row | None) -> Row:
         task: The task.
         changes: The page's diff, as `build_changes` returns it.
     """
-    stored = peer.home.tasks.get(task.id)
+    stored = peer.home[TaskStore].get(task.id)
     files = {file["diff"].path: file for file in changes["files"]} if changes else {}
     check = stored.result_metadata.check
     values: Row = {
@@ -91,7 +92,7 @@ def require_ticked_findings(peer: Peer, task_ids: Sequence[str], form: Form) -> 
     Raises:
         HumanNeededError: The form does not tick one of them, or ticks another version of it.
     """
-    findings = list_findings(peer.local, [peer.home.tasks.get(id) for id in task_ids])
+    findings = list_findings(peer.local, [peer.home[TaskStore].get(id) for id in task_ids])
     unaccepted = [finding for finding in findings if not finding.is_accepted]
     for finding in unaccepted:
         if form.get(_name_field(finding)) != "on":
@@ -114,7 +115,7 @@ def accept_findings(peer: Peer, task_ids: Sequence[str], findings: Sequence[Find
 def store_messages(peer: Peer, task_ids: Sequence[str], form: Form) -> None:
     """Store the commit messages of some tasks that differ in a form's `message-TASK-INDEX`."""
     for task_id in task_ids:
-        task = peer.home.tasks.get(task_id)
+        task = peer.home[TaskStore].get(task_id)
         for message in list_commit_messages(peer.local, task):
             text = form.get(f"message-{task_id}-{message.index}", message.text)
             if text.replace("\r\n", "\n").strip() != message.text.strip():
@@ -136,7 +137,7 @@ def accept_result(peer: Peer, task_id: str, form: Form) -> str:
 
 def save_messages(peer: Peer, form: Form, id: str) -> FormResult:
     """Handle the form that edits a task's commit messages without merging it."""
-    task_id = peer.home.tasks.get(id).id
+    task_id = peer.home[TaskStore].get(id).id
     _require_shown_result(peer, task_id, form)
     store_messages(peer, [task_id], form)
     command = f"peer task merge {task_id[:8]} --edit"

@@ -20,6 +20,7 @@ from peer.extensions.code.merging.errors import MergeError, QueueFailure
 from peer.extensions.code.merging.merge import MergeOutcome, list_unaffected_tasks, select_tasks
 from peer.extensions.code.web import decisions
 from peer.extensions.code.web.changes import build_changes
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.models import TaskSummary
@@ -268,7 +269,7 @@ def rebase_tasks(peer: Peer, form: Form) -> FormResult:
 
     The optional field `task` limits this to the branch of one task, and `into` names a new branch.
     """
-    task_id = peer.home.tasks.get(form["task"]).id if form.get("task") else ""
+    task_id = peer.home[TaskStore].get(form["task"]).id if form.get("task") else ""
     notes: list[str] = []
     into = form.get("into", "")
     failures: list[QueueFailure] = []
@@ -279,7 +280,7 @@ def rebase_tasks(peer: Peer, form: Form) -> FormResult:
         others = _decode_selection(run.selection).keys() - {task.id for task in tasks}
         _store_merge_run(peer, run._replace(selection=_narrow_selection(run.selection, [*others])))
     base = "latest commit"
-    if task_id and peer.home.tasks.get(task_id).options.uncommitted:
+    if task_id and peer.home[TaskStore].get(task_id).options.uncommitted:
         base = "working tree"
     message = "No task was rebased." if notes else f"The tasks are already based on your {base}."
     if any(task.pending_action for task in tasks):

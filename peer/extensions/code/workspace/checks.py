@@ -38,6 +38,7 @@ from peer.extensions.tasks.repository.repository_data import PASSES, locate_repo
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import FILES, WORKSPACE, get_task_dir
 from peer.extensions.tasks.workspace.resources import ExceededLimit
 from peer.extensions.tasks.workspace.runner import (
@@ -256,7 +257,9 @@ def _repeat_failure(
 
 def _list_contributing_tasks(peer: LocalPeer, queue: MergeQueue, task: Task | None) -> list[Task]:
     """Return the tasks whose code or commands a check of a task, or of a whole queue, may run."""
-    unmerged = [other for other in peer.home.tasks.list_by_queue(queue.id) if not other.code.merged]
+    unmerged = [
+        other for other in peer.home[TaskStore].list_by_queue(queue.id) if not other.code.merged
+    ]
     if task is None:
         return [other for other in unmerged if other.code.landed or not other.is_finished]
     return [task, *(other for other in unmerged if other.code.landed)]

@@ -53,8 +53,9 @@ from peer.extensions.tasks.repository.repositories import (
     load_clone,
     require_mirror,
 )
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import AGENT_STATE, OMITTED_DIR, get_task_dir
 from peer.extensions.tasks.workspace.in_use import register_workspace
 from peer.kernel.base.local_peer import LocalPeer
@@ -232,7 +233,7 @@ class _Workspace:
         self._peer = peer
         self._task = task
         self._confine = confine
-        self._queue: MergeQueue = peer.home.merge_queues.get(task.code.queue)
+        self._queue: MergeQueue = peer.home[MergeQueueStore].get(task.code.queue)
         self._base = task.code.base or self._queue.state.tip
         self._mirror = require_mirror(peer, self._queue)
         self._folder = get_task_dir(peer, task.id)
@@ -326,7 +327,7 @@ class _Workspace:
         # A result with stray work reaches the merge queue only after the user has accepted it.
         return bool(self.state.stray_work) and not any(
             attempt.attempt == self._task.attempt - 1 and attempt.outcome in _JUDGED_OUTCOMES
-            for attempt in self._peer.home.tasks.list_attempts(self._task)
+            for attempt in self._peer.home[TaskStore].list_attempts(self._task)
         )
 
     def _update(self, **changes: Any) -> None:

@@ -7,7 +7,7 @@ from typing import Literal, NamedTuple
 
 from peer.extensions.collective.voting.electorate import get_regional_keys, get_vetoes
 from peer.extensions.collective.voting.regional import ClusterTally, RegionalVotes
-from peer.extensions.collective.voting.store import StoredProposal
+from peer.extensions.collective.voting.store import StoredProposal, VoteStore
 from peer.extensions.collective.voting.tally import (
     RoundState,
     find_regional_decision,
@@ -202,7 +202,7 @@ def _build_status(
 def _count_ballots(peer: LocalPeer, proposal: StoredProposal, electors: Electorate) -> Row:
     """Return the fields of `ProposalStatus` that count the local ballots in a regional vote."""
     slot = electors.make_slot(proposal.key, proposal.version)
-    result = tally_ballots(electors, slot, peer.home.votes.list_ballots(slot))
+    result = tally_ballots(electors, slot, peer.home[VoteStore].list_ballots(slot))
     yes, no = (
         tuple(sorted(by_choice.get(proposal.choice, ()))) for by_choice in (result.yes, result.no)
     )
@@ -218,7 +218,7 @@ def _count_ballots(peer: LocalPeer, proposal: StoredProposal, electors: Electora
 def load_proposal(peer: LocalPeer, prefix: str) -> StoredProposal:
     """Return the stored proposal whose id starts with `prefix`."""
     message = peer.home.messages.get(prefix)
-    proposal = peer.home.votes.get_proposal(message.id)
+    proposal = peer.home[VoteStore].get_proposal(message.id)
     if message.state == "erased":
         raise NotFoundError(
             f"proposal {message.id[:8]} was erased by its author and cannot be voted on"

@@ -11,7 +11,7 @@ from contextlib import suppress
 from peer.extensions.collective.voting.electorate import get_regional_keys
 from peer.extensions.collective.voting.proposals import list_proposals, load_proposal
 from peer.extensions.collective.voting.regional import RegionalVotes
-from peer.extensions.collective.voting.store import StoredProposal
+from peer.extensions.collective.voting.store import StoredProposal, VoteStore
 from peer.extensions.collective.voting.tally import get_open_version
 from peer.extensions.collective.voting.team import MIN_VOTERS, list_team_votes, select_voters
 from peer.kernel.base.local_peer import LocalPeer
@@ -101,7 +101,7 @@ def cast_vote(peer: LocalPeer, prefix: str, yes: bool) -> Sent:
     slot = electors.make_slot(proposal.key, proposal.version)
     body = voting.cast_vote(slot, proposal.choice, yes, peer.identity.network, peer.signer)
     ballot = verify_vote(body, peer.identity.network)
-    existing_id = peer.home.votes.get_ballot_item_id(ballot)
+    existing_id = peer.home[VoteStore].get_ballot_item_id(ballot)
     if existing_id is not None:
         return Sent((existing_id,), (ALL,), "delivered", addresses=(ALL,))
 
@@ -161,9 +161,9 @@ def _check_no_conflicting_ballot(
     peer: LocalPeer, electors: Electorate, ballot: SignedBallot
 ) -> None:
     """Raise SomaError if the local peer has already cast a ballot that conflicts with this one."""
-    for other in peer.home.votes.list_ballots(ballot.slot):
+    for other in peer.home[VoteStore].list_ballots(ballot.slot):
         if electors.name_by_key.get(other.voter) == peer.name and ballots_conflict(ballot, other):
-            item_id = peer.home.votes.get_ballot_item_id(other) or ""
+            item_id = peer.home[VoteStore].get_ballot_item_id(other) or ""
             answer = "yes" if other.yes else "no"
             raise SomaError(
                 f"{peer.name} has already voted {answer} on {other.choice.value!r} in this round "
@@ -182,7 +182,7 @@ def _recover_earlier_ballots(peer: LocalPeer) -> None:
             recovered += _extract_ballots(outbox.read_page(peer.share, None, name), peer)
     with peer.home.transaction():
         for item, ballot in recovered:
-            peer.home.votes.add_ballots([ballot], item.id)
+            peer.home[VoteStore].add_ballots([ballot], item.id)
         state.put(state_keys.BALLOTS_RECOVERED_EPOCH, state.epoch)
 
 

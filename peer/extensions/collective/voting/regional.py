@@ -17,7 +17,7 @@ from typing import Literal, NamedTuple
 
 from peer.extensions.collective.summaries import ClusterDirectory
 from peer.extensions.collective.voting.electorate import get_regional_keys
-from peer.extensions.collective.voting.store import StoredProposal, to_stored_proposal
+from peer.extensions.collective.voting.store import StoredProposal, VoteStore, to_stored_proposal
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
 from soma_protocol import canonical, wire
@@ -104,7 +104,7 @@ class RegionalVotes:
         roster = self._directory.get_roster(self._peer.identity.cluster)
         return [
             RegionalVote(proposal, roster)
-            for proposal in self._peer.home.votes.list_proposals()
+            for proposal in self._peer.home[VoteStore].list_proposals()
             if roster is not None and proposal.key in keys
         ]
 
@@ -151,7 +151,7 @@ class RegionalVotes:
 
     def store_ballots(self, vote: RegionalVote) -> None:
         """Verify and store the new ballots in the summaries of the voting clusters (REGION-3)."""
-        store = self._peer.home.votes
+        store = self._peer.home[VoteStore]
         known = set(store.list_ballots(vote.slot))
         verified = []
         for roster in self._list_voting_rosters(vote.region, list_voting_clusters(vote.region)):
@@ -177,11 +177,11 @@ class RegionalVotes:
 
     def has_passed(self, vote: RegionalVote) -> bool:
         """Return whether the local peer has recorded a verified quorum for a proposal."""
-        return (vote.slot, vote.proposal.choice) in self._peer.home.votes.list_results()
+        return (vote.slot, vote.proposal.choice) in self._peer.home[VoteStore].list_results()
 
     def count(self, vote: RegionalVote) -> ClusterTally:
         """Return the region's tally, from the stored ballots."""
-        ballots = self._peer.home.votes.list_ballots(vote.slot)
+        ballots = self._peer.home[VoteStore].list_ballots(vote.slot)
 
         def count_region(region: Roster, clusters: list[str]) -> ClusterTally:
             parts = tuple(count_cluster(region, cluster) for cluster in clusters)

@@ -10,6 +10,7 @@ from itertools import islice
 
 from peer.extensions.collective.voting.proposals import list_proposals
 from peer.extensions.collective.voting.regional import ClusterTally, RegionalVotes
+from peer.extensions.collective.voting.store import VoteStore
 from peer.extensions.collective.voting.tally import get_round_state
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -41,7 +42,7 @@ def tally_regional_votes(peer: LocalPeer) -> bool:
         if not votes.has_passed(vote) and (tally := votes.count(vote)).vote == "yes":
             resets = {name: count_cluster_resets(peer, name) for name in _list_clusters(tally)}
             with peer.home.transaction():
-                peer.home.votes.add_result(vote.slot, vote.proposal.choice)
+                peer.home[VoteStore].add_result(vote.slot, vote.proposal.choice)
                 peer.home.state.put(
                     state_keys.REGIONAL_RESETS[vote.proposal.id], json.dumps(resets)
                 )
@@ -62,7 +63,7 @@ def _reopen_after_resets(peer: LocalPeer) -> None:
         resets = json.loads(state.get(state_keys.REGIONAL_RESETS[proposal_id]) or "{}")
         if any(count_resets(cluster) > count for cluster, count in resets.items()):
             with peer.home.transaction():
-                peer.home.votes.delete_result(proposal_id)
+                peer.home[VoteStore].delete_result(proposal_id)
                 state.delete(state_keys.REGIONAL_RESETS[proposal_id])
 
 
@@ -108,7 +109,7 @@ def _iter_ballots(peer: LocalPeer) -> Iterator[ClusterBallots]:
             continue
         ballots = sorted(
             ballot
-            for ballot in peer.home.votes.list_ballots(vote.slot)
+            for ballot in peer.home[VoteStore].list_ballots(vote.slot)
             if ballot.choice == vote.proposal.choice and ballot.voter in electors.name_by_key
         )
         if 0 < len(ballots) <= free_count:

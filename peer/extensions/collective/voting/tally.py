@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Literal
 
 from peer.extensions.collective.voting.electorate import get_regional_keys, get_vetoes
-from peer.extensions.collective.voting.store import StoredProposal
+from peer.extensions.collective.voting.store import StoredProposal, VoteStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.voting import (
     Choice,
@@ -27,7 +27,7 @@ def _get_decided_slots(peer: LocalPeer, key: str) -> dict[Slot, Choice | None]:
     digest = get_regional_keys(peer)[key].hash
     results = [
         (slot, choice)
-        for slot, choice in peer.home.votes.list_results()
+        for slot, choice in peer.home[VoteStore].list_results()
         if (slot.key, slot.roster_hash) == (key, digest)
     ]
     return resolve_decisions(results, get_vetoes(peer))
@@ -53,7 +53,7 @@ def _get_vetoed_versions(peer: LocalPeer, key: str) -> frozenset[int]:
     roster = get_regional_keys(peer)[key].roster
     return frozenset(
         proposal.version
-        for proposal in peer.home.votes.list_proposals()
+        for proposal in peer.home[VoteStore].list_proposals()
         if (proposal.key, proposal.roster) == (key, roster) and proposal.hash in get_vetoes(peer)
     )
 

@@ -14,7 +14,7 @@ from functools import cache, partial
 from typing import Literal
 
 from peer.extensions.collective.voting.electorate import get_regional_keys, get_vetoes
-from peer.extensions.collective.voting.store import StoredProposal
+from peer.extensions.collective.voting.store import StoredProposal, VoteStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys, statistics
 from peer.kernel.storage.mail.messages import StoredMessage
@@ -84,9 +84,9 @@ def select_voters(peer: LocalPeer) -> tuple[str, ...]:
 def list_team_votes(peer: LocalPeer) -> list[TeamVote]:
     """Return the proposals that were published in the local cluster for a team, newest first."""
     is_trusted = cache(partial(is_trusted_peer, peer))
-    passed = {choice.proposal for _, choice in peer.home.votes.list_results()}
+    passed = {choice.proposal for _, choice in peer.home[VoteStore].list_results()}
     regional_keys = get_regional_keys(peer)
-    proposals = peer.home.votes.list_proposals()
+    proposals = peer.home[VoteStore].list_proposals()
     decided_keys = set()
     votes = []
     for proposal in sorted(proposals, key=lambda entry: (entry.at, entry.hash), reverse=True):
@@ -119,7 +119,7 @@ def _count_vote(
     }
     electors = Electorate(proposal.roster, proposal.hash, tuple(names), name_by_key)
     slot = electors.make_slot(proposal.key, proposal.version)
-    tally = tally_ballots(electors, slot, peer.home.votes.list_ballots(slot))
+    tally = tally_ballots(electors, slot, peer.home[VoteStore].list_ballots(slot))
     is_author_trusted = message.is_local or is_trusted(proposal.author, message.key)
     yes = tally.yes.get(proposal.choice, frozenset())
     if is_author_trusted and peer.short_name(proposal.author) in names:
@@ -148,5 +148,5 @@ def record_results(peer: LocalPeer) -> None:
     with peer.home.transaction():
         for vote in votes:
             if vote.state in ("agreed", "outdated") and len(vote.yes) >= vote.quorum:
-                peer.home.votes.add_result(vote.slot, vote.proposal.choice)
+                peer.home[VoteStore].add_result(vote.slot, vote.proposal.choice)
         peer.home.state.put(state_keys.TEAM_VOTES_STAMP, stamp)

@@ -31,6 +31,7 @@ from peer.extensions.engines.sandbox.environment import (
     TOOLCHAIN_VARIABLES,
     select_variables,
 )
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.storage.options import TaskOrigin
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.task_environment import is_called_by_agent
@@ -243,7 +244,7 @@ def _set_variables(values: Mapping[str, str | None]) -> None:
 
 def _split_environment(peer: LocalPeer) -> tuple[dict[str, str], Account]:
     """Return this process's general variables and its account."""
-    declared = select_variables(os.environ, peer.settings.work.secrets.split())
+    declared = select_variables(os.environ, peer.settings[WORK].secrets.split())
     general = {}
     account = Account({}, {})
     for name, value in os.environ.items():

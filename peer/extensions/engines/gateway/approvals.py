@@ -20,7 +20,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from peer.extensions.engines.base.accounts import load_account
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tool_servers import offers
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
@@ -92,7 +94,7 @@ def list_task_requests(peer: LocalPeer, task: Task) -> list[ToolRequest]:
         server_definitions,  # Deferred: ticks load this module.
     )
 
-    queue = peer.home.merge_queues.get(task.code.queue)
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
     account = load_account(peer, task.origin.account).variables
     worktree = find_repository(queue.path) if queue.path and not queue.submitter else None
     owned = server_definitions.read_owner_definitions(account, worktree.root if worktree else "")
@@ -183,8 +185,8 @@ def _may_run_here(peer: LocalPeer, task: Task) -> bool:
 
 def list_requesting_tasks(peer: LocalPeer) -> list[Task]:
     """Return the unfinished tasks whose repositories request servers."""
-    queues = [queue for queue in peer.home.merge_queues.list_all() if queue.state.config.tools]
-    tasks = [task for queue in queues for task in peer.home.tasks.list_by_queue(queue.id)]
+    queues = [queue for queue in peer.home[MergeQueueStore].list_all() if queue.state.config.tools]
+    tasks = [task for queue in queues for task in peer.home[TaskStore].list_by_queue(queue.id)]
     return [task for task in tasks if not task.is_finished]
 
 

@@ -15,6 +15,7 @@ from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.extensions.engines.sandbox.spawn import start_process
+from peer.extensions.engines.settings import WORK
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.task_environment import TASK_VARIABLE, TOOL_PROCESS_SUFFIX
 from peer.kernel.base.version import python_command
@@ -84,7 +85,7 @@ class GatewayProcess:
         # The owner's own ID would have these processes killed whenever its engine exits.
         self._name = owner + TOOL_PROCESS_SUFFIX
         self._environment = allowed_environment(
-            os.environ, [*_OWNER_VARIABLES, *peer.settings.work.env.split()]
+            os.environ, [*_OWNER_VARIABLES, *peer.settings[WORK].env.split()]
         )
         self._secrets: list[str] = []
 

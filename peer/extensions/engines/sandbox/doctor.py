@@ -13,6 +13,7 @@ from peer.extensions.engines.sandbox.probe import (
     run_probe,
     update_sandbox_problem,
 )
+from peer.extensions.engines.settings import WORK
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.platform.programs import find_program
 from peer.kernel.platform.shell import split_command
@@ -36,7 +37,7 @@ def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
         except SomaError:
             continue  # Other checks report a peer that cannot be opened.
         with closing(peer.home):
-            wrap = split_command(peer.settings.work.wrap)
+            wrap = split_command(peer.settings[WORK].wrap)
             if wrap and not find_program(wrap[0]):
                 yield finding_warn(
                     f"{identity.name}: {_CHECK}",
@@ -44,7 +45,7 @@ def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
                     "can start",
                     "install that program, or change the setting work.wrap",
                 )
-            if peer.settings.work.sandbox == "off":
+            if peer.settings[WORK].sandbox == "off":
                 yield finding_warn(
                     f"{identity.name}: {_CHECK}",
                     "turned off: tasks, including other peers', can use your files and keys",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 
-from peer.kernel.base.config.settings import SECRET_SETTINGS, environment_name
+from peer.kernel.base.config.settings import environment_name, list_secret_settings
 
 MIN_PORT = 1024  # A sandbox cannot listen on a privileged port.
 PROXY_PORTS = (1080, 3128)  # The sandbox's proxies use these.
@@ -86,7 +86,7 @@ def select_variables(environment: Mapping[str, str], patterns: Iterable[str]) ->
     patterns = frozenset(patterns)
     # Most patterns are plain names, and this runs for every git repository that is opened.
     wildcards = [pattern for pattern in patterns if not _WILDCARDS.isdisjoint(pattern)]
-    secret_names = set(map(environment_name, SECRET_SETTINGS))
+    secret_names = set(map(environment_name, list_secret_settings()))
     return {
         name: environment[name]
         for name in environment

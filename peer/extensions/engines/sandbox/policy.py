@@ -22,6 +22,7 @@ from functools import cache
 from typing import Literal
 from urllib.parse import urlsplit
 
+from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.ecosystems.table import REGISTRY_HOSTS
 from peer.extensions.engines.providers import list_key_sources
@@ -40,6 +41,7 @@ from peer.extensions.engines.sandbox.mirrors import Mirrors
 from peer.extensions.engines.sandbox.paths import find_innermost, has_prefix, match_paths
 from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, relay_port
 from peer.extensions.engines.sandbox.startup import build_link_script, build_startup_script
+from peer.extensions.engines.settings import WORK
 from peer.extensions.forge.token_files import remove_forge_tokens
 from peer.extensions.tasks.task_paths import GIT_PIN_FILE
 from peer.kernel.base.local_peer import LocalPeer
@@ -151,7 +153,7 @@ def open_sandbox(
     Raises:
         OSError: The temporary directories cannot be created.
     """
-    work = peer.settings.work
+    work = peer.settings[WORK]
     hosts = [*work.hosts.split(), *additions.hosts]
     local_hosts = hosts + [f"{host}:{port}" for host in LOOPBACK_HOSTS for port in additions.ports]
     environment = indexes.configured_indexes(
@@ -249,7 +251,7 @@ def list_separate_mounts(sandbox: Sandbox) -> list[str]:
 
 
 def _list_configured_paths(peer: LocalPeer) -> list[str]:
-    paths = map(os.path.expanduser, split_command(peer.settings.work.read))
+    paths = map(os.path.expanduser, split_command(peer.settings[WORK].read))
     return list(filter(os.path.exists, paths))
 
 
@@ -339,7 +341,7 @@ def _credential_paths(peer: LocalPeer) -> list[str]:
     paths += list_account_paths(peer, os.environ)
     # Each of these settings holds either the name of a variable or the path of a file.
     paths += map(
-        os.path.expanduser, (*list_key_sources(peer.settings), peer.settings.telegram.token)
+        os.path.expanduser, (*list_key_sources(peer.settings), peer.settings[TELEGRAM].token)
     )
     for pattern in SYSTEM_SECRETS:
         paths += [path for path in glob.glob(pattern) if os.access(path, os.R_OK)]

@@ -19,6 +19,7 @@ from peer.extensions.engines.sandbox.launch import (
     tools_directory,
 )
 from peer.extensions.engines.sandbox.policy import open_sandbox
+from peer.extensions.engines.settings import WORK
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.subprocesses import run_command
 from peer.kernel.base.text import one_line
@@ -184,7 +185,7 @@ def _compute_fingerprint(peer: LocalPeer) -> str:
     """Return a hash of the programs and settings on which the probe's result depends."""
     programs = [find_srt(), *map(find_program, ("node", *_LINUX_PACKAGES))]
     versions = [(path, os.stat(path).st_mtime_ns) for path in programs if path]
-    work = peer.settings.work
+    work = peer.settings[WORK]
     return hashlib.sha256(repr((versions, work.read, work.hosts, work.env)).encode()).hexdigest()
 
 

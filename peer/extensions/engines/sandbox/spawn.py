@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
+from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.engines.sandbox.launch import Launch
+from peer.extensions.engines.settings import WORK
 from peer.extensions.forge.token_files import remove_forge_tokens
 from peer.kernel.base.child_process import TaskProcess, check_wrap_command
 from peer.kernel.base.config.settings import strip_privileged_variables
@@ -25,12 +27,12 @@ def build_unconfined_environment(peer: LocalPeer, *, is_trusted: bool) -> dict[s
     A trusted task inherits nearly all variables. Any other task gets only the allowlist.
     """
     if not is_trusted:
-        allowed = allowed_environment(os.environ, peer.settings.work.env.split())
+        allowed = allowed_environment(os.environ, peer.settings[WORK].env.split())
         return remove_forge_tokens(peer.folder, allowed)
     return {
         name: value
         for name, value in strip_privileged_variables(os.environ).items()
-        if name not in (*_DROPPED_VARIABLES, peer.settings.telegram.token)
+        if name not in (*_DROPPED_VARIABLES, peer.settings[TELEGRAM].token)
         and "PASSPHRASE" not in name.upper()
     }
 
@@ -74,7 +76,7 @@ def resolve_launch(
     """Return the complete command for `start_process`, and the `work.wrap` prefix that it has."""
     environment = restrict_search_path({**launch.environment, variable: name})
     search_path = environment.get("PATH")
-    if wrap := split_command(peer.settings.work.wrap):
+    if wrap := split_command(peer.settings[WORK].wrap):
         wrap = resolve_command(wrap, search_path)
     if wrap and lock_fd is not None:
         check_wrap_command(wrap, launch.directory, environment, lock_fd)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 
 from peer.extensions.engines.base.engine import Engine
+from peer.extensions.engines.settings import MODEL_API
 from peer.kernel.base.local_peer import LocalPeer
 
 # These rates, in millionths of a dollar, apply to engines that report no cost.
@@ -41,7 +42,7 @@ def describe_api_keys(peer: LocalPeer, name: str, engine: Engine) -> str | None:
     keys = " and ".join(_list_unapproved_keys(peer, engine))
     if not keys:
         configured = [key for key in engine.paid_keys if engine.login_environment().get(key)]
-        if configured and peer.settings.api.paid == "no":
+        if configured and peer.settings[MODEL_API].paid == "no":
             return f"{name} has {configured[0]} in its own settings, so that key is billed"
         return None
     if engine.uses_custom_endpoint():
@@ -50,6 +51,6 @@ def describe_api_keys(peer: LocalPeer, name: str, engine: Engine) -> str | None:
 
 
 def _list_unapproved_keys(peer: LocalPeer, engine: Engine) -> list[str]:
-    if peer.settings.api.paid == "yes":
+    if peer.settings[MODEL_API].paid == "yes":
         return []
     return [name for name in engine.paid_keys if os.environ.get(name)]

@@ -23,6 +23,7 @@ from peer.extensions.engines.selection import rate_limits
 from peer.extensions.engines.selection.billing import list_withheld_keys
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.status import format_cooldown_name
+from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.extensions.forge.token_files import remove_forge_tokens
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -32,11 +33,11 @@ _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 
 def get_engine(peer: LocalPeer, name: str) -> Engine:
     """Return the engine that runs the agent program with a name from `list_engine_programs`."""
-    command = peer.settings.engines.get(name)
+    command = peer.settings[CUSTOM_ENGINES].get(name)
     if command is not None:
         return CommandEngine(command, load_engines())
-    if name in peer.settings.acp:
-        return CustomAcpEngine(peer.settings.acp[name])
+    if name in peer.settings[ACP_AGENTS]:
+        return CustomAcpEngine(peer.settings[ACP_AGENTS][name])
     provider = list_providers(peer.settings).get(name)
     return load_engines()[name] if provider is None else ApiEngine(provider)
 
@@ -56,8 +57,8 @@ def list_missing_secrets(
         return []
     with override_environment(dict.fromkeys(absent, _PLACEHOLDER)):
         login = engine.login_environment()
-        if name in (*peer.settings.engines, *peer.settings.acp):
-            login |= select_variables(os.environ, peer.settings.work.secrets.split())
+        if name in (*peer.settings[CUSTOM_ENGINES], *peer.settings[ACP_AGENTS]):
+            login |= select_variables(os.environ, peer.settings[WORK].secrets.split())
         login |= select_variables(os.environ, get_program(name).login_overrides)
         login |= select_variables(os.environ, PROXY_VARIABLES)
         withheld = list_withheld_keys(peer, engine)
@@ -88,7 +89,7 @@ def select_engine_variables(
     """
     environment = dict(base)
     login = engine.login_environment()
-    login |= select_variables(os.environ, peer.settings.work.secrets.split())
+    login |= select_variables(os.environ, peer.settings[WORK].secrets.split())
     if isinstance(engine, ApiEngine):  # A command's output goes to this provider.
         for name in list_key_sources(peer.settings):
             environment.pop(name, None)

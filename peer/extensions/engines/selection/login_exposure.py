@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from peer.extensions.engines.catalog import get_program
 from peer.extensions.engines.sandbox.environment import select_variables
 from peer.extensions.engines.sandbox.ports import LOOPBACK_HOSTS
+from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.shell import quote_argument
 
@@ -30,7 +31,7 @@ def find_login_refusal(
         is_own_task: The result of `confinement.is_own_task`.
         is_confined: Whether the task stays in the sandbox even if `work.sandbox` is `off`.
     """
-    work = peer.settings.work
+    work = peer.settings[WORK]
     accepted = work.expose_login.split()
     # An owner who turns the sandbox off has accepted that unconfined tasks can read every login.
     is_unconfined = work.sandbox == "off" and not is_confined
@@ -45,7 +46,7 @@ def find_login_refusal(
 
 def format_opt_in(peer: LocalPeer, engines: Sequence[str]) -> str:
     """Return the command that adds engines to the setting `work.expose_login`."""
-    value = " ".join([*peer.settings.work.expose_login.split(), *engines])
+    value = " ".join([*peer.settings[WORK].expose_login.split(), *engines])
     return f"peer config set work.expose_login {quote_argument(value)}"
 
 
@@ -57,13 +58,13 @@ def exposes_login(peer: LocalPeer, engine: str, model: str = "") -> bool:
         engine: The engine's name.
         model: The model, or empty for the engine's default.
     """
-    work = peer.settings.work
+    work = peer.settings[WORK]
     has_secrets = bool(select_variables(os.environ, work.secrets.split()))
     # The login may also be a file, or a part of the command. Only a local model needs none.
     has_remote_hosts = bool(set(work.hosts.split()) - set(LOOPBACK_HOSTS))
-    if engine in peer.settings.engines:
+    if engine in peer.settings[CUSTOM_ENGINES]:
         return has_secrets or has_remote_hosts
-    if engine in peer.settings.acp:
+    if engine in peer.settings[ACP_AGENTS]:
         return has_secrets or has_remote_hosts or bool(work.read)
     program = get_program(engine)
     if program.credential_check:

@@ -13,6 +13,7 @@ from peer.extensions.engines.providers import list_providers
 from peer.extensions.engines.selection.login_exposure import find_login_refusal
 from peer.extensions.engines.selection.ranking import is_model_name, list_candidates
 from peer.extensions.engines.selection.status import get_cooldown
+from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -27,7 +28,7 @@ def list_model_offers(peer: LocalPeer, engines: Sequence[str]) -> list[str]:
     is empty if no model is known.
     """
     # A plain command is never told the model.
-    if all(engine in peer.settings.engines for engine in engines):
+    if all(engine in peer.settings[CUSTOM_ENGINES] for engine in engines):
         return []
     entries = [
         (level, engine, model)
@@ -43,7 +44,7 @@ def list_model_offers(peer: LocalPeer, engines: Sequence[str]) -> list[str]:
             get_cooldown(peer, engine, model)
             or find_login_refusal(peer, engine, model, is_own_task=False)
         )
-        is_named = not is_blocked and engine not in peer.settings.engines
+        is_named = not is_blocked and engine not in peer.settings[CUSTOM_ENGINES]
         if is_named and is_model_name(name := model or _find_default_model(peer, engine)):
             names[engine, model] = name
     offers: dict[tuple[str, str], str] = {}
@@ -70,7 +71,7 @@ def _find_default_model(peer: LocalPeer, engine: str) -> str:
     Importing an engine is too slow for every tick, so the result is stored until the program's
     files or the account change.
     """
-    if engine in peer.settings.acp:
+    if engine in peer.settings[ACP_AGENTS]:
         return ""
     if provider := list_providers(peer.settings).get(engine):
         return provider.model

@@ -15,10 +15,10 @@ from peer.extensions.engines.providers import list_providers
 from peer.extensions.engines.selection.candidate import Candidate, get_run_engine
 from peer.extensions.engines.selection.login_exposure import find_login_refusal
 from peer.extensions.engines.selection.status import get_cooldown, list_installed_engines
+from peer.extensions.engines.settings import WORK, WorkSettings
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import AgentRun
 from peer.extensions.tasks.terminal.state import has_interface
-from peer.kernel.base.config.settings import WorkSettings
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol import limits
@@ -65,7 +65,9 @@ def record_connection(peer: LocalPeer, program: str, *, is_connected: bool) -> N
 
 def list_required_engines(peer: LocalPeer, options: TaskOptions) -> list[str]:
     """Return the connected engines if a task was sent to this peer for them, else an empty list."""
-    is_default = getattr(peer.settings.work, options.level) == getattr(_DEFAULT_WORK, options.level)
+    is_default = getattr(peer.settings[WORK], options.level) == getattr(
+        _DEFAULT_WORK, options.level
+    )
     is_requested = options.on and is_default and not (options.engine or options.model)
     return list_connected_engines(peer) if is_requested else []
 
@@ -136,7 +138,7 @@ def _find_vendor(model: str) -> str | None:
 
 
 def _list_level_candidates(peer: LocalPeer, level: str) -> list[Candidate]:
-    entries = getattr(peer.settings.work, level)
+    entries = getattr(peer.settings[WORK], level)
     connected = list_connected_engines(peer) if entries == getattr(_DEFAULT_WORK, level) else []
     return sorted(parse_candidates(entries), key=lambda entry: entry.engine not in connected)
 
@@ -197,6 +199,6 @@ def _list_owner_entries(peer: LocalPeer) -> list[Candidate]:
     return [
         entry
         for level in LEVELS
-        if (entries := getattr(peer.settings.work, level)) != getattr(_DEFAULT_WORK, level)
+        if (entries := getattr(peer.settings[WORK], level)) != getattr(_DEFAULT_WORK, level)
         for entry in parse_candidates(entries)
     ]

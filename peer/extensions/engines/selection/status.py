@@ -15,6 +15,7 @@ from peer.extensions.engines.base.accounts import get_search_path
 from peer.extensions.engines.catalog import list_built_in_engines
 from peer.extensions.engines.providers import list_enabled_providers
 from peer.extensions.engines.selection.usage_windows import get_reserve_pause
+from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.programs import find_program
 from peer.kernel.platform.shell import split_command
@@ -71,7 +72,7 @@ def clear_expired_cooldowns(peer: LocalPeer) -> None:
 def list_engine_programs(peer: LocalPeer) -> dict[str, str]:
     """Return the executable of each built-in, enabled and configured engine, by engine name."""
     settings = peer.settings
-    commands = {**settings.acp, **settings.engines}
+    commands = {**settings[ACP_AGENTS], **settings[CUSTOM_ENGINES]}
     return {
         **{name: name for name in list_built_in_engines()},
         # The agent that calls a provider runs in Python.

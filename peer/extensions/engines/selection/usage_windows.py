@@ -11,6 +11,7 @@ import json
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from peer.extensions.engines.settings import WORK
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 
@@ -64,14 +65,14 @@ def get_reserve_pause(peer: LocalPeer, engine: str) -> tuple[int, str] | None:
     window = max(windows, key=lambda window: window.reset_at_ms)
     reason = (
         f"{engine} has used {window.used_percent}% of its {window.name} window, and work.reserve"
-        f" keeps {peer.settings.work.reserve}% free; to use the rest, run"
+        f" keeps {peer.settings[WORK].reserve}% free; to use the rest, run"
         f" `peer agent engines --retry --as {peer.name}`"
     )
     return window.reset_at_ms, reason
 
 
 def _list_reserved_windows(peer: LocalPeer, engine: str) -> list[StoredWindow]:
-    reserve = peer.settings.work.reserve
+    reserve = peer.settings[WORK].reserve
     return [
         window
         for window in list_windows(peer, engine)

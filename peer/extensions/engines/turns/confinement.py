@@ -20,6 +20,7 @@ from peer.extensions.engines.sandbox.policy import (
     open_sandbox,
 )
 from peer.extensions.engines.selection.engines import get_engine
+from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
 from peer.extensions.engines.turns.engine_options import (
     format_approval,
     parse_engine,
@@ -54,7 +55,7 @@ def list_program_files(turn: RunningTurn) -> list[str]:
     commands = [
         get_engine(turn.host, name).arguments
         for name, _ in map(parse_engine, config.engines)
-        if name in (*turn.host.settings.engines, *turn.host.settings.acp)
+        if name in (*turn.host.settings[CUSTOM_ENGINES], *turn.host.settings[ACP_AGENTS])
     ]
     with suppress(UsageError):  # The start of the servers reports it.
         for name, entry in read_mcp_servers(config.directory).items():

@@ -27,6 +27,7 @@ from peer.extensions.engines.selection.status import (
     get_cooldown,
 )
 from peer.extensions.engines.selection.usage_windows import get_reserve_pause
+from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.turns import confinement
 from peer.extensions.engines.turns.engine_options import find_engine_problem, parse_engine
 from peer.extensions.engines.turns.engine_run import EngineRun
@@ -96,7 +97,7 @@ def _describe_directory(turn: RunningTurn) -> str:
     config = turn.config
     if config.is_unconfined:
         return "# Your turn"
-    targets = ["package registries", *turn.host.settings.work.hosts.split(), *config.hosts]
+    targets = ["package registries", *turn.host.settings[WORK].hosts.split(), *config.hosts]
     targets += [f"localhost:{port}" for port in config.ports]
     return (
         "# Your turn\nYou can write your working directory, except instructions, skills and"

@@ -23,6 +23,7 @@ from peer.extensions.engines.selection.ranking import (
     parse_candidates,
 )
 from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
+from peer.extensions.engines.settings import CUSTOM_ENGINES, WORK
 from peer.kernel.base.agent_config import AgentConfig
 from peer.kernel.base.config.json_editor import JsonError, parse_json
 from peer.kernel.base.local_peer import LocalPeer
@@ -67,7 +68,7 @@ def check_engines(host: LocalPeer, entries: Iterable[str]) -> None:
             raise UsageError(problem)
         if entry != name and not is_model_name(model):
             raise UsageError(f"{model[:40]!r} is not the name of a model", "use ENGINE:MODEL")
-        if model and name in host.settings.engines:
+        if model and name in host.settings[CUSTOM_ENGINES]:
             raise UsageError(f"{name} is told no model", f"name it in the setting engines.{name}")
 
 
@@ -88,7 +89,7 @@ def choose_default_engine(host: LocalPeer) -> str:
     Raises:
         UsageError: No engine is installed.
     """
-    preferred = parse_candidates(host.settings.work.normal)
+    preferred = parse_candidates(host.settings[WORK].normal)
     usable = list_offered_engines(host, is_own_task=True) or list_installed_engines(
         host, [*(entry.engine for entry in preferred), *list_engine_programs(host)]
     )

@@ -19,6 +19,7 @@ from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.engines import get_engine, select_engine_variables
 from peer.extensions.engines.selection.ranking import is_model_name
 from peer.extensions.engines.selection.rate_limits import record_usage_windows
+from peer.extensions.engines.settings import WORK
 from peer.kernel.base.caller import TURN_VARIABLE
 from peer.kernel.base.child_process import TaskProcess, locate_group_records
 from peer.kernel.base.secret_formats import mask_prefixed_secrets
@@ -114,7 +115,7 @@ class EngineRun:
         )
         environment, login = select_engine_variables(host, self.engine, base, is_restricted=True)
         # A program fetches pages from outside the sandbox, past the list of hosts.
-        tools = [tool for tool in host.settings.work.tools.split() if "WebFetch" not in tool]
+        tools = [tool for tool in host.settings[WORK].tools.split() if "WebFetch" not in tool]
         return EngineRequest(
             prompt=prompt,
             folder=turn.config.directory,

@@ -11,6 +11,7 @@ import click
 from peer.extensions.forge.commands import group
 from peer.extensions.forge.polling.commands import unwatch_repository, watch_repository
 from peer.extensions.forge.polling.poll import poll_now
+from peer.extensions.forge.storage.forge import ForgeIssueStore
 from peer.extensions.forge.views import summarize_forges
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.extensions.tasks.dispatch.launcher import start_worker, update_service_demand
@@ -102,7 +103,7 @@ def unwatch(invocation: Invocation, source: str | None) -> None:
     url = unwatch_repository(peer, source)
     update_service_demand(peer)
     lines = [f"Stopped watching {url}"]
-    if peer.home.forge_issues.list_current(url):
+    if peer.home[ForgeIssueStore].list_current(url):
         lines.append("Its existing tasks continue; see `peer forge status`")
     output.print_committed(invocation, {"url": url}, lambda: lines)
 

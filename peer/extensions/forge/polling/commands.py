@@ -14,11 +14,13 @@ from peer.extensions.forge.polling.feedback import refuse_duplicate_work
 from peer.extensions.forge.polling.issues import prepare_issue
 from peer.extensions.forge.polling.poll import poll_now
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
+from peer.extensions.forge.storage.forge import ForgeIssueStore, ForgeRepositoryStore
 from peer.extensions.tasks.dispatch.assign import validate_remote_task
 from peer.extensions.tasks.dispatch.engine_offers import split_engine_option
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.kernel.base.caller import get_agent_name, require_user
@@ -69,14 +71,14 @@ def watch_repository(
     _require_push_target(context)
     options, warnings = _check_options(context, options)
     url, path = context.repository.url, context.repository.path
-    store = peer.home.forge_repositories
+    store = peer.home[ForgeRepositoryStore]
     with repositories.pause_polls(peer), peer.home.transaction():
         if store.get(url).label != label:
             _release_issues(peer, url)
         store.set_options(url, options, accounts)
         store.update(url, path=path, label=label, daily_budget=daily_budget, next_poll_at=0)
-        for row_id in peer.home.tasks.list_postponed("daily_budget"):  # It may be larger now.
-            peer.home.tasks.update(row_id, not_before_ms=0)
+        for row_id in peer.home[TaskStore].list_postponed("daily_budget"):  # It may be larger now.
+            peer.home[TaskStore].update(row_id, not_before_ms=0)
     return url, warnings
 
 
@@ -91,7 +93,7 @@ def unwatch_repository(peer: LocalPeer, source: str | None) -> str:
         NotFoundError: It is not watched.
     """
     require_user(peer.caller, "stop watching a repository")
-    matches = [row for row in peer.home.forge_repositories.list_all() if row.label]
+    matches = [row for row in peer.home[ForgeRepositoryStore].list_all() if row.label]
     if source or len(matches) > 1:
         source = source or os.curdir
         # The clone or the server may be gone.
@@ -102,7 +104,7 @@ def unwatch_repository(peer: LocalPeer, source: str | None) -> str:
         raise NotFoundError("no such repository is watched", "see `peer forge status`")
     url = matches[0].url
     with repositories.pause_polls(peer), peer.home.transaction():
-        peer.home.forge_repositories.update(url, label="")
+        peer.home[ForgeRepositoryStore].update(url, label="")
         _release_issues(peer, url)
         repositories.reset_unpolled(peer)
     return url
@@ -164,7 +166,7 @@ def _list_unpublished(peer: LocalPeer, ids: Sequence[str]) -> list[str]:
     """Return the tasks that wait for a requested pull request, if the caller may open it."""
     if get_agent_name(peer.caller):
         return []
-    tasks = map(peer.home.tasks.get, ids)
+    tasks = map(peer.home[TaskStore].get, ids)
     return [
         task.id for task in tasks if task.options.pull_request and has_unpublished_work(peer, task)
     ]
@@ -208,8 +210,8 @@ def _check_options(context: PollContext, options: TaskOptions) -> tuple[TaskOpti
 
 def _release_issues(peer: LocalPeer, url: str) -> None:
     """Let the tasks of a former label continue as if the user had submitted them."""
-    for issue in peer.home.forge_issues.list_current(url):
+    for issue in peer.home[ForgeIssueStore].list_current(url):
         if issue.task:
-            peer.home.forge_issues.update(issue, label_event="")
+            peer.home[ForgeIssueStore].update(issue, label_event="")
         else:
-            peer.home.forge_issues.update(issue, state="ended")
+            peer.home[ForgeIssueStore].update(issue, state="ended")

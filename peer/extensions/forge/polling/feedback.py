@@ -24,12 +24,13 @@ from peer.extensions.forge.polling.intake import cancel_duplicate
 from peer.extensions.forge.polling.issues import find_current_task, is_started_by_label
 from peer.extensions.forge.pull_requests import rounds
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
-from peer.extensions.forge.storage.forge import ForgeIssue
-from peer.extensions.forge.storage.pull_requests import PullRequestRow
+from peer.extensions.forge.storage.forge import ForgeIssue, ForgeIssueStore
+from peer.extensions.forge.storage.pull_requests import PullRequestRow, PullRequestStore
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import wire
@@ -47,21 +48,21 @@ _READY = "The agent's work is pushed and awaits review."
 
 def follow_pull_requests(context: PollContext) -> None:
     """Act on the state, the checks and the comments of each open pull request of a repository."""
-    for row in context.peer.home.pull_requests.list_open(context.repository.url):
+    for row in context.peer.home[PullRequestStore].list_open(context.repository.url):
         with context.isolate(f"pull request {row.number}"):
             _PullRequestFollower(context, row).follow()
 
 
 def follow_issues(context: PollContext) -> None:
     """Report on each issue's task, and relay its questions, until it has a pull request."""
-    for issue in context.peer.home.forge_issues.list_followed(context.repository.url):
+    for issue in context.peer.home[ForgeIssueStore].list_followed(context.repository.url):
         with context.isolate(f"issue {issue.number}"):
             _follow_issue(context, issue)
 
 
 def refuse_duplicate_work(context: PollContext, number: int) -> None:
     """Raise UsageError if an issue has another account's task or another peer's pull request."""
-    own = context.peer.home.forge_issues.find(context.repository.url, number)
+    own = context.peer.home[ForgeIssueStore].find(context.repository.url, number)
     if find_current_task(context.peer, own):
         return
     for comment in list_status_comments(context, number):
@@ -88,15 +89,15 @@ def _follow_issue(context: PollContext, issue: ForgeIssue) -> None:
         context,
         issue.number,
         issue.feedback,
-        lambda text: home.forge_issues.update(issue, feedback=text),
+        lambda text: home[ForgeIssueStore].update(issue, feedback=text),
     )
-    row = home.pull_requests.find_by_task(issue.task)
+    row = home[PullRequestStore].find_by_task(issue.task)
     if row is not None and row.number:
         _set_final_status(conversation, f"{_PUBLISHED}{row.number}.")
     elif issue.state == "ended":
         _set_final_status(conversation, "Work on this issue has ended.")
-    elif home.tasks.exists(issue.task):
-        is_watched = is_started_by_label(home.tasks.get(issue.task), issue)
+    elif home[TaskStore].exists(issue.task):
+        is_watched = is_started_by_label(home[TaskStore].get(issue.task), issue)
         if is_watched and (other := conversation.claim(issue.label_event, issue.task, _WORKING)):
             _set_final_status(conversation, "Another machine is working on this issue.")
             cancel_duplicate(context, issue, other)
@@ -104,8 +105,8 @@ def _follow_issue(context: PollContext, issue: ForgeIssue) -> None:
         conversation.save(is_unfinished=True)
         current = context.issues.get(issue.number)
         activity = str(current.updated_ms) if current else conversation.state.activity
-        _relay_question(conversation, [home.tasks.get(issue.task)], activity)
-        status = _describe_unfinished(peer, conversation, [home.tasks.get(issue.task)])
+        _relay_question(conversation, [home[TaskStore].get(issue.task)], activity)
+        status = _describe_unfinished(peer, conversation, [home[TaskStore].get(issue.task)])
         conversation.set_status(status or "The task has finished without a pull request.")
 
 
@@ -199,7 +200,7 @@ def _answer_question(conversation: Conversation, task: Task, replies: Sequence[C
     data = _build_command_data(conversation.context)
     conversation.check_halt()
     with peer.home.transaction():
-        current = peer.home.tasks.get_by_row_id(task.row_id)
+        current = peer.home[TaskStore].get_by_row_id(task.row_id)
         if current.lease_id != task.lease_id or not _is_paused(current):
             return  # The user has answered first.
         stage_command(peer, task, "answer", rules.format_comments(replies), data)
@@ -220,7 +221,7 @@ class _PullRequestFollower:
             context,
             row.number,
             row.feedback,
-            lambda text: context.peer.home.pull_requests.update(row.branch, feedback=text),
+            lambda text: context.peer.home[PullRequestStore].update(row.branch, feedback=text),
             has_reviews=True,
         )
 
@@ -244,7 +245,7 @@ class _PullRequestFollower:
             conversation.set_status(status)
 
     def _list_tasks(self) -> list[Task]:
-        store = self._peer.home.tasks
+        store = self._peer.home[TaskStore]
         tasks = map(store.get, filter(store.exists, self._row.tasks))
         return [task for task in tasks if not _is_cancelled(task)]
 
@@ -259,11 +260,11 @@ class _PullRequestFollower:
         self._resolve_problem()
         _set_final_status(self._conversation, f"The pull request was {state}, so work has ended.")
         with self._peer.home.transaction():
-            self._peer.home.pull_requests.update(self._row.branch, state=state)
+            self._peer.home[PullRequestStore].update(self._row.branch, state=state)
 
     def _warn_of_mismatches(self) -> None:
         """Tell the user if the merge has omitted a correction or included a cancelled task."""
-        peer, store = self._peer, self._peer.home.tasks
+        peer, store = self._peer, self._peer.home[TaskStore]
         for task in map(store.get, filter(store.exists, self._row.tasks)):
             short_id = task.id[:8]
             if _is_cancelled(task):

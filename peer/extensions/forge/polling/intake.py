@@ -15,8 +15,15 @@ from peer.extensions.forge.clients.records import Issue, LabelEvent
 from peer.extensions.forge.polling.context import PollContext
 from peer.extensions.forge.polling.conversation import Claim, Conversation, find_claim
 from peer.extensions.forge.polling.issues import find_current_task, prepare_issue
-from peer.extensions.forge.storage.forge import ForgeIssue, IssueState
+from peer.extensions.forge.storage.forge import (
+    ForgeIssue,
+    ForgeIssueStore,
+    ForgeRepositoryStore,
+    IssueState,
+)
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
@@ -70,7 +77,7 @@ def sync_issues(context: PollContext) -> None:
         with context.isolate(f"issue {issue.number}"):
             _examine_labelled(context, issue)
     unlisted = []
-    for row in home.forge_issues.list_current(repository.url):
+    for row in home[ForgeIssueStore].list_current(repository.url):
         if row.number in context.issues:
             continue
         if find_current_task(context.peer, row) is None:
@@ -85,7 +92,7 @@ def sync_issues(context: PollContext) -> None:
             _examine_unlisted(context, row)
     if turn:
         with home.transaction(durable=False):
-            home.forge_repositories.update(repository.url, next_issue=turn[-1].number + 1)
+            home[ForgeRepositoryStore].update(repository.url, next_issue=turn[-1].number + 1)
 
 
 def cancel_duplicate(context: PollContext, row: ForgeIssue, claim: Claim) -> None:
@@ -104,7 +111,7 @@ def _explain_refusal(cause: Verdict | Claim) -> str:
 
 def _examine_labelled(context: PollContext, issue: Issue) -> None:
     peer, repository = context.peer, context.repository
-    row = peer.home.forge_issues.find(repository.url, issue.number)
+    row = peer.home[ForgeIssueStore].find(repository.url, issue.number)
     is_judged = row is not None and row.state != "ended" and (row.label_event or not row.task)
     if row is not None and is_judged and row.updated_at == issue.updated_ms:
         return
@@ -119,11 +126,11 @@ def _examine_labelled(context: PollContext, issue: Issue) -> None:
         is_submitted = not row.label_event and task is not None and task.state != "failed"
         if verdict == "keep" or is_submitted:
             with peer.home.transaction():
-                peer.home.forge_issues.update(row, updated_at=issue.updated_ms)
+                peer.home[ForgeIssueStore].update(row, updated_at=issue.updated_ms)
                 if event is not None:  # From now on, the label's removal cancels the task.
-                    peer.home.forge_issues.update(row, label_event=event.id)
+                    peer.home[ForgeIssueStore].update(row, label_event=event.id)
                 if task is not None:
-                    peer.home.forge_issues.update(row, state="active", reason="")
+                    peer.home[ForgeIssueStore].update(row, state="active", reason="")
             return
         if task is not None:
             _end_request(context, row, "the label was removed and added again")
@@ -143,10 +150,10 @@ def _start_task(context: PollContext, issue: Issue, event: LabelEvent) -> None:
         submit_tasks(peer, prepared)
     except SomaError:
         # A task that cannot be sent is deleted again, and must not use up the label.
-        row = peer.home.forge_issues.find(context.repository.url, issue.number)
-        if row and row.label_event == event.id and not peer.home.tasks.exists(row.task):
+        row = peer.home[ForgeIssueStore].find(context.repository.url, issue.number)
+        if row and row.label_event == event.id and not peer.home[TaskStore].exists(row.task):
             with peer.home.transaction():
-                peer.home.forge_issues.update(row, label_event="", task="", state="ended")
+                peer.home[ForgeIssueStore].update(row, label_event="", task="", state="ended")
         raise
 
 
@@ -172,7 +179,7 @@ def _refuse(
         with suppress(RefusedError):  # The issue is locked. The status still has the reason.
             conversation.post_notice(f"label {row.label_event}", text)
     with peer.home.transaction():
-        peer.home.forge_issues.put(row)
+        peer.home[ForgeIssueStore].put(row)
 
 
 def _examine_unlisted(context: PollContext, row: ForgeIssue) -> None:
@@ -188,14 +195,14 @@ def _examine_unlisted(context: PollContext, row: ForgeIssue) -> None:
     if issue.is_open and (has_label or not row.label_event):
         context.issues[issue.number] = issue
         return
-    pull_request = home.pull_requests.find_by_task(row.task)
+    pull_request = home[PullRequestStore].find_by_task(row.task)
     if pull_request is not None and pull_request.state == "open":
         if context.forge.get_pull_request(pull_request.number).state != "open":
             return  # The step for pull requests records the outcome.
         if not issue.is_open and row.reason != _CLOSED:
             # A merge can close the issue just before the pull request counts as merged.
             with home.transaction():
-                home.forge_issues.update(row, reason=_CLOSED)
+                home[ForgeIssueStore].update(row, reason=_CLOSED)
             return
     _end_request(context, row, "the label was removed" if issue.is_open else _CLOSED)
 
@@ -205,11 +212,11 @@ def _end_request(
 ) -> None:
     peer = context.peer
     with peer.home.transaction():
-        current = peer.home.forge_issues.find(row.repository, row.number)
+        current = peer.home[ForgeIssueStore].find(row.repository, row.number)
         if current is None or current._replace(feedback=row.feedback) != row:
             return  # The user has just submitted the issue again.
         if task := find_current_task(peer, row):
             stage_command(peer, task, "cancel", reason)
-        peer.home.forge_issues.update(row, state=state, reason=reason)
+        peer.home[ForgeIssueStore].update(row, state=state, reason=reason)
     if task:
         sync_tasks(peer, [task])

@@ -13,10 +13,11 @@ from peer.extensions.forge.clients.records import Comment, Issue
 from peer.extensions.forge.clients.text import clean_incoming, clean_log
 from peer.extensions.forge.polling.context import PollContext
 from peer.extensions.forge.polling.conversation import is_peer_comment
-from peer.extensions.forge.storage.forge import ForgeIssue
+from peer.extensions.forge.storage.forge import ForgeIssue, ForgeIssueStore
 from peer.extensions.tasks.lifecycle.transitions import is_allowed
 from peer.extensions.tasks.storage.options import TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.kernel.base.local_peer import LocalPeer
@@ -49,7 +50,7 @@ def prepare_issue(
     peer, repository = context.peer, context.repository
     if not issue.is_open:
         raise UsageError(f"issue {issue.number} is closed", "reopen it first")
-    previous = peer.home.forge_issues.find(repository.url, issue.number)
+    previous = peer.home[ForgeIssueStore].find(repository.url, issue.number)
     current = None if label_event else find_current_task(peer, previous)
     request_id = label_event or canonical.encode_base32(peer.entropy.random_bytes(10))
     comments = [
@@ -106,9 +107,9 @@ def compose_text(issue: Issue, comments: Sequence[Comment], *, by_stranger: bool
 
 def find_current_task(peer: LocalPeer, issue: ForgeIssue | None) -> Task | None:
     """Return an issue's task, unless it is merged, cancelled or done without a change."""
-    if issue is None or not peer.home.tasks.exists(issue.task):
+    if issue is None or not peer.home[TaskStore].exists(issue.task):
         return None
-    task = peer.home.tasks.get(issue.task)
+    task = peer.home[TaskStore].get(issue.task)
     is_open = task.state == "submitted" or is_allowed(task, "cancelled")
     return task if is_open and task.pending_action != "cancel" else None
 
@@ -123,8 +124,10 @@ def _format_key(repository: str, number: int, request_id: str) -> str:
 
 
 def _record_task(peer: LocalPeer, row: ForgeIssue, task: Task) -> None:
-    if other := find_current_task(peer, peer.home.forge_issues.find(row.repository, row.number)):
+    if other := find_current_task(
+        peer, peer.home[ForgeIssueStore].find(row.repository, row.number)
+    ):
         raise SomaError(
             f"issue {row.number} has just got another task", f"see `peer task show {other.id[:8]}`"
         )
-    peer.home.forge_issues.put(row._replace(task=task.id))
+    peer.home[ForgeIssueStore].put(row._replace(task=task.id))

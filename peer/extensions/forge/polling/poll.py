@@ -20,7 +20,7 @@ from peer.extensions.forge.polling.feedback import follow_issues, follow_pull_re
 from peer.extensions.forge.polling.intake import sync_issues
 from peer.extensions.forge.polling.publication import publish_ready_work
 from peer.extensions.forge.schedule import POLL_INTERVAL_MS, POLL_LOCK
-from peer.extensions.forge.storage.forge import ForgeRepository
+from peer.extensions.forge.storage.forge import ForgeRepository, ForgeRepositoryStore
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
@@ -55,7 +55,7 @@ def _poll_all(peer: LocalPeer, *, is_forced: bool) -> None:
     has_results = forge_schedule.has_new_results(peer)
     should_publish = is_forced or forge_schedule.is_publication_due(peer)
     for url, due_ms in statistics.list_poll_times(home.db).items():
-        repository = home.forge_repositories.get(url)
+        repository = home[ForgeRepositoryStore].get(url)
         # A new result must not be published for an issue that was closed since the last poll.
         is_early = is_forced or (has_results and not repository.error_code)
         is_limited = repository.error_code == "rate_limit"
@@ -104,13 +104,13 @@ def _run_steps(peer: LocalPeer, repository: ForgeRepository) -> list[tuple[str, 
         step(context)
     if (text := json.dumps(cache)) != repository.cache:
         with peer.home.transaction(durable=False):
-            peer.home.forge_repositories.update(repository.url, cache=text)
+            peer.home[ForgeRepositoryStore].update(repository.url, cache=text)
     return context.failures
 
 
 def _record_poll(peer: LocalPeer, repository: ForgeRepository, failure: Failure | None) -> None:
     home, url, now_ms = peer.home, repository.url, peer.clock.wall_ms()
-    store = home.forge_repositories
+    store = home[ForgeRepositoryStore]
     with home.transaction(durable=False):
         if failure is None:
             store.update(url, polled_at=now_ms, next_poll_at=now_ms + POLL_INTERVAL_MS)

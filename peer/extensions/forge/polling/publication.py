@@ -9,9 +9,12 @@ from peer.extensions.forge.polling.failures import assess_failure
 from peer.extensions.forge.pull_requests.publish import publish_tasks
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
 from peer.extensions.forge.schedule import POLL_INTERVAL_MS
+from peer.extensions.forge.storage.forge import ForgeIssueStore, ForgeRepositoryStore
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.progress.assess import lacks_commits
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.storage import state_keys
@@ -47,14 +50,14 @@ def _list_ready_groups(peer: LocalPeer) -> list[list[Task]]:
     """Return the unpublished tasks of each pull request. A plan waits for all of its tasks."""
     home = peer.home
     groups: dict[str, list[Task]] = {}
-    for task in home.tasks.list_checkable_results():
+    for task in home[TaskStore].list_checkable_results():
         if not has_unpublished_work(peer, task):
             continue
-        row = home.pull_requests.find_by_task(task.id)
+        row = home[PullRequestStore].find_by_task(task.id)
         if row is not None and not row.is_active:
             continue
         if task.options.pull_request and task.code.queue:
-            members = home.tasks.list_by_plan(task.plan) if task.plan else []
+            members = home[TaskStore].list_by_plan(task.plan) if task.plan else []
             members = [other for other in members if other.options.pull_request]
             if all(is_ready(other) or other.state == "cancelled" for other in members):
                 groups.setdefault(task.code.queue, []).append(task)
@@ -74,11 +77,11 @@ def _publish(peer: LocalPeer, tasks: Sequence[Task]) -> bool:
         return False
     if outcome.failures:
         raise outcome.failures[0].error
-    return not any(has_unpublished_work(peer, peer.home.tasks.get(task.id)) for task in tasks)
+    return not any(has_unpublished_work(peer, peer.home[TaskStore].get(task.id)) for task in tasks)
 
 
 def _is_forge_unavailable(peer: LocalPeer, task: Task) -> bool:
-    row = peer.home.forge_issues.find_by_task(task.id)
-    source = row or peer.home.pull_requests.find_by_task(task.id)
-    repository = peer.home.forge_repositories.find(source.repository) if source else None
+    row = peer.home[ForgeIssueStore].find_by_task(task.id)
+    source = row or peer.home[PullRequestStore].find_by_task(task.id)
+    repository = peer.home[ForgeRepositoryStore].find(source.repository) if source else None
     return repository is not None and repository.error_code not in ("", "partial")

@@ -16,7 +16,7 @@ from peer.extensions.forge.clients.records import ForgeLocation
 from peer.extensions.forge.clients.tokens import git_environment
 from peer.extensions.forge.polling.context import PollContext
 from peer.extensions.forge.schedule import POLL_LOCK
-from peer.extensions.forge.storage.forge import ForgeRepository
+from peer.extensions.forge.storage.forge import ForgeRepository, ForgeRepositoryStore
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.remote_base import read_base_url
 from peer.kernel.base import lock
@@ -51,7 +51,7 @@ def locate_source(peer: LocalPeer, source: str) -> ForgeLocation:
 
 def find_stored(peer: LocalPeer, url: str) -> ForgeRepository | None:
     """Return the stored repository with a web address, whose case a forge ignores."""
-    stored = peer.home.forge_repositories.list_all()
+    stored = peer.home[ForgeRepositoryStore].list_all()
     return next((row for row in stored if row.url.lower() == url.lower()), None)
 
 
@@ -75,8 +75,8 @@ def connect_repository(peer: LocalPeer, source: str) -> PollContext:
         path = _clone(peer, location, account)
     UserRepository(path).require_identity()
     with peer.home.transaction():
-        peer.home.forge_repositories.register(url, path)
-    return open_context(peer, peer.home.forge_repositories.get(url)._replace(path=path))
+        peer.home[ForgeRepositoryStore].register(url, path)
+    return open_context(peer, peer.home[ForgeRepositoryStore].get(url)._replace(path=path))
 
 
 def _clone(peer: LocalPeer, location: ForgeLocation, account: str) -> str:
@@ -111,7 +111,7 @@ def pause_polls(peer: LocalPeer) -> AbstractContextManager[None]:
 
 def reset_unpolled(peer: LocalPeer) -> None:
     """Forget the polls and problems of the repositories that need none. Requires a transaction."""
-    store = peer.home.forge_repositories
+    store = peer.home[ForgeRepositoryStore]
     polled = statistics.list_poll_times(peer.home.db)
     peer.home.problems.resolve_all("forge", peer.clock.wall_ms(), keep=polled)
     for repository in store.list_all():

@@ -18,6 +18,7 @@ from peer.extensions.tasks.repository.remote_base import (
     fetch_branch,
     open_remote,
 )
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -62,7 +63,7 @@ class Destination:
         """
         self._peer = peer
         self._home = peer.folder or ""
-        queue = peer.home.merge_queues.get(task.code.queue)
+        queue = peer.home[MergeQueueStore].get(task.code.queue)
         self.repository = locate_repository(peer, queue)
         local = get_target(peer, task)
         submitted_base = local if queue.state.pull_request else ""

@@ -45,7 +45,8 @@ from peer.extensions.forge.pull_requests.selection import (
     require_ready,
     select_pull_requests,
 )
-from peer.extensions.forge.storage.pull_requests import PullRequestRow
+from peer.extensions.forge.storage.forge import ForgeIssueStore, ForgeRepositoryStore
+from peer.extensions.forge.storage.pull_requests import PullRequestRow, PullRequestStore
 from peer.extensions.tasks.git.user_repository import name_branch
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, summarize_evidence
 from peer.extensions.tasks.lifecycle.merge_records import get_target, recall_landing
@@ -57,7 +58,9 @@ from peer.extensions.tasks.policy.user_review import (
     load_reviewed_commits,
     record_command,
 )
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
@@ -210,13 +213,13 @@ def _require_same_audience(forge: Forge, tasks: Sequence[Task]) -> None:
 
 def _require_unchanged(peer: LocalPeer, tasks: Sequence[Task]) -> None:
     """Raise UsageError if a task was cancelled or returned during the checks."""
-    require_ready([recall_landing(peer.home.tasks.get(task.id)) for task in tasks])
+    require_ready([recall_landing(peer.home[TaskStore].get(task.id)) for task in tasks])
 
 
 def _choose_branch_name(peer: LocalPeer, task: Task) -> str:
     stem = name_branch(task.id)
     names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
-    return next(name for name in names if peer.home.pull_requests.find(name) is None)
+    return next(name for name in names if peer.home[PullRequestStore].find(name) is None)
 
 
 def _open_base(
@@ -225,9 +228,9 @@ def _open_base(
     """Open the remote's base branch, at the commit onto which the tasks are replayed."""
     git = destination.repository.git
     base = destination.base
-    state = peer.home.merge_queues.find_submitted_state(tasks[0].code.queue)
+    state = peer.home[MergeQueueStore].find_submitted_state(tasks[0].code.queue)
     assert state is not None
-    previous = peer.home.pull_requests.find_by_task(tasks[0].id)
+    previous = peer.home[PullRequestStore].find_by_task(tasks[0].id)
     has_public_root = git.query("merge-base", state.root, base.commit) == state.root
     if state.pull_request and has_public_root and (previous is None or previous.is_active):
         base = base._replace(commit=state.root)  # This is exactly what was checked and reviewed.
@@ -237,7 +240,7 @@ def _open_base(
         base = base._replace(commit=start or base.commit)
     group: BranchGroup = []
     for members in split_by_target(peer, tasks, base.branch):
-        queue = peer.home.merge_queues.get(members[0].code.queue)
+        queue = peer.home[MergeQueueStore].get(members[0].code.queue)
         branch = UserBranch(peer, queue, remote=base)
         if not head and branch.has_lost_snapshot():
             raise _build_snapshot_error(members[0], f"changes that {branch.label} lacks")
@@ -276,7 +279,7 @@ def _record_push(
         mirror.keep_commits(tasks[0].id, work)
         destination.repository.git.fetch(mirror.path, work)
     location = destination.forge.location if destination.forge else None
-    store = peer.home.pull_requests
+    store = peer.home[PullRequestStore]
     with peer.home.transaction():
         if store.find(row.branch) is None:
             store.add(row)
@@ -293,16 +296,16 @@ def _record_push(
         )
         for task in tasks:
             # From now on, another coordinator can change the work only after a return.
-            if task.is_replica and is_ready(peer.home.tasks.get(task.id)):
+            if task.is_replica and is_ready(peer.home[TaskStore].get(task.id)):
                 record_command(peer, task, "accept")
         if location:
             path = destination.repository.path
-            peer.home.forge_repositories.register(location.url, path)
+            peer.home[ForgeRepositoryStore].register(location.url, path)
 
 
 def _record_request(peer: LocalPeer, row: PullRequestRow, request: PullRequest | None) -> None:
     """Store a branch's new pull request. The poll follows it from then on, also to its end."""
-    store = peer.home.pull_requests
+    store = peer.home[PullRequestStore]
     with peer.home.transaction():
         if request is None:
             store.update(row.branch, state="pushed")
@@ -327,7 +330,7 @@ def _open_request(
     if len(tasks) > 1:
         title += f" (and {len(tasks) - 1} more)"
         body = "\n".join(messages)
-    issues = filter(None, map(peer.home.forge_issues.find_by_task, tasks))
+    issues = filter(None, map(peer.home[ForgeIssueStore].find_by_task, tasks))
     links = [
         f"Closes #{issue.number}" for issue in issues if issue.repository == forge.location.url
     ]

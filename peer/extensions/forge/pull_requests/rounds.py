@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from peer.extensions.code.merging.unmerged import list_unmerged_tasks
 from peer.extensions.engines.git.command import Git
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
-from peer.extensions.forge.storage.pull_requests import PullRequestRow
+from peer.extensions.forge.storage.pull_requests import PullRequestRow, PullRequestStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.git.merge_trees import merge_trees
 from peer.extensions.tasks.git.mirror import TaskMirror
@@ -28,8 +28,9 @@ from peer.extensions.tasks.replication.takeover import resubmit_tasks
 from peer.extensions.tasks.repository.locations import locate_repository
 from peer.extensions.tasks.repository.remote_base import fetch_branch
 from peer.extensions.tasks.repository.repositories import prepare_submission, require_mirror
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command
 from peer.extensions.tasks.transfer.artifacts import unpack_queue, unpack_received
 from peer.extensions.tasks.transfer.commit_transfer import lock_transfers, open_staging
@@ -80,9 +81,9 @@ def return_task(
         UsageError: The task has no result, or other tasks keep it from following its branch.
         SomaError: The remote cannot be read, or the branch changes a path that is read-only.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     task = store.get(task.id)
-    row = peer.home.pull_requests.find_by_task(task.id)
+    row = peer.home[PullRequestStore].find_by_task(task.id)
     restart = None
     members = []
     if row and row.is_active and row.head and is_ready(task) and not task.is_merged:
@@ -107,9 +108,9 @@ def has_conflict(peer: LocalPeer, row: PullRequestRow) -> bool:
     Raises:
         SomaError: The remote cannot be read.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     task = store.get(next(filter(store.exists, row.tasks)))
-    queue = unpack_queue(peer, peer.home.merge_queues.get(task.code.queue))
+    queue = unpack_queue(peer, peer.home[MergeQueueStore].get(task.code.queue))
     repository = locate_repository(peer, queue)
     mirror = require_mirror(peer, queue)
     base = fetch_branch(peer, repository, row.remote, row.base)
@@ -137,7 +138,9 @@ def record_closed(peer: LocalPeer, tasks: Sequence[Task], reason: str) -> None:
 
 
 def _reload_unmerged(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
-    current = [peer.home.tasks.get_by_row_id(id) for id in sorted(task.row_id for task in tasks)]
+    current = [
+        peer.home[TaskStore].get_by_row_id(id) for id in sorted(task.row_id for task in tasks)
+    ]
     return [
         task
         for task in current
@@ -149,7 +152,7 @@ def _prepare_restart(
     peer: LocalPeer, row: PullRequestRow, task: Task, members: list[Task]
 ) -> _Restart | None:
     """Fetch a pull request's branches, and return None if its task continues where it is."""
-    queue = unpack_queue(peer, peer.home.merge_queues.get(task.code.queue))
+    queue = unpack_queue(peer, peer.home[MergeQueueStore].get(task.code.queue))
     repository = locate_repository(peer, queue)
     mirror = require_mirror(peer, queue)
     git = mirror.git
@@ -218,7 +221,9 @@ def _find_blocker(peer: LocalPeer, queue: MergeQueue, members: Sequence[Task]) -
     ids = {member.id for member in members}
     for task in list_unmerged_tasks(peer, queue):
         is_over = task.state == "cancelled" or (task.state == "done" and not task.code.landed)
-        is_dependent = any(other.id in ids for other in peer.home.tasks.list_dependencies(task))
+        is_dependent = any(
+            other.id in ids for other in peer.home[TaskStore].list_dependencies(task)
+        )
         if is_dependent and not is_over and task.id not in ids:
             return task
     return None
@@ -226,15 +231,15 @@ def _find_blocker(peer: LocalPeer, queue: MergeQueue, members: Sequence[Task]) -
 
 def _apply_restart(peer: LocalPeer, row: PullRequestRow, task: Task, restart: _Restart) -> None:
     """Give a task all the work of its pull request as a result in review, inside a transaction."""
-    store = peer.home.tasks
-    current = peer.home.pull_requests.find(row.branch)
+    store = peer.home[TaskStore]
+    current = peer.home[PullRequestStore].find(row.branch)
     is_unchanged = all(
         is_ready(latest := store.get(member.id)) and latest.code == member.code
         for member in restart.members
     )
     if not is_unchanged or current is None or current.head != row.head:
         raise SomaError(f"task {task.id[:8]} has just changed; run the command again")
-    path = peer.home.merge_queues.get(task.code.queue).path
+    path = peer.home[MergeQueueStore].get(task.code.queue).path
     if task.is_replica:
         store_own_queue(peer, task.coordinator, restart.queue, path)
     else:
@@ -255,4 +260,4 @@ def _apply_restart(peer: LocalPeer, row: PullRequestRow, task: Task, restart: _R
         resubmit_tasks(peer, restart.members, task.coordinator)
     published: dict[str, list[str]] = {id: [] for id in row.tasks}
     published[task.id] = [restart.saved]
-    peer.home.pull_requests.update(row.branch, work=restart.head, tasks=published)
+    peer.home[PullRequestStore].update(row.branch, work=restart.head, tasks=published)

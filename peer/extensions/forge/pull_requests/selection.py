@@ -7,14 +7,16 @@ from typing import NamedTuple
 
 from peer.extensions.code.merging.merge import list_unmerged_predecessors, select_tasks
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
-from peer.extensions.forge.storage.pull_requests import PullRequestRow
+from peer.extensions.forge.storage.pull_requests import PullRequestRow, PullRequestStore
 from peer.extensions.tasks.lifecycle.merge_records import (
     get_target,
     list_user_queues,
     recall_landing,
 )
 from peer.extensions.tasks.lifecycle.states import is_ready
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 
@@ -42,14 +44,14 @@ def select_pull_requests(peer: LocalPeer, ids: Sequence[str]) -> tuple[list[Sele
     unpublished = [
         task
         for queue in (() if ids else list_user_queues(peer))
-        for task in map(recall_landing, peer.home.tasks.list_by_queue(queue.id))
+        for task in map(recall_landing, peer.home[TaskStore].list_by_queue(queue.id))
         if has_unpublished_work(peer, task)
     ]
     tasks, skipped = select_tasks(peer, ids, among=unpublished)
     selections: dict[tuple[str | None, ...], Selection] = {}
     for task in (task for task in tasks if task.code.landed):
         row = _find_row(peer, task)
-        state = peer.home.merge_queues.get(task.code.queue).state
+        state = peer.home[MergeQueueStore].get(task.code.queue).state
         target = (state.repository, get_target(peer, task), state.pull_request)
         key = (row.branch,) if row else target
         members = selections.setdefault(key, Selection(row, _list_members(peer, row))).tasks
@@ -69,11 +71,11 @@ def require_ready(tasks: Sequence[Task]) -> None:
 
 
 def _find_row(peer: LocalPeer, task: Task) -> PullRequestRow | None:
-    queue = peer.home.merge_queues.get(task.code.queue)
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
     related = list_unmerged_predecessors(peer, task)
     if queue.state.pull_request:
-        related += peer.home.tasks.list_by_queue(queue.id)
-    candidates = (peer.home.pull_requests.find_by_task(other.id) for other in related)
+        related += peer.home[TaskStore].list_by_queue(queue.id)
+    candidates = (peer.home[PullRequestStore].find_by_task(other.id) for other in related)
     rows = {row.branch: row for row in candidates if row and row.is_active}
     if len(rows) > 1:
         raise UsageError(
@@ -84,6 +86,6 @@ def _find_row(peer: LocalPeer, task: Task) -> PullRequestRow | None:
 
 
 def _list_members(peer: LocalPeer, row: PullRequestRow | None) -> list[Task]:
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     tasks = map(store.get, filter(store.exists, row.tasks if row else ()))
     return [recall_landing(task) for task in tasks if task.state != "cancelled"]

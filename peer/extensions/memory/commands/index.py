@@ -12,6 +12,7 @@ from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding.download import install_model
 from peer.extensions.memory.embedding.full_index import build_full_index
 from peer.extensions.memory.embedding.postgres import open_shared_index
+from peer.extensions.memory.settings import MEMORY
 from peer.interfaces.cli.commands.knowledge import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.progress import Progress
@@ -40,7 +41,7 @@ def index_knowledge(invocation: Invocation, download_only: bool) -> None:
     lines = [f"the embedding model {'was downloaded' if was_downloaded else 'is installed'}"]
     for folder, identity in identities:
         enable_indexing(folder, model_dir)
-        shared = open_shared_index(load_settings(folder, os.environ).memory.postgres, identity)
+        shared = open_shared_index(load_settings(folder, os.environ)[MEMORY].postgres, identity)
         with closing(open_home_in(folder)) as home, Progress() as progress:
             show = partial(_show_progress, progress, identity.name)
             counts = build_full_index(home, shared, show)

@@ -8,6 +8,7 @@ from contextlib import closing
 
 from peer.extensions.memory.embedding import INDEX_COMMAND
 from peer.extensions.memory.embedding.postgres import SharedIndexError, open_shared_index
+from peer.extensions.memory.settings import MEMORY
 from peer.kernel.base.config.settings import load_settings
 from peer.kernel.storage.paths import Identity
 from peer.knowledge.insights.indexing import get_marker_path
@@ -19,7 +20,7 @@ def check_shared_indexes(identities: Iterable[tuple[str, Identity]]) -> Findings
     """Connect to the shared index of each of these peers (with its directory) that has one."""
     for folder, identity in identities:
         try:
-            shared = open_shared_index(load_settings(folder, os.environ).memory.postgres, identity)
+            shared = open_shared_index(load_settings(folder, os.environ)[MEMORY].postgres, identity)
         except SomaError:
             continue  # The check of the settings reports this.
         if shared is None:

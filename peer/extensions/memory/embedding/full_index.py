@@ -9,6 +9,7 @@ from typing import NamedTuple
 from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding.postgres import SharedIndex
 from peer.extensions.memory.embedding.semantic import Progress, SemanticIndex
+from peer.extensions.memory.storage.vectors import VectorStore
 from peer.kernel.storage import Home
 from peer.knowledge.insights.indexing import apply_deletions
 
@@ -38,17 +39,17 @@ def build_full_index(home: Home, shared: SharedIndex | None, progress: Progress)
         ModelError: The model failed.
         SharedIndexError: The server failed. The work that was done until then is kept.
     """
-    pending = home.vectors.count_unembedded()
+    pending = home[VectorStore].count_unembedded()
     uploaded = 0
     with embedding.wrap_model_errors(), closing(SemanticIndex(home, shared=shared)) as index:
         if shared is not None:
             shared.check()
         apply_deletions(home, shared)
-        row_ids = home.vectors.list_row_ids()
+        row_ids = home[VectorStore].list_row_ids()
         for start in range(0, len(row_ids), _BATCH_SIZE):
             batch = row_ids[start : start + _BATCH_SIZE]
             if shared is None:
-                index.source.verify_copies(home.vectors.filter_copies(batch))
+                index.source.verify_copies(home[VectorStore].filter_copies(batch))
             else:
                 uploaded += index.source.upload_missing(batch)
             progress(start + len(batch), len(row_ids), "items checked")

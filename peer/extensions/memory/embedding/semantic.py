@@ -21,6 +21,7 @@ from peer.extensions.memory.embedding import nearest
 from peer.extensions.memory.embedding.model import Embedder
 from peer.extensions.memory.embedding.postgres import SharedIndex
 from peer.extensions.memory.embedding.vector_source import VectorSource
+from peer.extensions.memory.storage.vectors import VectorStore
 from peer.kernel.storage import Home
 from peer.kernel.storage.knowledge.index import NodeFilter
 
@@ -61,7 +62,7 @@ class SemanticIndex:
             max_nodes: The maximum number of items to embed. Ten copied vectors count as one.
             progress: Receives (done, total, label) after each batch.
         """
-        vectors = self._home.vectors
+        vectors = self._home[VectorStore]
         done = 0
         budget = max_nodes
         total = min(max_nodes, vectors.count_unembedded())
@@ -99,7 +100,7 @@ class SemanticIndex:
         row_ids = self._home.knowledge_index.prefilter(search_filter)
         if row_ids is not None:
             self.source.copy_vectors(row_ids)
-            embeddings = self._home.vectors.load_embeddings(sorted(row_ids))
+            embeddings = self._home[VectorStore].load_embeddings(sorted(row_ids))
         else:
             if may_send_query:
                 self.source.copy_nearest(vector, search_filter, max_hits)
@@ -115,7 +116,7 @@ class SemanticIndex:
     def compare(self, vector: Any, row_ids: Collection[int]) -> dict[int, float]:
         """Return the cosine similarity to a vector by row id, for the items that have a vector."""
         self.source.copy_vectors(row_ids)
-        embeddings = self._home.vectors.load_embeddings(sorted(row_ids))
+        embeddings = self._home[VectorStore].load_embeddings(sorted(row_ids))
         cosines = nearest.compute_cosines(vector, list(embeddings.values()))
         return dict(zip(embeddings, cosines, strict=True))
 
@@ -144,7 +145,7 @@ class SemanticIndex:
             vector, search_filter, max_hits, may_send_query=not is_automatic
         )
         cosines |= self.compare(vector, set(text_matches).difference(cosines))
-        while copies := self._home.vectors.filter_copies(
+        while copies := self._home[VectorStore].filter_copies(
             heapq.nlargest(
                 len(cosines) if is_automatic else VERIFIED_HITS, cosines, key=cosines.__getitem__
             )
@@ -159,17 +160,17 @@ class SemanticIndex:
 
     def _load_nearest_vectors(self, vector: Any, search_filter: NodeFilter) -> dict[int, bytes]:
         """Load the full vectors of the items with the nearest codes that pass the filter."""
-        block_starts, codes = self._home.vectors.load_codes()
+        block_starts, codes = self._home[VectorStore].load_codes()
         embeddings: dict[int, bytes] = {}
         scanned = 0
         for positions in (
             nearest.rank_by_hamming_distance(vector, codes, RESCORE_COUNT) if codes else ()
         ):
             row_ids = [
-                self._home.vectors.position_to_row_id(block_starts, position)
+                self._home[VectorStore].position_to_row_id(block_starts, position)
                 for position in positions
             ]
-            embeddings |= self._home.vectors.load_embeddings(
+            embeddings |= self._home[VectorStore].load_embeddings(
                 row_ids, search_filter.sql, *search_filter.values
             )
             scanned += len(row_ids)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from peer.extensions.memory.embedding import nearest
 from peer.extensions.memory.embedding.model import Embedder
 from peer.extensions.memory.embedding.postgres import SharedIndex, SharedIndexError
-from peer.extensions.memory.storage.vectors import NodeVector
+from peer.extensions.memory.storage.vectors import NodeVector, VectorStore
 from peer.kernel.storage import Home
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
@@ -47,7 +47,7 @@ class VectorSource:
         self.copied = 0
         self.error: SharedIndexError | None = None
         if shared is not None:
-            home.vectors.enable_sharing()
+            home[VectorStore].enable_sharing()
 
     def ensure_vectors(self, row_ids: Sequence[int]) -> None:
         """Give each of these items a vector, unless it has one."""
@@ -72,7 +72,7 @@ class VectorSource:
         Hits without a signed item in the home are ignored. The server is not asked at all once
         the local index is complete.
         """
-        if not self._shared or not self._home.vectors.count_unembedded():
+        if not self._shared or not self._home[VectorStore].count_unembedded():
             return
         with self._catch_failure():
             for limit in _SEARCH_LIMITS:
@@ -87,7 +87,7 @@ class VectorSource:
 
     def verify_copies(self, row_ids: Sequence[int]) -> None:
         """Recompute these items' vectors, and correct the shared index where it was wrong."""
-        copies = self._home.vectors.load_embeddings(row_ids)
+        copies = self._home[VectorStore].load_embeddings(row_ids)
         nodes = list(self._home.knowledge.get_by_row_ids(list(copies)).values())
         vectors = self._compute(nodes)
         corrections = {}
@@ -103,7 +103,7 @@ class VectorSource:
         """Upload those vectors of these items that the shared index lacks, and return how many."""
         if self._shared:
             with self._catch_failure():
-                stored = self._home.vectors.load_embeddings(row_ids)
+                stored = self._home[VectorStore].load_embeddings(row_ids)
                 nodes = self._filter_published(
                     self._home.knowledge.get_by_row_ids(list(stored)).values()
                 )
@@ -156,10 +156,10 @@ class VectorSource:
             (embedding,) = nearest.encode_float16(matrix)
             rows.append(NodeVector(node.row_id, code, embedding, is_copy))
         if rows:
-            self._home.vectors.put(rows)
+            self._home[VectorStore].put(rows)
 
     def _load_missing(self, row_ids: Collection[int]) -> list[KnowledgeNode]:
-        missing = self._home.vectors.filter_missing(row_ids)
+        missing = self._home[VectorStore].filter_missing(row_ids)
         return list(self._home.knowledge.get_by_row_ids(missing).values())
 
     def _filter_published(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:

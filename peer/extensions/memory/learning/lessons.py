@@ -16,7 +16,7 @@ import re
 from peer.extensions.memory.learning import REQUEST_PREFIX
 from peer.extensions.memory.learning.failures import is_retry
 from peer.extensions.memory.learning.privacy import mask_home_directory
-from peer.extensions.memory.storage.lesson_cues import CORRECTION, LessonCue
+from peer.extensions.memory.storage.lesson_cues import CORRECTION, LessonCue, LessonCueStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
 from peer.kernel.base.untrusted import quote_untrusted
@@ -59,21 +59,21 @@ def is_correction(prompt: str) -> bool:
 
 def record_correction(peer: LocalPeer, conversation: str, prompt: str) -> None:
     """Make a lesson due if a prompt is the first correction in its conversation."""
-    cues = peer.home.lesson_cues.list_for_conversation(conversation)
+    cues = peer.home[LessonCueStore].list_for_conversation(conversation)
     if all(cue.digest != CORRECTION for cue in cues) and is_correction(prompt):
         _store_cues(peer, [LessonCue(conversation, CORRECTION, "", "", "due")])
 
 
 def record_success(peer: LocalPeer, conversation: str, command: str) -> None:
     """Make a lesson due for each error that a command has overcome."""
-    cues = peer.home.lesson_cues.list_for_conversation(conversation)
+    cues = peer.home[LessonCueStore].list_for_conversation(conversation)
     repaired = [cue for cue in cues if cue.state == "failed" and is_retry(command, cue.commands)]
     _store_cues(peer, [cue._replace(state="due") for cue in repaired])
 
 
 def list_due_cues(peer: LocalPeer, conversation: str) -> list[LessonCue]:
     """Return the cues about which a conversation may be asked now."""
-    cues = peer.home.lesson_cues.list_for_conversation(conversation)
+    cues = peer.home[LessonCueStore].list_for_conversation(conversation)
     remaining = MAX_CUES_ASKED - sum(bool(cue.author) for cue in cues)
     return [cue for cue in cues if cue.state == "due"][: max(remaining, 0)]
 
@@ -111,7 +111,7 @@ def _store_cues(peer: LocalPeer, cues: list[LessonCue]) -> None:
     if cues:
         with peer.home.transaction(durable=False):
             for cue in cues:
-                peer.home.lesson_cues.put(cue, peer.clock.wall_ms())
+                peer.home[LessonCueStore].put(cue, peer.clock.wall_ms())
 
 
 def _list_open_requests(peer: LocalPeer) -> list[LessonCue]:
@@ -119,7 +119,7 @@ def _list_open_requests(peer: LocalPeer) -> list[LessonCue]:
     caller = peer.caller
     if caller.session_id is None or caller.task is not None:
         return []
-    cues = peer.home.lesson_cues.list_asked(peer.clock.wall_ms() - _ANSWER_WINDOW_MS)
+    cues = peer.home[LessonCueStore].list_asked(peer.clock.wall_ms() - _ANSWER_WINDOW_MS)
     author = identify_author(caller.session_id, caller.directory or os.getcwd()) if cues else ""
     return [cue for cue in cues if cue.author == author]
 

@@ -29,7 +29,12 @@ from peer.extensions.memory.markdown.exporting import (
 )
 from peer.extensions.memory.markdown.rule_scope import Globs, build_triggers
 from peer.extensions.memory.markdown.sections import Document, Section, name_section, split_section
-from peer.extensions.memory.storage.imports import ImportedPart, ImportedPath, ImportOptions
+from peer.extensions.memory.storage.imports import (
+    ImportedPart,
+    ImportedPath,
+    ImportOptions,
+    ImportStore,
+)
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository, identify_repository
@@ -108,7 +113,7 @@ def import_path(
     """
     require_user(peer.caller, "import files")
     root = files.resolve_import_path(path)
-    known = {entry.path: entry for entry in peer.home.imports.list_paths()}
+    known = {entry.path: entry for entry in peer.home[ImportStore].list_paths()}
     if root not in known and not os.path.exists(root):
         raise NotFoundError(f"{path} does not exist; name a Markdown file or a directory")
     options_by_path = {entry.path: entry.options for entry in known.values()}
@@ -125,7 +130,7 @@ def import_path(
         result = run.publish_changes()
         if result.interrupted:  # The insights of earlier references may still have to be retracted.
             references = {**earlier_references, **references}
-        peer.home.imports.put_path(ImportedPath(root, options, references))
+        peer.home[ImportStore].put_path(ImportedPath(root, options, references))
     flush_feed(peer)
     return result
 
@@ -174,7 +179,9 @@ class _PathImport:
         return {**kept, **collection.references}
 
     def _list_other_imports(self) -> list[ImportedPath]:
-        return [entry for entry in self._peer.home.imports.list_paths() if entry.path != self._path]
+        return [
+            entry for entry in self._peer.home[ImportStore].list_paths() if entry.path != self._path
+        ]
 
     def _add_document(
         self, file: str, document: Document, options: ImportOptions, globs: Globs
@@ -283,7 +290,7 @@ class _PathImport:
 
     def _apply_changes(self, is_dry_run: bool) -> Iterator[str]:
         """Make each change, and yield its kind as the name of a field of `ImportResult`."""
-        store = self._peer.home.imports
+        store = self._peer.home[ImportStore]
         stored = store.list_parts()
         stale = self._list_stale_parts(stored)
         stored_keys = {(part.file, part.digest) for part in stored}
@@ -336,7 +343,7 @@ class _PathImport:
         unread_paths += {file for entry in others for file in entry.references} - read_files
         own_files = read_files | {
             file
-            for entry in self._peer.home.imports.list_paths()
+            for entry in self._peer.home[ImportStore].list_paths()
             if entry.path == self._path
             for file in entry.references
             if not any(files.is_within(file, other.path) for other in others)
@@ -355,7 +362,7 @@ class _PathImport:
             body = replace(body, supersedes=extend_superseded(self._peer, [previous.insight_id]))
         insight_id = queue_publication(self._peer, body, is_automatic=False)
         if previous is not None:
-            self._peer.home.imports.delete_insight(previous.insight_id)
+            self._peer.home[ImportStore].delete_insight(previous.insight_id)
         return insight_id
 
 

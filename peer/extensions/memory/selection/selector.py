@@ -17,6 +17,8 @@ from peer.extensions.memory.selection.candidates import CandidateFinder, PathMat
 from peer.extensions.memory.selection.repetition import digest_text
 from peer.extensions.memory.selection.rules import is_marked_always, is_rule, score_rule
 from peer.extensions.memory.selection.situation import PromptEntry, Selection, Situation, Trigger
+from peer.extensions.memory.settings import MEMORY
+from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.memory.triggers.paths import list_cited_paths
 from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import ID_CHARS
@@ -42,7 +44,7 @@ UNAPPROVED_BYTES = 3_000
 
 def select_insights(peer: LocalPeer, situation: Situation) -> Selection:
     """Return the insights to add to a conversation. Pass them to `record_shown` afterwards."""
-    if peer.settings.memory.inject != "yes":
+    if peer.settings[MEMORY].inject != "yes":
         return Selection()
     finder = CandidateFinder(peer, situation)
     builder = _SelectionBuilder(peer, situation)
@@ -67,7 +69,7 @@ def record_shown(peer: LocalPeer, situation: Situation, selection: Selection) ->
     """Remember that a conversation has seen a selection, and charge its budgets."""
     if not (situation.conversation and selection.text):
         return
-    store = peer.home.shown_insights
+    store = peer.home[ShownInsightStore]
     now_ms = peer.clock.wall_ms()
     with peer.home.db.atomic():
         keys = [key for entry in (*selection.entries, *selection.omitted) for key in entry.keys]
@@ -131,7 +133,7 @@ class _SelectionBuilder:
     """
 
     def __init__(self, peer: LocalPeer, situation: Situation) -> None:
-        store = peer.home.shown_insights
+        store = peer.home[ShownInsightStore]
         self._peer = peer
         self._situation = situation
         self._annotator = Annotator(peer, situation)

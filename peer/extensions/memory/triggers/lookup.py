@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from peer.extensions.memory.storage.triggers import TriggerStore
 from peer.extensions.memory.triggers.derivation import derive_triggers
 from peer.extensions.memory.triggers.probe import MAX_CANDIDATES, TriggerProbe, list_possible_keys
 from peer.kernel.base.local_peer import LocalPeer
@@ -42,7 +43,7 @@ def find_triggered(
         return []
     index_triggers(peer.home)
     probe = TriggerProbe(paths, error)
-    rows = peer.home.triggers.list_candidates(probe.encode_keys(), node_filter, MAX_CANDIDATES)
+    rows = peer.home[TriggerStore].list_candidates(probe.encode_keys(), node_filter, MAX_CANDIDATES)
     matches = [
         TriggerMatch(row_id, kind, pattern)
         for row_id, kind, key, pattern, owner in rows
@@ -65,10 +66,10 @@ def _rank_match(match: TriggerMatch) -> tuple[int, int, int]:
 def index_triggers(home: Home) -> None:
     """Index the triggers of the insights that have arrived since the last call."""
     cursor = state_keys.TRIGGERS_INDEXED_ROW
-    while home.triggers.list_nodes_after(home.state.get(cursor), 1):
+    while home[TriggerStore].list_nodes_after(home.state.get(cursor), 1):
         with home.transaction(durable=False):
             # Read inside the transaction, so that text erased by another process is not indexed.
-            nodes = home.triggers.list_nodes_after(home.state.get(cursor))
+            nodes = home[TriggerStore].list_nodes_after(home.state.get(cursor))
             for row_id, kind, data in nodes:
                 if kind == "insight":
                     _index_insight(home, row_id, data)
@@ -85,4 +86,4 @@ def _index_insight(home: Home, row_id: int, data: bytes) -> None:
         declared.get("errors") or (),
         is_imported=bool(body.get("source")),
     ):
-        home.triggers.add(row_id, kind, pattern, list_possible_keys(kind, pattern))
+        home[TriggerStore].add(row_id, kind, pattern, list_possible_keys(kind, pattern))

@@ -12,6 +12,7 @@ from contextlib import ExitStack, closing, suppress
 
 from peer.extensions.engines.sandbox.account_paths import record_account_paths
 from peer.extensions.engines.selection.ranking import list_offered_engines
+from peer.extensions.engines.settings import WORK
 from peer.extensions.pools.pool_worker import (
     COORDINATOR_REMEDY,
     LeaseEndedError,
@@ -20,6 +21,7 @@ from peer.extensions.pools.pool_worker import (
 )
 from peer.extensions.pools.worker import preflight, shutdown
 from peer.extensions.tasks.hand_back import wait_for_attempts
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.clock import SystemClock, SystemEntropy, sleep_ms
 from peer.kernel.base.config.settings import (
     SETTINGS_FILE,
@@ -167,7 +169,7 @@ class PoolWorker:
             minutes = "*/5" if is_git_url(spec.share) else "*"
             os.environ[environment_name("schedule.cron")] = f"{minutes} * * * *"
         peer.settings = load_settings(spec.folder, os.environ)
-        work = peer.settings.work
+        work = peer.settings[WORK]
         engines = ", ".join(list_offered_engines(peer)) or "none"
         self._notify(spec, f"agents: {engines}; slots: {work.slots}; sandbox: {work.sandbox}")
 
@@ -223,7 +225,7 @@ class PoolWorker:
         self._supervisor = Supervisor([spec], on_event, self._clock, timeouts=timeouts)
         with hold_daemon_lock(spec.folder, spec.name):
             self._supervisor.run(should_stop)
-        for task in peer.home.tasks.list_foreign(peer.address):
+        for task in peer.home[TaskStore].list_foreign(peer.address):
             if task.runs_here:
                 self._notify(spec, f"stopping; handing back task {task.id[:8]}")
         if self._stopped_ms is None:

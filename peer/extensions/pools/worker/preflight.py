@@ -11,6 +11,8 @@ from peer.extensions.engines.selection.billing import list_withheld_keys
 from peer.extensions.engines.selection.engines import get_engine, lacks_login
 from peer.extensions.engines.selection.ranking import list_offered_engines
 from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
+from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, PROVIDERS, WORK
+from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.kernel.base.config.settings import environment_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.programs import find_program
@@ -22,7 +24,7 @@ def check_machine(peer: LocalPeer) -> None:
     """Raise `HumanNeededError` if git is missing, or the sandbox is on and does not work."""
     if find_program("git") is None:
         raise HumanNeededError("a pool worker needs git", "install it")
-    if peer.settings.work.sandbox == "on" and (problem := find_sandbox_problem(peer)):
+    if peer.settings[WORK].sandbox == "on" and (problem := find_sandbox_problem(peer)):
         raise HumanNeededError(
             f"a pool worker needs a sandbox ({problem.description})",
             f"{problem.remedy}; for containers, see docs/guides/pools.md",
@@ -46,7 +48,7 @@ def check_engines(peer: LocalPeer) -> dict[str, str]:
                 if withheld
                 else f"run `{engine.login_command}`, or set an API key and PEER_API_PAID=yes"
             )
-    if set(offered) - remedies.keys() or peer.settings.methods:
+    if set(offered) - remedies.keys() or peer.settings[CUSTOM_METHODS]:
         return remedies
     if remedies:
         advice = "; ".join(f"for {name}, {remedy}" for name, remedy in remedies.items())
@@ -61,8 +63,8 @@ def check_engines(peer: LocalPeer) -> dict[str, str]:
 
 def _explain_missing_engine(peer: LocalPeer) -> HumanNeededError:
     programs = list_engine_programs(peer)
-    configured = [*peer.settings.engines, *peer.settings.acp]
-    if unlisted := list_installed_engines(peer, [*configured, *peer.settings.providers]):
+    configured = [*peer.settings[CUSTOM_ENGINES], *peer.settings[ACP_AGENTS]]
+    if unlisted := list_installed_engines(peer, [*configured, *peer.settings[PROVIDERS]]):
         return HumanNeededError(
             f"work.normal does not list the engine {unlisted[0]}",
             f"add it there, or set PEER_WORK_NORMAL={unlisted[0]}",
@@ -81,7 +83,7 @@ def exclude_engines(peer: LocalPeer, names: list[str]) -> dict[str, str]:
     """Return the environment variables that remove some engines from the peer's settings."""
     variables = {}
     for level in LEVELS if names else ():
-        entries = getattr(peer.settings.work, level).split()
+        entries = getattr(peer.settings[WORK], level).split()
         kept = [entry for entry in entries if entry.partition(":")[0] not in names]
         # An empty variable would count as unset.
         variables[environment_name(f"work.{level}")] = " ".join(kept) or " "

@@ -13,6 +13,7 @@ from contextlib import closing, suppress
 from peer.extensions.code.workspace.check_slots import clean_up_checks
 from peer.extensions.pools.pool_worker import leave_pool
 from peer.extensions.tasks.hand_back import hand_back_work
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
 from peer.kernel.base.clock import SystemClock, sleep_ms
 from peer.kernel.base.departure import announce_departure
@@ -38,7 +39,9 @@ _KILL_TIMEOUT_MS = 2_000
 
 def has_work(peer: LocalPeer) -> bool:
     """Return whether a worker has an attempt, or a message that the coordinator may still lack."""
-    return bool(peer.home.tasks.count_local_active() or peer.home.sent.list_pending_audiences())
+    return bool(
+        peer.home[TaskStore].count_local_active() or peer.home.sent.list_pending_audiences()
+    )
 
 
 def hand_back_and_leave(folder: str, stopped_ms: int) -> bool:

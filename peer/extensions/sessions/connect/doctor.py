@@ -31,6 +31,7 @@ from peer.extensions.sessions.connect.plugin_folder import build_plugin
 from peer.extensions.sessions.hooks.receiver import is_receiving
 from peer.extensions.sessions.runtime import BEFORE_TOOL_EVENTS
 from peer.extensions.sessions.runtime.registry import list_live_sessions
+from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
 from peer.interfaces.locator import Locator
 from peer.kernel.base.config.settings import Settings, load_settings
@@ -178,11 +179,11 @@ def check_sessions(identities: Iterable[tuple[str, Identity]]) -> Findings:
 
 
 def _check_session(check: str, session: AgentSession, folder: str, settings: Settings) -> Finding:
-    if settings.sessions.wake != "yes":
+    if settings[SESSIONS].wake != "yes":
         return finding_ok(check, "wake-ups are turned off by the setting sessions.wake")
     # Without a mechanism, an unknown mode is only a symptom, and opting in would not help.
     may_bypass = session.unattended or (session.unattended is None and session.waker)
-    if may_bypass and settings.sessions.wake_unattended != "yes":
+    if may_bypass and settings[SESSIONS].wake_unattended != "yes":
         mode = "bypasses" if session.unattended else "may bypass"
         return finding_warn(
             check,

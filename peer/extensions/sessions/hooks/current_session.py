@@ -13,7 +13,7 @@ from collections.abc import Mapping
 
 from peer.extensions.engines.catalog import find_marked_program, get_program, list_programs
 from peer.extensions.sessions.runtime.registry import list_live_sessions
-from peer.extensions.sessions.storage.agent_sessions import AgentSession
+from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.kernel.base.caller import PROGRAM_VARIABLE, UNREGISTERED
 from peer.kernel.platform.processes import find_ancestor
 from peer.kernel.storage import Home
@@ -39,7 +39,7 @@ def find_session_by_handle(home: Home, program: str, handle: object) -> AgentSes
 
 def find_shell_session_id(home: Home, environment: Mapping[str, str]) -> int:
     """Return the id of the session whose agent runs this command, or `UNREGISTERED`."""
-    if environment.get("PEER_TASK") or not home.agent_sessions.list_open():
+    if environment.get("PEER_TASK") or not home[AgentSessionStore].list_open():
         return UNREGISTERED
     session = _find_shell_session(home, environment)
     return UNREGISTERED if session is None else session.id

@@ -26,6 +26,8 @@ from peer.extensions.engines.edit_tools import EDIT_EVENTS, list_edited_files
 from peer.extensions.engines.tool_calls import read_outcome
 from peer.extensions.handoff.session_warning import check_handoffs, describe_handoff
 from peer.extensions.memory.learning import REQUEST_PREFIX
+from peer.extensions.memory.settings import MEMORY
+from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.sessions.hooks.current_session import (
     find_session_by_handle,
     find_session_by_process,
@@ -36,7 +38,13 @@ from peer.extensions.sessions.runtime import BEFORE_TOOL_EVENTS, registry, wakin
 from peer.extensions.sessions.runtime.inbox import mark_shown_as_read
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.extensions.sessions.runtime.withheld import take_user_notice
-from peer.extensions.sessions.storage.agent_sessions import AgentSession, SessionState
+from peer.extensions.sessions.settings import SESSIONS
+from peer.extensions.sessions.storage.agent_sessions import (
+    AgentSession,
+    AgentSessionStore,
+    SessionState,
+)
+from peer.extensions.sessions.storage.wakes import WakeStore
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -123,7 +131,7 @@ def handle_hook(peer: InboxApi, event: str, payload: HookPayload) -> HookRespons
 
 
 def _find_session(peer: InboxApi, waker: Waker, payload: HookPayload) -> AgentSession | None:
-    if "PEER_TASK" in os.environ or not peer.home.agent_sessions.list_open():
+    if "PEER_TASK" in os.environ or not peer.home[AgentSessionStore].list_open():
         return None
     if waker.has_own_process:
         session = find_session_by_process(peer.home, waker.name, find_host_pid())
@@ -180,7 +188,7 @@ def _record_state(call: HookCall, state: SessionState | None) -> None:
 def _clear_ended_sessions(call: HookCall) -> None:
     """Record that the caller's conversation has not died, although its MCP server has ended."""
     home = call.peer.home
-    for session in (*registry.list_unrecorded_deaths(home), *home.agent_sessions.list_stuck()):
+    for session in (*registry.list_unrecorded_deaths(home), *home[AgentSessionStore].list_stuck()):
         has_ended = session.stuck == "dead" or session.ended_at is not None
         if has_ended and session.handle == call.payload.get("session_id"):
             registry.record_exit(call.peer.local, session.id)
@@ -188,7 +196,7 @@ def _clear_ended_sessions(call: HookCall) -> None:
 
 def _record_learning_consent(peer: InboxApi) -> None:
     """Tell the fast hook whether to record failed commands."""
-    is_learning = int(peer.local.settings.memory.learn != "no")
+    is_learning = int(peer.local.settings[MEMORY].learn != "no")
     with _best_effort(peer, "record the setting memory.learn"):
         if peer.home.state.get(state_keys.IS_LEARNING) != is_learning:
             with peer.home.transaction(durable=False):
@@ -197,7 +205,7 @@ def _record_learning_consent(peer: InboxApi) -> None:
 
 def _open_lessons(call: HookCall) -> SessionLessons | None:
     """Return the lessons of a call's conversation, or None if it is not asked for any."""
-    if call.peer.local.settings.memory.learn == "no" or "PEER_TASK" in os.environ:
+    if call.peer.local.settings[MEMORY].learn == "no" or "PEER_TASK" in os.environ:
         return None
     from peer.extensions.sessions.hooks.session_lessons import SessionLessons
 
@@ -216,7 +224,7 @@ def _handle_session_start(call: HookCall) -> HookResponse:
         text = f"{text}\nWarning from the last sync:\n{quote_untrusted(peer.warning)}"
     if call.payload.get("source") != "resume":
         with _best_effort(peer, "reset the shown insights"), peer.home.transaction(durable=False):
-            peer.home.shown_insights.forget(call.waker.identify_hook_conversation(call.payload))
+            peer.home[ShownInsightStore].forget(call.waker.identify_hook_conversation(call.payload))
     insights = _take_insights(call, is_start=True, other_context=text)
     return HookResponse(_build_context_output(call, text, insights))
 
@@ -237,7 +245,7 @@ def _take_briefing(call: HookCall) -> str:
     text = build_briefing(peer.local, with_insights=False).as_text()
     if key := _identify_briefing(call):
         with _best_effort(peer, "record the briefing"), peer.home.transaction(durable=False):
-            peer.home.shown_insights.add(key, ["briefing"], peer.local.clock.wall_ms())
+            peer.home[ShownInsightStore].add(key, ["briefing"], peer.local.clock.wall_ms())
     if call.waker.shows_server_instructions or "PEER_TASK" in os.environ:
         return text
     return f"{SESSION_INSTRUCTIONS}\n\n{text}"
@@ -280,7 +288,7 @@ def _handle_prompt(call: HookCall) -> HookResponse:
                 lessons.record_prompt(prompt)
         waking.record_user_prompt(peer, call.session_id)
         key = _identify_briefing(call) if call.session else ""
-        if key and not peer.home.shown_insights.list_digests(key):
+        if key and not peer.home[ShownInsightStore].list_digests(key):
             briefing = _take_briefing(call)
         insights = _take_insights(
             call, prompt=prompt, is_start=bool(briefing), other_context=briefing
@@ -304,7 +312,7 @@ def _take_insights(
         other_context: The hook's other context, which shares its size limit.
     """
     peer = call.peer.local
-    if peer.settings.memory.inject != "yes":
+    if peer.settings[MEMORY].inject != "yes":
         return ""
     from peer.extensions.memory.selection.selector import record_shown, select_insights
     from peer.extensions.sessions.hooks import session_insights
@@ -320,7 +328,7 @@ def _take_insights(
         is_start |= session_insights.take_postponed_opening(peer, situation.conversation)
         if is_start and not call.is_subagent:
             with peer.home.transaction(durable=False):
-                peer.home.shown_insights.forget(build_match_cache_key(call.payload))
+                peer.home[ShownInsightStore].forget(build_match_cache_key(call.payload))
         max_bytes = situation.max_bytes - len(other_context.encode(errors="replace"))
         situation = replace(situation, is_start=is_start, prompt=prompt, max_bytes=max_bytes)
         selection = select_insights(peer, situation)
@@ -336,8 +344,8 @@ def _handle_wake_notice(call: HookCall) -> HookResponse:
     notice can also stay queued in the program after its wake-up has been confirmed or failed.
     """
     peer = call.peer.local
-    wakes = peer.home.wakes
-    is_allowed = peer.settings.sessions.wake_unattended == "yes"
+    wakes = peer.home[WakeStore]
+    is_allowed = peer.settings[SESSIONS].wake_unattended == "yes"
     if (
         not is_allowed
         and wakes.has_any(call.session_id)

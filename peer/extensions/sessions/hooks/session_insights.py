@@ -6,6 +6,8 @@ import os
 
 from peer.extensions.engines.base.waker import HookPayload, Waker
 from peer.extensions.memory.selection.situation import Situation, build_scope
+from peer.extensions.memory.settings import MEMORY
+from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository, find_root_commit
@@ -32,7 +34,7 @@ def build_hook_situation(
         root=repository.root if repository else "",
         directory=os.path.realpath(directory),
         program=waker.name,
-        closing=_FEEDBACK_REQUEST if peer.settings.memory.feedback == "yes" else "",
+        closing=_FEEDBACK_REQUEST if peer.settings[MEMORY].feedback == "yes" else "",
     )
 
 
@@ -40,13 +42,13 @@ def postpone_opening(peer: LocalPeer, conversation: str) -> None:
     """Have a conversation's first prompt also carry the insights that a session starts with."""
     if conversation:
         with peer.home.transaction(durable=False):
-            peer.home.shown_insights.add(conversation, [_POSTPONED], peer.clock.wall_ms())
+            peer.home[ShownInsightStore].add(conversation, [_POSTPONED], peer.clock.wall_ms())
 
 
 def take_postponed_opening(peer: LocalPeer, conversation: str) -> bool:
     """Return whether a conversation still lacks its opening insights, and clear that mark."""
-    if _POSTPONED not in peer.home.shown_insights.list_digests(conversation):
+    if _POSTPONED not in peer.home[ShownInsightStore].list_digests(conversation):
         return False
     with peer.home.transaction(durable=False):
-        peer.home.shown_insights.forget(conversation)
+        peer.home[ShownInsightStore].forget(conversation)
     return True

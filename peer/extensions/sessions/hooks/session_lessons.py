@@ -7,6 +7,7 @@ from functools import partial
 from peer.extensions.engines.base.waker import HookPayload, Waker
 from peer.extensions.engines.tool_calls import ToolOutcome
 from peer.extensions.memory.learning import failures, lessons
+from peer.extensions.memory.storage.lesson_cues import LessonCueStore
 from peer.extensions.sessions.hooks.session_insights import build_hook_situation
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
 from peer.kernel.base.local_peer import LocalPeer
@@ -46,7 +47,7 @@ class SessionLessons:
         """End the unanswered requests of the conversation, and of its session's subagents."""
         cues = [
             cue
-            for cue in self._peer.home.lesson_cues.list_asked(0)
+            for cue in self._peer.home[LessonCueStore].list_asked(0)
             if cue.conversation == self._conversation or cue.author == str(self._session_id)
         ]
         lessons.close_cues(self._peer, cues)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from peer.extensions.engines.base.waker import HookPayload, Waker
 from peer.extensions.memory.selection.selector import record_shown, select_insights
 from peer.extensions.memory.selection.situation import Situation
+from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.memory.triggers.lookup import index_triggers
 from peer.extensions.sessions.hooks.session_insights import build_hook_situation
 from peer.extensions.sessions.hooks.tool_triggers import (
@@ -54,12 +55,12 @@ def add_tool_insights(
         if situation.conversation:
             with peer.home.transaction(durable=False):
                 key = build_match_cache_key(payload)
-                peer.home.shown_insights.add(key, marks, peer.clock.wall_ms())
+                peer.home[ShownInsightStore].add(key, marks, peer.clock.wall_ms())
 
 
 def _take_selection(peer: LocalPeer, situation: Situation) -> str:
     """Select and record insights. Select again if a parallel tool call has taken any of them."""
-    store = peer.home.shown_insights
+    store = peer.home[ShownInsightStore]
     while True:
         seen = store.list_digests(situation.conversation)
         selection = select_insights(peer, situation)

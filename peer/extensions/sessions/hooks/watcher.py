@@ -26,7 +26,8 @@ from peer.extensions.sessions.hooks.receiver import Receiver
 from peer.extensions.sessions.runtime import registry, waking
 from peer.extensions.sessions.runtime.exchange import PresenceSync, publish_presence
 from peer.extensions.sessions.runtime.routing import route_messages
-from peer.extensions.sessions.storage.agent_sessions import AgentSession
+from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
+from peer.extensions.sessions.storage.wakes import WakeStore
 from peer.interfaces.locator import Locator
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.clock import Clock, SystemClock
@@ -100,7 +101,7 @@ class SessionController:
         route_messages(peer)
         state = self._waker.inspect()
         # The row is read second, so that it shows a turn that began during the inspection.
-        session = peer.home.agent_sessions.get(self.session_id)
+        session = peer.home[AgentSessionStore].get(self.session_id)
         if state is None or session is None or session.ended_at is not None:
             registry.record_exit(peer, self.session_id)
             self.end(peer)
@@ -138,7 +139,7 @@ class SessionController:
             instance = describe_process(find_host_pid())
             name = os.environ.get(NAME_VARIABLE)
         changes = _to_changes(state)
-        earlier = peer.home.agent_sessions.find_by_instance(waker.name, instance)
+        earlier = peer.home[AgentSessionStore].find_by_instance(waker.name, instance)
         if earlier is not None and waker.has_own_process:
             changes = {}  # The MCP server was restarted, and hooks know more than it does.
         self._lock = registry.register_session(
@@ -159,12 +160,12 @@ class SessionController:
             registry.record_stuck(peer, session.id, "waiting", state.waiting_since_ms)
         elif session.stuck and not is_limited:
             with peer.home.db.atomic():  # A hook may just have reported a limit.
-                current = peer.home.agent_sessions.get(session.id)
+                current = peer.home[AgentSessionStore].get(session.id)
                 if current is not None and current.stuck == session.stuck:
                     registry.record_stuck(peer, session.id, "")
 
     def _is_idle(self, peer: LocalPeer, state: ProgramState) -> bool:
-        session = peer.home.agent_sessions.get(self.session_id)
+        session = peer.home[AgentSessionStore].get(self.session_id)
         if session is None:
             return False
         if session.state == "idle":
@@ -178,7 +179,7 @@ class SessionController:
             return
         mechanism = attempt.mechanism
         now_ms = self._clock.monotonic_ms()
-        wake = peer.home.wakes.get(attempt.wake_id)
+        wake = peer.home[WakeStore].get(attempt.wake_id)
         if wake is None or wake.state != "pending":
             self._attempt = None
             self._failures.pop(mechanism.name, None)
@@ -193,8 +194,8 @@ class SessionController:
         An error can interrupt this watcher after a claim. A hook can be killed after one, and a
         program can refuse to extend a turn; the session is then idle with its extension pending.
         """
-        session = peer.home.agent_sessions.get(self.session_id)
-        for wake in peer.home.wakes.list_pending(self.session_id):
+        session = peer.home[AgentSessionStore].get(self.session_id)
+        for wake in peer.home[WakeStore].list_pending(self.session_id):
             if wake.mechanism == waking.END_OF_TURN:
                 is_overdue = abs(peer.clock.wall_ms() - wake.sent_at) >= _EXTENSION_TIMEOUT_MS
                 is_lost = is_overdue and session is not None and session.state == "idle"

@@ -12,7 +12,8 @@ from hashlib import sha256
 from peer.extensions.sessions.runtime import EDIT_WINDOW_MS
 from peer.extensions.sessions.runtime.registry import REFRESH_INTERVAL_MS, list_live_sessions
 from peer.extensions.sessions.runtime.withheld import predict_obstacle
-from peer.extensions.sessions.storage.presence import FileEdit, RemoteSession
+from peer.extensions.sessions.settings import SESSIONS
+from peer.extensions.sessions.storage.presence import FileEdit, PresenceStore, RemoteSession
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.neighbours import Neighbour
@@ -27,7 +28,7 @@ _STUCK_STATES = ("waiting", "limited")
 
 def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
     """Return the live sessions for a heartbeat, before `fit_sessions` limits their size."""
-    if peer.settings.sessions.publish != "yes":
+    if peer.settings[SESSIONS].publish != "yes":
         return []
     now_ms = peer.clock.wall_ms()
     return [
@@ -48,7 +49,7 @@ def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
                     path=edit.path,
                     age_ms=now_ms - edit.edited_at,
                 )
-                for edit in peer.home.presence.list_edits(
+                for edit in peer.home[PresenceStore].list_edits(
                     session.id, now_ms - EDIT_WINDOW_MS, now_ms
                 )
                 if len(edit.path) <= limits.line_chars_max and edit.path.isprintable()
@@ -168,7 +169,7 @@ def store_remote_sessions(
         for session in announced
         for edit in session.edits
     ]
-    peer.home.presence.replace_remote(name, sessions, edits)
+    peer.home[PresenceStore].replace_remote(name, sessions, edits)
 
 
 def _estimate_writing_time(heartbeat: Heartbeat, previous: Neighbour | None, now_ms: int) -> int:

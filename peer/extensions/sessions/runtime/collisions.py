@@ -10,8 +10,8 @@ from collections.abc import Sequence
 
 from peer.extensions.sessions.runtime import EDIT_WINDOW_MS
 from peer.extensions.sessions.runtime.presence import ClusterSession, list_cluster_sessions
-from peer.extensions.sessions.storage.agent_sessions import AgentSession
-from peer.extensions.sessions.storage.presence import FileEdit
+from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
+from peer.extensions.sessions.storage.presence import FileEdit, PresenceStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository, find_root_commit
 from peer.kernel.base.text import format_duration, one_line
@@ -43,8 +43,8 @@ def check_edits(
     Raises:
         HomeError: The home cannot be written.
     """
-    store = peer.home.presence
-    session = peer.home.agent_sessions.get(session_id)
+    store = peer.home[PresenceStore]
+    session = peer.home[AgentSessionStore].get(session_id)
     edits = _describe_edits(session, files, peer.clock.wall_ms())
     if not edits:
         return None

@@ -22,7 +22,11 @@ from peer.extensions.sessions.runtime.routing import (
     load_readable_head,
     route_messages,
 )
-from peer.extensions.sessions.storage.agent_sessions import FinishedTask, RoutedMessage
+from peer.extensions.sessions.storage.agent_sessions import (
+    AgentSessionStore,
+    FinishedTask,
+    RoutedMessage,
+)
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.caller import UNREGISTERED, get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
@@ -36,7 +40,7 @@ def list_assigned_messages(home: Home, session_id: int) -> list[RoutedMessage]:
     """Return a session's unread messages as of the last routing, oldest first."""
     return [
         message
-        for message in home.agent_sessions.list_unread()
+        for message in home[AgentSessionStore].list_unread()
         if (message.session_id or UNREGISTERED) == session_id
     ]
 
@@ -86,7 +90,7 @@ def find_hidden_ids(peer: LocalPeer) -> set[str]:
         return set()
     messages = list_unread_messages(peer, session_id)
     visible_ids = {message.id for message in messages}
-    return {message.id for message in peer.home.agent_sessions.list_unread()} - visible_ids
+    return {message.id for message in peer.home[AgentSessionStore].list_unread()} - visible_ids
 
 
 def exclude_other_sessions(
@@ -110,7 +114,7 @@ def exclude_other_sessions(
         message
         for message in messages
         if message.id not in reserved_ids
-        if (assignment := peer.home.agent_sessions.get_assignment(message.id)) is None
+        if (assignment := peer.home[AgentSessionStore].get_assignment(message.id)) is None
         or assignment.session_id not in other_ids
     ]
 
@@ -132,7 +136,7 @@ def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> 
     if is_agent_home(peer.home):  # All of its mail is for its turns, except that of guests.
         is_written_here = message.is_local and not message.auto  # A referral quotes its asker.
         return is_written_here or bool(find_trusted_ids(peer, [message]))
-    store = peer.home.agent_sessions
+    store = peer.home[AgentSessionStore]
     if message.kind in STEWARD_KINDS:
         return False
     if store.get_sender_id(message.id) == session_id:
@@ -163,14 +167,14 @@ def mark_shown(peer: LocalPeer, session_id: int, item_ids: Collection[str]) -> N
     """Record that a session was given the whole text of messages, which then cannot wake it."""
     if item_ids:
         with peer.home.db.atomic():
-            peer.home.agent_sessions.mark_shown(item_ids, session_id)
+            peer.home[AgentSessionStore].mark_shown(item_ids, session_id)
 
 
 def mark_shown_as_read(peer: LocalPeer, session_id: int) -> None:
     """Mark the messages that were shown to a session as read."""
     row_ids = [
         message.row_id
-        for message in peer.home.agent_sessions.list_unread()
+        for message in peer.home[AgentSessionStore].list_unread()
         if message.shown_to == session_id
     ]
     if row_ids:
@@ -180,15 +184,15 @@ def mark_shown_as_read(peer: LocalPeer, session_id: int) -> None:
 
 def record_submitted_task(peer: LocalPeer, task_id: str) -> None:
     """Have the calling session, if there is one, woken when a task ends."""
-    session = peer.home.agent_sessions.get(peer.caller.session_id or UNREGISTERED)
+    session = peer.home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED)
     if session is not None:
         with peer.home.db.atomic(durable=True):
-            peer.home.agent_sessions.add_task(task_id, session.id, session.wake_depth)
+            peer.home[AgentSessionStore].add_task(task_id, session.id, session.wake_depth)
 
 
 def list_finished_tasks(home: Home, session_id: int) -> list[FinishedTask]:
     """Return the tasks of a session, or of its predecessors, whose end it has not been shown."""
-    tasks = home.agent_sessions.list_finished_tasks()
+    tasks = home[AgentSessionStore].list_finished_tasks()
     return [task for task in tasks if task.session_id == session_id]
 
 
@@ -197,4 +201,4 @@ def mark_tasks_seen(peer: LocalPeer, session_id: int, task_ids: Container[str]) 
     tasks = [task for task in list_finished_tasks(peer.home, session_id) if task.id in task_ids]
     if tasks:
         with peer.home.db.atomic():
-            peer.home.agent_sessions.mark_tasks_seen(tasks)
+            peer.home[AgentSessionStore].mark_tasks_seen(tasks)

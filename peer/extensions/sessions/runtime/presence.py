@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 
 from peer.extensions.sessions.runtime import EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.extensions.sessions.runtime.registry import SESSION_TIMEOUT_MS, list_live_sessions
-from peer.extensions.sessions.storage.presence import FileEdit
+from peer.extensions.sessions.storage.presence import FileEdit, PresenceStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import Home, open_home_in
 from peer.trust.governance.authorization import get_authorization
@@ -87,7 +87,9 @@ def _read_home_sessions(
             session.stuck_at if session.alert_at else None,
             tuple(
                 edit
-                for edit in home.presence.list_edits(session.id, now_ms - EDIT_WINDOW_MS, now_ms)
+                for edit in home[PresenceStore].list_edits(
+                    session.id, now_ms - EDIT_WINDOW_MS, now_ms
+                )
                 if edit.path in paths
             ),
         )
@@ -101,11 +103,11 @@ def _read_heartbeat_sessions(
     """Return the sessions that have not timed out, by peer name."""
     edits: dict[tuple[str, str], list[FileEdit]] = {}
     for path in paths:
-        for peer_name, session_name, edit in home.presence.list_remote_edits(path):
+        for peer_name, session_name, edit in home[PresenceStore].list_remote_edits(path):
             if now_ms - edit.edited_at <= EDIT_WINDOW_MS:
                 edits.setdefault((peer_name, session_name), []).append(edit)
     sessions: dict[str, list[ClusterSession]] = {}
-    for row in home.presence.list_remote_sessions():
+    for row in home[PresenceStore].list_remote_sessions():
         # The difference is negative if the local clock was set back.
         if abs(now_ms - row.announced_at) < SESSION_TIMEOUT_MS:
             session_edits = tuple(edits.get((row.peer, row.name), ()))

@@ -18,7 +18,14 @@ from typing import TYPE_CHECKING, TypedDict, Unpack
 
 from peer.extensions.engines.catalog import PROGRAM_NAMES
 from peer.extensions.sessions.runtime import EDIT_WINDOW_MS, LOCK_PREFIX
-from peer.extensions.sessions.storage.agent_sessions import AgentSession, SessionState, StuckReason
+from peer.extensions.sessions.storage.agent_sessions import (
+    AgentSession,
+    AgentSessionStore,
+    SessionState,
+    StuckReason,
+)
+from peer.extensions.sessions.storage.presence import PresenceStore
+from peer.extensions.sessions.storage.wakes import WakeStore
 from peer.kernel.base.repository import find_repository, find_root_commit, to_wire_name
 from peer.kernel.platform.locks import is_locked, try_lock
 from peer.kernel.storage import Home
@@ -101,7 +108,7 @@ def register_session(
         "active_at": now_ms,
         **changes,
     }
-    store = peer.home.agent_sessions
+    store = peer.home[AgentSessionStore]
     descriptor = None
     try:
         with peer.home.transaction(durable=False):
@@ -158,7 +165,7 @@ def end_session(peer: LocalPeer, lock: SessionLock) -> None:
 
 def list_live_sessions(home: Home) -> list[AgentSession]:
     """Return the sessions whose lock is held, oldest first. This never writes to the home."""
-    return [session for session in home.agent_sessions.list_open() if _is_alive(home, session)]
+    return [session for session in home[AgentSessionStore].list_open() if _is_alive(home, session)]
 
 
 def end_dead_sessions(peer: LocalPeer) -> list[AgentSession]:
@@ -167,23 +174,23 @@ def end_dead_sessions(peer: LocalPeer) -> list[AgentSession]:
     This writes only if a session has died, and may be called inside a transaction.
     """
     home = peer.home
-    sessions = home.agent_sessions.list_open()
+    sessions = home[AgentSessionStore].list_open()
     if all(_is_alive(home, session) for session in sessions):
         return sessions
     now_ms = peer.clock.wall_ms()
     with home.db.atomic():
-        for session in home.agent_sessions.list_open():
+        for session in home[AgentSessionStore].list_open():
             if _is_alive(home, session):
                 continue
-            home.agent_sessions.update(session.id, {"ended_at": now_ms})
+            home[AgentSessionStore].update(session.id, {"ended_at": now_ms})
             if _is_interrupted(session):
                 record_stuck(peer, session.id, "dead")
-            home.agent_sessions.unassign_unread(session.id)
-            for wake in home.wakes.list_pending(session.id):
-                home.wakes.settle(wake.id, "failed", now_ms)
+            home[AgentSessionStore].unassign_unread(session.id)
+            for wake in home[WakeStore].list_pending(session.id):
+                home[WakeStore].settle(wake.id, "failed", now_ms)
             with suppress(OSError):
                 os.remove(_get_lock_path(home, session.lock))
-        return home.agent_sessions.list_open()
+        return home[AgentSessionStore].list_open()
 
 
 def _is_interrupted(session: AgentSession) -> bool:
@@ -197,7 +204,7 @@ def list_unrecorded_deaths(home: Home) -> list[AgentSession]:
     """Return the sessions that the next `end_dead_sessions` will record as dead."""
     return [
         session._replace(stuck="dead", stuck_at=session.active_at, alert_at=None)
-        for session in home.agent_sessions.list_open()
+        for session in home[AgentSessionStore].list_open()
         if _is_interrupted(session) and not _is_alive(home, session)
     ]
 
@@ -213,7 +220,7 @@ def record_stuck(
         reason: The reason, or "" if the session is not stuck.
         since_ms: The wall-clock start according to the program. Another start is another event.
     """
-    session = peer.home.agent_sessions.get(session_id)
+    session = peer.home[AgentSessionStore].get(session_id)
     if session is None or (session.stuck == reason and since_ms in (None, session.stuck_at)):
         return
     columns: dict[str, object] = {"stuck": reason, "stuck_at": None, "alert_at": None}
@@ -226,7 +233,7 @@ def record_stuck(
 def record_exit(peer: LocalPeer, session_id: int) -> None:
     """Record that the end of a session, past or imminent, is no reason to alert the user."""
     columns: dict[str, object] = {"state": "idle", "stuck": "", "stuck_at": None, "alert_at": None}
-    _write_changes(peer.home, peer.home.agent_sessions.get(session_id), columns)
+    _write_changes(peer.home, peer.home[AgentSessionStore].get(session_id), columns)
 
 
 def _is_alive(home: Home, session: AgentSession) -> bool:
@@ -248,12 +255,12 @@ def _get_lock_path(home: Home, lock_name: str) -> str:
 
 def update_session(peer: LocalPeer, session_id: int, **changes: Unpack[SessionChanges]) -> None:
     """Change fields of a session. Nothing is written if they are unchanged or it is unknown."""
-    _write_changes(peer.home, peer.home.agent_sessions.get(session_id), dict(changes))
+    _write_changes(peer.home, peer.home[AgentSessionStore].get(session_id), dict(changes))
 
 
 def record_activity(peer: LocalPeer, session_id: int, **changes: Unpack[SessionChanges]) -> None:
     """Like `update_session`, but also refresh the session's last activity and its branch."""
-    session = peer.home.agent_sessions.get(session_id)
+    session = peer.home[AgentSessionStore].get(session_id)
     if session is None:
         return
     columns: dict[str, object] = dict(changes)
@@ -269,7 +276,7 @@ def record_activity(peer: LocalPeer, session_id: int, **changes: Unpack[SessionC
 def _write_changes(home: Home, session: AgentSession | None, columns: dict[str, object]) -> None:
     if session is not None and any(getattr(session, name) != columns[name] for name in columns):
         with home.db.atomic():
-            home.agent_sessions.update(session.id, columns)
+            home[AgentSessionStore].update(session.id, columns)
 
 
 def find_successor(
@@ -300,14 +307,14 @@ def prune_sessions(peer: LocalPeer) -> None:
     """Delete old sessions, wake-ups and stray lock files. Must be called inside a transaction."""
     home = peer.home
     locks_in_use = {session.lock for session in end_dead_sessions(peer)}
-    home.agent_sessions.prune(MAX_ENDED_SESSIONS)
+    home[AgentSessionStore].prune(MAX_ENDED_SESSIONS)
     home.message_events.prune()
-    home.wakes.prune(peer.age_ms - DAY_MS)
+    home[WakeStore].prune(peer.age_ms - DAY_MS)
     now_ms = peer.clock.wall_ms()
-    for session in home.agent_sessions.list_stuck():
+    for session in home[AgentSessionStore].list_stuck():
         if session.ended_at is not None and now_ms - session.ended_at >= DAY_MS:
-            home.agent_sessions.dismiss_alert(session.id)
-    home.presence.prune(now_ms - EDIT_WINDOW_MS, now_ms)
+            home[AgentSessionStore].dismiss_alert(session.id)
+    home[PresenceStore].prune(now_ms - EDIT_WINDOW_MS, now_ms)
     if peer.folder is None:
         return
     with suppress(OSError):

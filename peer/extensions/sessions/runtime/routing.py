@@ -26,7 +26,11 @@ from peer.extensions.sessions.runtime.registry import (
     find_successor,
     list_live_sessions,
 )
-from peer.extensions.sessions.storage.agent_sessions import AgentSession, RoutedMessage
+from peer.extensions.sessions.storage.agent_sessions import (
+    AgentSession,
+    AgentSessionStore,
+    RoutedMessage,
+)
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.caller import TURN_PROGRAM
 from peer.kernel.base.local_peer import LocalPeer
@@ -56,8 +60,8 @@ def route_messages(peer: LocalPeer) -> None:
         return
     with home.transaction(durable=False):
         messages, tasks = _plan_assignments(peer, list_live_sessions(home))
-        home.agent_sessions.assign_messages(messages, peer.clock.wall_ms())
-        home.agent_sessions.assign_tasks(tasks)
+        home[AgentSessionStore].assign_messages(messages, peer.clock.wall_ms())
+        home[AgentSessionStore].assign_tasks(tasks)
 
 
 def load_readable_head(message: StoredMessage) -> ItemHead | None:
@@ -69,7 +73,7 @@ def load_readable_head(message: StoredMessage) -> ItemHead | None:
 
 def _index_new_messages(peer: LocalPeer) -> None:
     """Store the routing fields of new messages, so that each is parsed only once."""
-    store = peer.home.agent_sessions
+    store = peer.home[AgentSessionStore]
     while messages := peer.home.messages.get_by_row_ids(store.list_unindexed(_INDEX_BATCH)):
         heads = {message.id: load_readable_head(message) for message in messages}
         direct = [message for message in messages if message.audience == peer.address]
@@ -97,7 +101,7 @@ def _plan_assignments(
     home = peer.home
     unassigned = [
         message
-        for message in home.agent_sessions.list_unread()
+        for message in home[AgentSessionStore].list_unread()
         if message.session_id not in live_ids
     ]
     routable_ids = find_readable_ids(peer, unassigned) if live_sessions else set()
@@ -108,9 +112,9 @@ def _plan_assignments(
         if session_id != message.session_id:
             messages[message.id] = session_id
     tasks = {}
-    for task in home.agent_sessions.list_finished_tasks():
+    for task in home[AgentSessionStore].list_finished_tasks():
         if task.session_id not in live_ids:
-            submitter = home.agent_sessions.get(task.session_id)
+            submitter = home[AgentSessionStore].get(task.session_id)
             if submitter and (successor := find_successor(submitter, live_sessions)):
                 tasks[task.id] = successor.id
     return messages, tasks
@@ -136,13 +140,13 @@ def _select_session(
     if message.to_session in PROGRAM_NAMES:
         candidates = [session for session in candidates if session.program == message.to_session]
     if message.reserved_for is not None:
-        owner = home.agent_sessions.get(message.reserved_for)
+        owner = home[AgentSessionStore].get(message.reserved_for)
         return find_successor(owner, candidates) if owner else None
     if message.parent_audience is not None:
-        asker = home.agent_sessions.get(message.asker_id) if message.asker_id else None
+        asker = home[AgentSessionStore].get(message.asker_id) if message.asker_id else None
         if message.to_session is None or (asker and asker.name == message.to_session):
             return find_successor(asker, candidates) if asker else None
-    named = home.agent_sessions.find_by_name(message.to_session) if message.to_session else None
+    named = home[AgentSessionStore].find_by_name(message.to_session) if message.to_session else None
     if named and (successor := find_successor(named, candidates)):
         return successor
     for session in reversed(candidates):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from peer.extensions.sessions.settings import SESSIONS
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
@@ -33,8 +35,8 @@ def _describe_session(peer: LocalPeer) -> SenderFields:
     caller = peer.caller
     if caller.task is not None:
         return SenderFields(wake_depth=caller.task.wake_depth or None)
-    is_public = peer.settings.sessions.publish == "yes"
-    session = peer.home.agent_sessions.get(caller.session_id) if caller.session_id else None
+    is_public = peer.settings[SESSIONS].publish == "yes"
+    session = peer.home[AgentSessionStore].get(caller.session_id) if caller.session_id else None
     if session is not None:
         name = session.repository if is_public else ""
         return SenderFields(session.name, name or None, session.wake_depth or None)
@@ -54,4 +56,4 @@ def record_sent(peer: LocalPeer, item_id: str, kind: str, sender: SenderFields) 
     session_id = peer.caller.session_id
     if session_id is not None:
         depth = sender.wake_depth or 0
-        peer.home.agent_sessions.add_sent(item_id, session_id, depth, kind == "question")
+        peer.home[AgentSessionStore].add_sent(item_id, session_id, depth, kind == "question")

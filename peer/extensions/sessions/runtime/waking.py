@@ -33,8 +33,10 @@ from peer.extensions.sessions.runtime.withheld import (
     find_obstacle,
     update_wake_problems,
 )
+from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage import wakes
-from peer.extensions.sessions.storage.agent_sessions import RoutedMessage
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore, RoutedMessage
+from peer.extensions.sessions.storage.wakes import WakeStore
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
@@ -92,7 +94,7 @@ def claim_wake(
     if any(_plan_wake(peer, session_id, mechanism, unattended)):
         with home.transaction(durable=False):
             plan = _plan_wake(peer, session_id, mechanism, unattended)
-            home.wakes.withhold(plan.withheld, session_id, peer.clock.wall_ms())
+            home[WakeStore].withhold(plan.withheld, session_id, peer.clock.wall_ms())
             if plan.depths:
                 wake_id = _record_wake(peer, session_id, mechanism, plan.depths)
     update_wake_problems(peer)
@@ -108,24 +110,26 @@ def claim_wake(
 def _plan_wake(peer: LocalPeer, session_id: int, mechanism: str, unattended: bool | None) -> _Plan:
     """Apply the policy to a session's causes without writing anything."""
     home = peer.home
-    session = home.agent_sessions.get(session_id)
+    session = home[AgentSessionStore].get(session_id)
     if session is None:
         can_wake = session_id == UNREGISTERED and mechanism == END_OF_TURN
     else:
         can_wake = session.ended_at is None
         if unattended is None and session.unattended is not None:
             unattended = bool(session.unattended)
-    is_waking = any(wake.mechanism != END_OF_TURN for wake in home.wakes.list_pending(session_id))
+    is_waking = any(
+        wake.mechanism != END_OF_TURN for wake in home[WakeStore].list_pending(session_id)
+    )
     if not can_wake or (is_waking and mechanism != END_OF_TURN):
         return _Plan({}, {})
     earlier_reasons = {
         decision.cause: decision.withheld
-        for decision in home.wakes.list_withheld()
+        for decision in home[WakeStore].list_withheld()
         if decision.session_id == session_id
     }
     depths, withheld = _list_causes(peer, session_id, mechanism, earlier_reasons)
     for cause, depth in list(depths.items()):
-        if depth > peer.settings.sessions.max_wake_depth:
+        if depth > peer.settings[SESSIONS].max_wake_depth:
             withheld[cause] = "depth"
             del depths[cause]
     if depths and (reason := find_obstacle(peer, unattended)):
@@ -142,7 +146,7 @@ def _list_causes(
 ) -> _Plan:
     """Return the undecided causes of a session, and the messages of untrusted senders."""
     home = peer.home
-    used_causes = home.wakes.list_used_causes(session_id)
+    used_causes = home[WakeStore].list_used_causes(session_id)
 
     def is_undecided(cause: str) -> bool:
         if cause in earlier_reasons:
@@ -154,7 +158,7 @@ def _list_causes(
         if is_undecided(task.cause):
             # A task that ends again may have been answered or retried in the turn that it caused.
             is_repeated = any(cause.startswith(f"{task.id}:") for cause in used_causes)
-            session = home.agent_sessions.get(session_id) if is_repeated else None
+            session = home[AgentSessionStore].get(session_id) if is_repeated else None
             plan.depths[task.cause] = max(task.wake_depth, session.wake_depth if session else 0)
     messages = [
         message
@@ -197,28 +201,28 @@ def _record_wake(peer: LocalPeer, session_id: int, mechanism: str, depths: dict[
     """Store a pending wake-up and the depth of its turn. Must be called inside a transaction."""
     home = peer.home
     depth = min(max(depths.values()) + 1, limits.int_abs_max)
-    if (session := home.agent_sessions.get(session_id)) is not None:
+    if (session := home[AgentSessionStore].get(session_id)) is not None:
         if mechanism == END_OF_TURN or session.state == "busy":  # The turn keeps its causes.
             depth = max(depth, session.wake_depth)
-        home.agent_sessions.update(session_id, {"wake_depth": depth})
+        home[AgentSessionStore].update(session_id, {"wake_depth": depth})
     now_ms = peer.clock.wall_ms()
-    wake_id = home.wakes.add(session_id, mechanism, depth, now_ms, peer.age_ms)
-    home.wakes.add_causes(depths, session_id, wake_id)
+    wake_id = home[WakeStore].add(session_id, mechanism, depth, now_ms, peer.age_ms)
+    home[WakeStore].add_causes(depths, session_id, wake_id)
     return wake_id
 
 
 def confirm_wakes(peer: LocalPeer, session_id: int) -> None:
     """Record that a session's pending wake-ups, if it has any, began or continued a turn."""
     home = peer.home
-    if not home.wakes.list_pending(session_id):
+    if not home[WakeStore].list_pending(session_id):
         return
     with home.db.atomic():
-        for wake in home.wakes.list_pending(session_id):
-            home.wakes.settle(wake.id, "confirmed", peer.clock.wall_ms())
-            session = home.agent_sessions.get(session_id)
+        for wake in home[WakeStore].list_pending(session_id):
+            home[WakeStore].settle(wake.id, "confirmed", peer.clock.wall_ms())
+            session = home[AgentSessionStore].get(session_id)
             # A user's prompt may have reset the depth while the notice was queued.
             if session is not None and session.wake_depth < wake.wake_depth:
-                home.agent_sessions.update(session_id, {"wake_depth": wake.wake_depth})
+                home[AgentSessionStore].update(session_id, {"wake_depth": wake.wake_depth})
 
 
 def fail_wake(peer: LocalPeer, wake_id: int) -> bool:
@@ -230,19 +234,19 @@ def fail_wake(peer: LocalPeer, wake_id: int) -> bool:
         False if the wake-up had already been confirmed or failed.
     """
     with peer.home.db.atomic():
-        return peer.home.wakes.settle(wake_id, "failed", peer.clock.wall_ms())
+        return peer.home[WakeStore].settle(wake_id, "failed", peer.clock.wall_ms())
 
 
 def record_user_prompt(peer: LocalPeer, session_id: int) -> None:
     """Reset a session's wake depth, because its user has submitted a prompt."""
     home = peer.home
-    for wake in home.wakes.list_pending(session_id):
+    for wake in home[WakeStore].list_pending(session_id):
         if wake.mechanism == END_OF_TURN:  # The turn that it should have continued is over.
             fail_wake(peer, wake.id)
-    session = home.agent_sessions.get(session_id)
+    session = home[AgentSessionStore].get(session_id)
     if session is not None and session.wake_depth:
         with home.db.atomic():
-            home.agent_sessions.update(session_id, {"wake_depth": 0})
+            home[AgentSessionStore].update(session_id, {"wake_depth": 0})
 
 
 def build_inbox_notice(peer: LocalPeer, session_id: int) -> str | None:

@@ -8,6 +8,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal
 
+from peer.extensions.sessions.settings import SESSIONS
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.extensions.sessions.storage.wakes import WakeStore
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, HOUR_MS
 
@@ -61,7 +64,7 @@ _REMEDIES: dict[str, str] = {
 
 def find_obstacle(peer: LocalPeer, unattended: bool | None) -> Reason | None:
     """Return the reason why no cause may wake a session now, or None."""
-    settings = peer.settings.sessions
+    settings = peer.settings[SESSIONS]
     if settings.wake != "yes":
         return "disabled"
     if not get_authorization(peer).may_act:
@@ -69,9 +72,9 @@ def find_obstacle(peer: LocalPeer, unattended: bool | None) -> Reason | None:
     if unattended is not False and settings.wake_unattended != "yes":
         return "unattended" if unattended else "unknown-mode"
     age_ms = peer.age_ms
-    if peer.home.wakes.count_since(age_ms - DAY_MS) >= settings.wakes_per_day:
+    if peer.home[WakeStore].count_since(age_ms - DAY_MS) >= settings.wakes_per_day:
         return "daily-limit"
-    if peer.home.wakes.count_since(age_ms - HOUR_MS) >= settings.wakes_per_hour:
+    if peer.home[WakeStore].count_since(age_ms - HOUR_MS) >= settings.wakes_per_hour:
         return "hourly-limit"
     return None
 
@@ -112,7 +115,7 @@ def take_user_notice(peer: LocalPeer, session_id: int) -> str | None:
     if not reasons:
         return None
     with peer.home.db.atomic():
-        peer.home.wakes.mark_reported(session_id)
+        peer.home[WakeStore].mark_reported(session_id)
     return "\n".join(
         f"peer: this session was not woken, because {DESCRIPTIONS[reason]}; you can "
         f"{_REMEDIES[reason]}"
@@ -122,10 +125,10 @@ def take_user_notice(peer: LocalPeer, session_id: int) -> str | None:
 
 def _list_current_decisions(home: Home) -> list[WakeDecision]:
     """Return the withheld causes that the user can act on and that still wait for their session."""
-    decisions = [entry for entry in home.wakes.list_withheld() if entry.withheld in _REMEDIES]
+    decisions = [entry for entry in home[WakeStore].list_withheld() if entry.withheld in _REMEDIES]
     if not decisions:
         return []
-    store = home.agent_sessions
+    store = home[AgentSessionStore]
     waiting = {(message.id, message.session_id or 0) for message in store.list_unread()}
     waiting |= {(task.cause, task.session_id) for task in store.list_finished_tasks()}
     session_ids = {0, *(session.id for session in store.list_open())}

@@ -19,6 +19,7 @@ from peer.extensions.sessions.runtime.inbox import (
     may_read,
 )
 from peer.extensions.tasks.formatting.tasks import format_task_outcome
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message, format_quoted_text, is_urgent
@@ -127,7 +128,7 @@ def format_outcome(peer: Peer, task_id: str, start: int, max_chars: int) -> list
     task = peer.task(task_id)
     if task.handoff == "taken_back":
         lines = format_returned_turns(
-            peer.local, peer.home.tasks.get(task_id), start, MAX_PART_CHARS
+            peer.local, peer.home[TaskStore].get(task_id), start, MAX_PART_CHARS
         )
     else:
         lines = format_task_outcome(task, start, max_chars)

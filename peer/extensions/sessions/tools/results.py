@@ -19,6 +19,7 @@ from peer.extensions.sessions.tools.mail_tools import (
     format_outcome,
     format_sync_warning,
 )
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
@@ -88,7 +89,7 @@ class ResultReader:
 
 def _has_ended(peer: Peer, task_id: str) -> bool:
     """Return whether a task is settled, and no command that changes this is on its way."""
-    task = peer.home.tasks.get(task_id)
+    task = peer.home[TaskStore].get(task_id)
     if task.origin.taken_back and not task.is_open_handoff:
         return True
     return task.state in SETTLED_STATES and task.pending_action in (None, "tell", "merged")

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from click import unstyle
 
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.tools.mail_tools import (
     InboxReader,
     format_previews,
@@ -211,7 +212,7 @@ def _format_sessions(peer: Peer, sessions: Sequence[Session]) -> Iterator[str]:
     """Yield the caller's own address and the live sessions, which their peers describe."""
     if not sessions:
         return
-    if own_session := peer.home.agent_sessions.get(peer.caller.session_id or 0):
+    if own_session := peer.home[AgentSessionStore].get(peer.caller.session_id or 0):
         yield f"You are the session {peer.name}/{own_session.name}."
     yield f"Open sessions, which `send_message` can address. {UNTRUSTED_NOTICE}"
     yield quote_untrusted("\n".join(map(unstyle, format_session_table(sessions[:MAX_SESSIONS]))))

@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from peer.extensions.tasks.storage.spending import SpendingStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, format_exact_duration
 from peer.trust.governance.authorization import get_authorization
@@ -55,8 +57,8 @@ class ClusterBudget(JsonModel):
 
 def sum_own_usage(peer: LocalPeer, since_ms: int) -> tuple[int, int]:
     """Return the tokens and micro-USD since a local time for the charter's budgets per peer."""
-    tokens, micro_usd = peer.home.tasks.sum_usage(since_ms)
-    for usage in peer.home.spending.list_turn_usage(since_ms, peer.clock.wall_ms()):
+    tokens, micro_usd = peer.home[TaskStore].sum_usage(since_ms)
+    for usage in peer.home[SpendingStore].list_turn_usage(since_ms, peer.clock.wall_ms()):
         tokens += usage.tokens
         micro_usd += usage.micro_usd
     return tokens, micro_usd
@@ -114,7 +116,7 @@ def review_cluster_budgets(peer: LocalPeer) -> None:
     }
     problems = peer.home.problems
     now_ms = peer.clock.wall_ms()
-    postponed = [] if exhausted else peer.home.tasks.list_postponed("cluster_budget")
+    postponed = [] if exhausted else peer.home[TaskStore].list_postponed("cluster_budget")
     if problems.get_subjects("cluster_budget") == set(exhausted) and not postponed:
         return
     # Each steward's own mailbox tells its steward, so that the members need not.
@@ -133,5 +135,5 @@ def review_cluster_budgets(peer: LocalPeer) -> None:
                 "cluster_budget", "critical" if is_steward else "warn", text, remedy, now_ms, key
             )
         for row_id in postponed:
-            peer.home.tasks.update(row_id, not_before_ms=0, reason="")
-        peer.home.tasks.promote_due(now_ms)
+            peer.home[TaskStore].update(row_id, not_before_ms=0, reason="")
+        peer.home[TaskStore].promote_due(now_ms)

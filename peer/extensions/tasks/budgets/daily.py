@@ -11,8 +11,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from peer.extensions.forge.storage.forge import ForgeRepositoryStore
 from peer.extensions.tasks.budgets.portions import list_portions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import DAY_MS
 
@@ -44,7 +46,7 @@ def get_limit(peer: LocalPeer, task: Task) -> int:
     """Return the present amount of the daily budget that pays for a task, which must have one."""
     forge = task.origin.forge
     assert forge is not None
-    watched = peer.home.forge_repositories.find(forge.repository)
+    watched = peer.home[ForgeRepositoryStore].find(forge.repository)
     return (watched.daily_budget if watched else 0) or forge.daily_budget
 
 
@@ -67,7 +69,7 @@ def sum_costs(peer: LocalPeer, since_ms: int, repository: str) -> dict[int, int]
 
     A run more than a day in the future ran under a wrong clock, and would count for years.
     """
-    return peer.home.tasks.sum_daily_cost(since_ms, peer.clock.wall_ms() + DAY_MS, repository)
+    return peer.home[TaskStore].sum_daily_cost(since_ms, peer.clock.wall_ms() + DAY_MS, repository)
 
 
 def compute_available(peer: LocalPeer, spending: Spending, task: Task) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.budgets.limits import may_spend
+from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.task_messages import Allowance
@@ -10,7 +11,7 @@ from soma_protocol.task_messages import Allowance
 
 def get_terms(peer: LocalPeer, coordinator: str) -> Allowance | None:
     """Return the latest allowance that the local peer has granted to a coordinator, if any."""
-    stored = peer.home.allowances.find("", coordinator)
+    stored = peer.home[AllowanceStore].find("", coordinator)
     return stored.terms if stored else None
 
 

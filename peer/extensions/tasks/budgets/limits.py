@@ -19,6 +19,7 @@ from fractions import Fraction
 from math import ceil
 
 from peer.extensions.chat.scan import awaits_chat_answer
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.budgets import cluster, daily, escrow, unsettled
 from peer.extensions.tasks.budgets.portions import (
     Portion,
@@ -26,8 +27,9 @@ from peer.extensions.tasks.budgets.portions import (
     list_portions,
     sum_portion_usage,
 )
-from peer.extensions.tasks.storage.allowances import Amounts, StoredAllowance
+from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, StoredAllowance
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_usd
 from peer.trust.governance.authorization import get_authorization
@@ -126,7 +128,7 @@ def list_depleted_pools(peer: LocalPeer, task: Task) -> list[tuple[escrow.Pool, 
 
 def list_pools(peer: LocalPeer, task: Task) -> list[escrow.Pool]:
     """Return the budgets that the coordinator of another peer's task shares with standbys."""
-    allowance = peer.home.allowances.find(task.submitter, task.allowance_holder)
+    allowance = peer.home[AllowanceStore].find(task.submitter, task.allowance_holder)
     pools = [_get_allowance_pool(peer, allowance)] if allowance else []
     if task.options.plan_budget and task.succession:
         pools.append(get_pool(task, "plan"))
@@ -178,7 +180,7 @@ def _compute_portion(peer: LocalPeer, task: Task, budget: Budget) -> int:
     """Return one attempt's portion: the task's own budget, a share, or twice the usage so far."""
     if not budget.share:
         return budget.remaining
-    spent = peer.home.tasks.sum_task_usage(task)[RESOURCES.index(budget.resource)]
+    spent = peer.home[TaskStore].sum_task_usage(task)[RESOURCES.index(budget.resource)]
     if task.options.budget and budget.resource == "money":
         return task.options.budget - spent
     return max(budget.share, 2 * spent)
@@ -198,7 +200,7 @@ def list_squad_peers(peer: LocalPeer) -> list[str]:
 
 def _compute_share(peer: LocalPeer, amount: int) -> int:
     """Return an equal part of an amount for each slot of each peer in a squad."""
-    slots = peer.settings.work.slots * (1 + max(len(list_squad_peers(peer)), 1))
+    slots = peer.settings[WORK].slots * (1 + max(len(list_squad_peers(peer)), 1))
     return -(-amount // slots)
 
 
@@ -211,7 +213,7 @@ def passes_on_budget(peer: LocalPeer, parent: Task) -> bool:
     """Return whether a task's subtasks spend from a budget that only the local peer can count."""
     return any(
         task.options.budget or task.options.plan_budget or has_local_portion(peer, task)
-        for task in peer.home.tasks.list_ancestry(parent)
+        for task in peer.home[TaskStore].list_ancestry(parent)
     )
 
 
@@ -229,11 +231,11 @@ def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) ->
         since_ms: A task that the user has cancelled is left out, even without the coordinator's
             confirmation, if the allowance was last granted before this time.
     """
-    allowance = peer.home.allowances.find("", coordinator)
+    allowance = peer.home[AllowanceStore].find("", coordinator)
     is_recent = allowance is None or allowance.terms.revision >= since_ms
     return [
         task
-        for task in peer.home.tasks.list_own_replicas()
+        for task in peer.home[TaskStore].list_own_replicas()
         if task.allowance_holder == coordinator
         and may_spend(task)
         and (is_recent or task.pending_action != "cancel")
@@ -267,7 +269,7 @@ def list_charter_budgets(peer: LocalPeer, coordinator: str = "") -> Iterator[Bud
 
 def _sum_reserved(peer: LocalPeer, index: int, since_ms: int, exempt_coordinator: str) -> int:
     """Return how much of a resource other peers may still spend on the user's tasks."""
-    store = peer.home.allowances
+    store = peer.home[AllowanceStore]
     total = 0
     open_ids = set()
     for allowance in store.list_all():
@@ -294,7 +296,7 @@ def _sum_reserved(peer: LocalPeer, index: int, since_ms: int, exempt_coordinator
 
 def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
     """Yield the charter's budgets, then those of the task, its ancestors and their submitter."""
-    ancestry = peer.home.tasks.list_ancestry(task)
+    ancestry = peer.home[TaskStore].list_ancestry(task)
     if task.runs_here or task.is_replica or task.is_own:
         # The user's own attempt at a replica is paid from its coordinator's allowance.
         root = ancestry[-1]
@@ -314,14 +316,14 @@ def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
             yield _compute_plan_budget(peer, ancestor)
     submitter = ancestry[-1].submitter
     holder = ancestry[-1].allowance_holder
-    if submitter and (allowance := peer.home.allowances.find(submitter, holder)):
+    if submitter and (allowance := peer.home[AllowanceStore].find(submitter, holder)):
         yield from _list_allowance_budgets(peer, ancestry[-1], allowance)
 
 
 def _list_daily_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
     """Yield a local attempt's portion of a daily budget, or the limits for a new attempt."""
     cost = sum_portion_usage(peer, task)[_MONEY]
-    local_limit = peer.home.allowances.get_local_limit(task.row_id)[_MONEY]
+    local_limit = peer.home[AllowanceStore].get_local_limit(task.row_id)[_MONEY]
     if task.state == "running" and task.runs_here and local_limit:
         reason = "the attempt used up its portion of the daily budget"
         yield Budget("money", local_limit - cost, reason, refills=True, retry_ms=0)
@@ -351,11 +353,11 @@ def _describe_task_budget(task: Task, amount: str) -> str:
 
 def _list_local_limits(peer: LocalPeer, task: Task) -> list[Budget]:
     """Return the state of the portion that a coordinator gave to the local attempt."""
-    amounts = peer.home.allowances.get_local_limit(task.row_id)
+    amounts = peer.home[AllowanceStore].get_local_limit(task.row_id)
     if not any(amounts) or task.uses_daily_budget or not (task.is_replica or task.runs_here):
         return []
     labels = (f"{amounts[0]} tokens", format_dollars(amounts[_MONEY]))
-    usage = peer.home.tasks.sum_local_usage(task)
+    usage = peer.home[TaskStore].sum_local_usage(task)
     return [
         Budget(resource, amount - used, _describe_task_budget(task, label), refills=False)
         for resource, amount, used, label in zip(RESOURCES, amounts, usage, labels, strict=True)
@@ -371,7 +373,7 @@ def _subtract_portions(unspent: int, portions: Sequence[Portion], index: int) ->
 
 def sum_cost(peer: LocalPeer, task: Task) -> int:
     """Return the micro-USD that a task has cost, with its subtasks and reviews."""
-    return peer.home.tasks.sum_task_usage(task)[_MONEY] + task.origin.review_cost
+    return peer.home[TaskStore].sum_task_usage(task)[_MONEY] + task.origin.review_cost
 
 
 def _compute_own_amount(
@@ -424,7 +426,7 @@ def _compute_task_budget(peer: LocalPeer, task: Task) -> Budget:
 
 def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
     """Return the state of the budget that a task shares with the other tasks of its plan."""
-    tasks = peer.home.tasks
+    tasks = peer.home[TaskStore]
     members = {member.id: member for member in tasks.list_by_plan(task.plan or "")}
     # The budget may have been replaced since the caller read the task.
     amount = members.get(task.id, task).options.plan_budget
@@ -463,7 +465,7 @@ def _list_allowance_budgets(
         open_pool = (
             pool._replace(amount=limit) if limit and escrow.list_lenders(peer, pool) else None
         )
-        unspent = int(limit * part) - peer.home.allowances.sum_spent(allowance)[index]
+        unspent = int(limit * part) - peer.home[AllowanceStore].sum_spent(allowance)[index]
         portions = [
             each for each in list_portions(peer) if each.allowance_row_id == allowance.row_id
         ]

@@ -12,8 +12,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from peer.extensions.tasks.storage.allowances import Amounts, Reservation
+from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, Reservation
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import limits
 
@@ -41,8 +42,8 @@ class Portion(NamedTuple):
 
 def list_portions(peer: LocalPeer) -> Iterator[Portion]:
     """Yield the unreported portions of other peers, and the rest of those of local attempts."""
-    for row in peer.home.allowances.list_reservations():
-        task = peer.home.tasks.get_by_row_id(row.task_row_id)
+    for row in peer.home[AllowanceStore].list_reservations():
+        task = peer.home[TaskStore].get_by_row_id(row.task_row_id)
         if row.worker != LOCAL_PEER:
             is_running = (task.state, task.term, task.attempt) == ("running", row.term, row.attempt)
             yield Portion(
@@ -57,8 +58,8 @@ def list_portions(peer: LocalPeer) -> Iterator[Portion]:
 def sum_portion_usage(peer: LocalPeer, task: Task) -> Amounts:
     """Return the usage that counts against a task's local portion."""
     if not task.uses_daily_budget:
-        return peer.home.tasks.sum_local_usage(task)
-    runs = peer.home.tasks.list_runs(task)  # Its subtasks get separate portions.
+        return peer.home[TaskStore].sum_local_usage(task)
+    runs = peer.home[TaskStore].list_runs(task)  # Its subtasks get separate portions.
     return sum(run.tokens for run in runs), sum(run.micro_usd for run in runs)
 
 
@@ -70,14 +71,14 @@ def set_local_portion(peer: LocalPeer, task: Task, portion: Amounts) -> None:
     )
     now_ms = peer.clock.wall_ms()
     reservation = Reservation(task.row_id, 0, 0, LOCAL_PEER, now_ms, tokens, micro_usd, None)
-    peer.home.allowances.release(reservation)
+    peer.home[AllowanceStore].release(reservation)
     if any(portion):
-        peer.home.allowances.reserve(reservation)
+        peer.home[AllowanceStore].reserve(reservation)
 
 
 def has_local_portion(peer: LocalPeer, task: Task) -> bool:
     """Return whether the local attempts at a task were given a limit."""
-    return any(peer.home.allowances.get_local_limit(task.row_id))
+    return any(peer.home[AllowanceStore].get_local_limit(task.row_id))
 
 
 def reserve_portion(
@@ -95,14 +96,14 @@ def reserve_portion(
     if any(portion):
         now_ms = peer.clock.wall_ms()
         row_id = _find_allowance_id(peer, task)
-        peer.home.allowances.reserve(
+        peer.home[AllowanceStore].reserve(
             Reservation(task.row_id, task.term, attempt, worker, now_ms, *portion, row_id)
         )
 
 
 def list_reservations(peer: LocalPeer, task: Task) -> list[Reservation]:
     """Return the portions of a task's attempts whose usage has not been reported."""
-    reservations = peer.home.allowances.list_reservations()
+    reservations = peer.home[AllowanceStore].list_reservations()
     return [
         each
         for each in reservations
@@ -119,7 +120,7 @@ def get_reserved_portion(peer: LocalPeer, task: Task) -> Amounts:
 
 
 def _find_allowance_id(peer: LocalPeer, task: Task) -> int | None:
-    allowance = peer.home.allowances.find(
-        task.submitter, peer.home.tasks.get_allowance_holder(task)
+    allowance = peer.home[AllowanceStore].find(
+        task.submitter, peer.home[TaskStore].get_allowance_holder(task)
     )
     return allowance.row_id if allowance else None

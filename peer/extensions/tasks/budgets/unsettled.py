@@ -10,6 +10,7 @@ import json
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 
@@ -62,7 +63,7 @@ def load_terms(peer: LocalPeer) -> list[EndedTerm]:
 
 def store_terms(peer: LocalPeer, terms: Sequence[EndedTerm]) -> None:
     """Replace the ended terms, and drop those that are settled. Call inside a transaction."""
-    kept = [term for term in terms if term.awaited and peer.home.tasks.exists(term.task_id)]
+    kept = [term for term in terms if term.awaited and peer.home[TaskStore].exists(term.task_id)]
     peer.home.state.put(state_keys.UNSETTLED_TERMS, json.dumps(kept))
 
 

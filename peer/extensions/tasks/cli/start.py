@@ -15,6 +15,8 @@ from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_rep
 from peer.extensions.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
 from peer.extensions.tasks.repository.network_access import decide_access, list_access_requests
 from peer.extensions.tasks.repository.repository_data import name_repository
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.worker.tool_servers import decide_tool_request
 from peer.interfaces.api.peer import Peer
@@ -88,7 +90,7 @@ def report_start(
     """
     waiting = waiting or WaitOptions()
     ids = [task.id for task in tasks]
-    options = [peer.home.tasks.get(task_id).options for task_id in ids]
+    options = [peer.home[TaskStore].get(task_id).options for task_id in ids]
     is_remote = any(option.is_remote for option in options)
     can_ask = is_interactive(invocation) and not peer.caller.is_agent
     waits = waiting.for_start
@@ -110,8 +112,8 @@ def report_start(
         _print_status(peer, status)
         raise click.exceptions.Exit from None
     if waits:
-        tasks = [summarize_task(peer.local, peer.home.tasks.get(task_id)) for task_id in ids]
-    notifiers = summarize_notifiers(peer.local, [*map(peer.home.tasks.get, ids)], status)
+        tasks = [summarize_task(peer.local, peer.home[TaskStore].get(task_id)) for task_id in ids]
+    notifiers = summarize_notifiers(peer.local, [*map(peer.home[TaskStore].get, ids)], status)
     if invocation.json:
         document = build_document([*tasks])
         start = {"may_sleep": status.may_sleep, "start": status, "notifiers": notifiers}
@@ -130,7 +132,7 @@ def report_start(
 
 def _print_assurances(peer: Peer, ids: Sequence[str], notifier_summary: str) -> None:
     """Say whether the baseline of the awaited tasks has passed, and which peer notifies."""
-    rows = [row for row in map(peer.home.tasks.get, ids) if row.code.queue]
+    rows = [row for row in map(peer.home[TaskStore].get, ids) if row.code.queue]
     if rows and all(has_passed_baseline(peer.local, row) for row in rows):
         output.print_note("the baseline passed on your commit")
     for line in notifier_summary.splitlines():
@@ -207,7 +209,7 @@ def _wait(peer: Peer, ids: list[str], timeout_s: float, *, can_ask: bool) -> Sta
 
 
 def _offer_repair(peer: Peer, status: StartStatus) -> TaskSummary | None:
-    task = peer.home.tasks.get(status.task)
+    task = peer.home[TaskStore].get(status.task)
     if status.stage != "baseline_failed" or not can_repair(peer.local, task):
         return None
     output.print_note(MISSING_FILE_HINT)
@@ -221,8 +223,8 @@ def _offer_repair(peer: Peer, status: StartStatus) -> TaskSummary | None:
 
 def _offer_approval(peer: Peer, status: StartStatus) -> bool:
     """Ask for the approvals that a task lacks on this machine, and return whether it got them."""
-    task = peer.home.tasks.get(status.task)
-    queue = peer.home.merge_queues.find(task.code.queue)
+    task = peer.home[TaskStore].get(status.task)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     is_here = task.runs_here or (task.is_coordinated_here and task.is_blocked)
     if queue is None or not (task.is_awaiting_access and is_here):
         return False
@@ -259,14 +261,14 @@ def _print_status(peer: Peer, status: StartStatus) -> None:
     if status.is_pending or status.is_stopped:
         remedy = status.remedy if status.is_pending else ""
         output.print_note(f"{status.summary}; {remedy or _STATUS_HINT}")
-        if peer.home.tasks.get(status.task).is_coordinated_here:
+        if peer.home[TaskStore].get(status.task).is_coordinated_here:
             output.print_note("keep this machine awake: it coordinates the work")
     elif status.stage != "idle":
         output.print_note(status.summary)
 
 
 def _print_output(peer: Peer, status: StartStatus) -> None:
-    check = peer.home.tasks.get(status.task).result_metadata.check
+    check = peer.home[TaskStore].get(status.task).result_metadata.check
     if check is not None and check.status and check.output:
         for line in check.output.splitlines()[-_OUTPUT_LINES:]:
             click.echo(output.MARGIN + output.sanitize_text(line), err=True)

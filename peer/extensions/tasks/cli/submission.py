@@ -15,6 +15,8 @@ from peer.extensions.tasks.overlap import (
     describe_overlaps,
     find_overlaps_before_submission,
 )
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
@@ -73,7 +75,7 @@ def print_run_details(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
     """Print the detected commands and the models of new tasks, and the equipment that they lack."""
     details = []
     for task in tasks:
-        stored = peer.home.tasks.get(task.id)
+        stored = peer.home[TaskStore].get(task.id)
         if stored.options.pull_request and stored.code.queue:
             base = get_target(peer.local, stored)
             details.append(("base", f"{base} on the remote, without your unpushed changes"))
@@ -94,7 +96,7 @@ def print_run_details(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
 
 def _get_commands(peer: Peer, task: TaskSummary) -> Row | None:
     """Return the `setup` and `check` of a task's repository, and the tools that were `detected`."""
-    queue = peer.home.merge_queues.find(peer.home.tasks.get(task.id).code.queue)
+    queue = peer.home[MergeQueueStore].find(peer.home[TaskStore].get(task.id).code.queue)
     if queue is None:
         return None
     config = queue.state.config

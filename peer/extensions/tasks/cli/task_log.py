@@ -13,6 +13,7 @@ from threading import Thread
 import click
 
 from peer.extensions.tasks.formatting.tasks import describe_task_state
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import LOG
 from peer.extensions.tasks.transfer import live_output
 from peer.extensions.tasks.transfer.attempt_logs import LogFollower, load_preview
@@ -100,7 +101,7 @@ def _sync_tasks(peer: Peer) -> None:
 
 def _request_output(peer: Peer, task_id: str, *, was_current: bool) -> bool:
     """Keep another peer's output coming, and return whether it does. Say so when it stops."""
-    task = peer.home.tasks.get(task_id)
+    task = peer.home[TaskStore].get(task_id)
     is_current = live_output.request_output(peer.local, task)
     if was_current and not is_current:
         output.print_note(live_output.describe_delay(peer.local, task))

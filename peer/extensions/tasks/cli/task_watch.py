@@ -17,6 +17,7 @@ import click
 
 from peer.extensions.tasks.formatting.live_tasks import LiveTask, format_live_table
 from peer.extensions.tasks.formatting.tasks import describe_task_state
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.views.tasks import summarize_task
@@ -86,7 +87,7 @@ class TaskWatch:
             for task in self._tasks:
                 if task.id not in tasks:
                     with suppress(NotFoundError):
-                        stored = self.peer.home.tasks.get(task.id)
+                        stored = self.peer.home[TaskStore].get(task.id)
                         tasks[task.id] = summarize_task(self.peer.local, stored)
             self._tasks = [*tasks.values()][: self._limit]
             self._peer_names = {task.id: self._name_peer(task) for task in self._tasks}
@@ -103,7 +104,7 @@ class TaskWatch:
         """Return the peer that runs or ran a task, or the peer or squad for which it is queued."""
         if task.worker and task.state not in ("submitted", "waiting", "open"):
             return task.worker
-        options = self.peer.home.tasks.get(task.id).options
+        options = self.peer.home[TaskStore].get(task.id).options
         if options.on:
             return self.peer.local.short_name(options.on)
         return describe_squad(self.peer.local, options.squad) if options.squad else self.peer.name

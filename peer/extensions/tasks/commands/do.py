@@ -30,6 +30,7 @@ from peer.extensions.tasks.cli.submission import (
 from peer.extensions.tasks.formatting.tasks import SANDBOX_MODES, describe_task_state
 from peer.extensions.tasks.lifecycle.evidence import describe_result
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.turns.tasks import add_task
@@ -383,7 +384,7 @@ def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None
     require_baseline(peer, [task])
     for hint in task.hints:
         output.print_warning(hint)
-    if (stored := peer.home.tasks.get(task.id)).is_stopped_short:
+    if (stored := peer.home[TaskStore].get(task.id)).is_stopped_short:
         raise HumanNeededError(
             f"task {short_id} is unfinished; continue it with `peer task answer {short_id} TEXT`,"
             f" or {describe_early_acceptance(stored)}"

@@ -15,7 +15,9 @@ from hashlib import sha256
 
 from peer.extensions.tasks.heartbeat import announced_tasks
 from peer.extensions.tasks.lifecycle.methods import uses_agent
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import find_secret, mask_secrets
 from peer.kernel.base.text import one_line
@@ -42,7 +44,7 @@ def digest_repository(identifier: str | None) -> str | None:
 
 def _digest_task_repository(peer: LocalPeer, task: Task) -> str | None:
     """Apply `digest_repository` to a task's repository, without running git."""
-    state = peer.home.merge_queues.find_submitted_state(task.code.queue)
+    state = peer.home[MergeQueueStore].find_submitted_state(task.code.queue)
     return digest_repository(state.scope if state else None)
 
 
@@ -70,7 +72,7 @@ def _is_announceable(peer: LocalPeer, task: Task) -> bool:
 
 def record_announcements(peer: LocalPeer) -> None:
     """Select the tasks for the next heartbeat: running ones first, then queued, then completed."""
-    recent = peer.home.tasks.list_announceable(peer.clock.wall_ms() - FINISHED_WINDOW_MS)
+    recent = peer.home[TaskStore].list_announceable(peer.clock.wall_ms() - FINISHED_WINDOW_MS)
     selected = [task for task in recent if _is_announceable(peer, task)]
     if selected and not (get_authorization(peer).may_act and announced_tasks.is_announcing(peer)):
         selected = []

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from peer.extensions.engines.selection.status import list_engine_programs
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.budgets.limits import (
     compute_portion,
     find_exhausted_budget,
@@ -39,8 +40,12 @@ from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.provenance import list_involved_peers
 from peer.extensions.tasks.policy.succession import find_acting_coordinator
 from peer.extensions.tasks.policy.workers import accepts_tasks, describe_non_worker, may_use_pool
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.spending import SpendingStore
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys, select_equipped_members
 from peer.extensions.tasks.transfer import borrowing, checkpoints, publish, settlement, submissions
 from peer.kernel.base.caller import get_agent_name
@@ -187,10 +192,10 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
     if leases.is_stale_coordinator(peer):
         return []
     now_ms = peer.clock.wall_ms()
-    if (due_ms := peer.home.tasks.get_next_due_ms(now_ms)) is not None and due_ms <= now_ms:
+    if (due_ms := peer.home[TaskStore].get_next_due_ms(now_ms)) is not None and due_ms <= now_ms:
         # Local workers also promote due tasks, but they may all be busy.
         with peer.home.transaction():
-            peer.home.tasks.promote_due(now_ms)
+            peer.home[TaskStore].promote_due(now_ms)
     settled = []
     if get_authorization(peer).may_act:
         reviews.advance_reviews(peer)
@@ -199,7 +204,7 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
     for pending in _iter_assignable_tasks(peer):
         # Choose again under the write lock, because other processes fill the same slots.
         with peer.home.transaction():
-            task = peer.home.tasks.get_by_row_id(pending.row_id)
+            task = peer.home[TaskStore].get_by_row_id(pending.row_id)
             chosen = _choose_worker(peer, task) if task == pending else None
             if chosen is None:
                 continue
@@ -207,7 +212,7 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
             if _has_finished_offer(peer, task):
                 _assign_finished_work(peer, task, name)
                 continue
-            peer.home.tasks.set_choice(task, task.attempt + 1, choice)
+            peer.home[TaskStore].set_choice(task, task.attempt + 1, choice)
             if name == peer.name:
                 kept_work.discard_work(peer, task)
                 _assign_locally(peer, task)
@@ -234,7 +239,7 @@ def _has_finished_offer(peer: LocalPeer, task: Task) -> bool:
 
 def _assign_finished_work(peer: LocalPeer, task: Task, name: str) -> None:
     """Let a worker deliver the work that it has offered. Call inside a transaction."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     number = offers.use_offer(peer, task)
     if name == peer.name:
         kept_work.request_work(peer, task)
@@ -281,9 +286,9 @@ def _explain_waits(peer: LocalPeer) -> None:
         was_explained = task.reason_code == "engine_missing" or _waits_for_budget(task)
         if (reason, code) != (task.reason, task.reason_code) and (reason or was_explained):
             with peer.home.transaction():
-                if peer.home.tasks.get_by_row_id(task.row_id) == task:
-                    peer.home.tasks.update(task.row_id, reason=reason, reason_code=code)
-                    peer.home.task_sync.raise_revision(task.row_id)
+                if peer.home[TaskStore].get_by_row_id(task.row_id) == task:
+                    peer.home[TaskStore].update(task.row_id, reason=reason, reason_code=code)
+                    peer.home[TaskSyncStore].raise_revision(task.row_id)
 
 
 def sync_tasks(peer: LocalPeer, tasks: Sequence[Task], *, in_background: bool = False) -> None:
@@ -338,7 +343,7 @@ def has_unsent_messages(peer: LocalPeer) -> bool:
 
 
 def _list_pending_tasks(peer: LocalPeer) -> list[Task]:
-    return peer.home.tasks.list_awaiting_dispatch() if get_authorization(peer).may_act else []
+    return peer.home[TaskStore].list_awaiting_dispatch() if get_authorization(peer).may_act else []
 
 
 def can_assign_to(peer: LocalPeer, to: str) -> bool:
@@ -397,7 +402,7 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
     """Return the free slots of the most suitable members among those that can run a task now."""
     options = task.options
     neighbours = peer.home.neighbours.all()
-    attempts = peer.home.tasks.list_attempts(task)
+    attempts = peer.home[TaskStore].list_attempts(task)
     past_workers = [peer.short_name(attempt.worker or peer.address) for attempt in attempts]
     failed_workers = [
         name
@@ -487,7 +492,7 @@ def _supports_method(capacity: Capacity, method: str) -> bool:
 def _count_declared_dimensions(peer: LocalPeer, name: str, task: Task) -> int:
     """Count the task's `pillar` and `department` labels that a peer lists in `work.labels`."""
     declared = (
-        validate_topics(peer.settings.work.labels.split())
+        validate_topics(peer.settings[WORK].labels.split())
         if name == peer.name
         else get_advertised_capacity(peer.home.neighbours.all().get(name)).labels
     )
@@ -502,7 +507,7 @@ def _count_free_slots(
 
     The tasks that were sent since its heartbeat count as started.
     """
-    tasks = peer.home.tasks
+    tasks = peer.home[TaskStore]
     labels = task.options.labels
     capacity = (
         get_local_capacity(
@@ -530,7 +535,7 @@ def _assign_locally(peer: LocalPeer, task: Task) -> None:
         is_exhausted = find_exhausted_budget(peer, task) is not None
         portion = (0, 0) if is_exhausted else compute_portion(peer, task)
         set_local_portion(peer, task, portion)
-    peer.home.tasks.set_assignee(task)
+    peer.home[TaskStore].set_assignee(task)
 
 
 def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
@@ -544,12 +549,12 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
     Returns:
         False if another process changed the task first.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     if not store.assign(task, worker, now_ms):
         return False
     task = merge_state.fix_base(peer, store.get_by_row_id(task.row_id))
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     config = queue.state.config if queue else None
     needs_access = config and (config.hosts or config.ports or config.tools)
     if needs_access and not updates.is_routine_start(peer, task, worker):
@@ -559,6 +564,6 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
         reserve_portion(peer, task, worker, task.attempt, portion)
     run_id = store.start_run(task, worker, "", leases.find_epoch(peer, worker), now_ms)
     if is_pool_worker(worker):
-        peer.home.spending.mark_pool_run(run_id)
-    peer.home.task_sync.subscribe(task.row_id, worker)
+        peer.home[SpendingStore].mark_pool_run(run_id)
+    peer.home[TaskSyncStore].subscribe(task.row_id, worker)
     return True

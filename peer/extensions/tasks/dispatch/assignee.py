@@ -21,7 +21,9 @@ from peer.extensions.tasks.policy.workers import (
     get_worker_setting,
 )
 from peer.extensions.tasks.repository import network_access
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, ResultMetadata, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tool_servers.offers import (
     NO_SERVERS_IN_POOLS,
     POOL_REMEDY,
@@ -60,9 +62,9 @@ def start_assignment(
     home = peer.home
     now_ms = peer.clock.wall_ms()
     _apply_terms(peer, task, assignment)
-    home.tasks.update(task.row_id, assignee=peer.address if was_claimed else LOCAL_WORKERS)
-    home.tasks.set_replica_state(task, "running" if was_claimed else "open", now_ms)
-    task = home.tasks.get_by_row_id(task.row_id)
+    home[TaskStore].update(task.row_id, assignee=peer.address if was_claimed else LOCAL_WORKERS)
+    home[TaskStore].set_replica_state(task, "running" if was_claimed else "open", now_ms)
+    task = home[TaskStore].get_by_row_id(task.row_id)
     if is_lost_epoch(peer, assignment.epoch):
         reason = f"{peer.name} was restored or reset (a new epoch) after this task was assigned"
         transitions.end_assignment(peer, task, "decline", reason)
@@ -72,9 +74,9 @@ def start_assignment(
         return None
     _select_kept_work(peer, task, assignment)
     if was_claimed:
-        home.tasks.start_run(task, peer.address, "", None, now_ms)
+        home[TaskStore].start_run(task, peer.address, "", None, now_ms)
         for text in assignment.context_files.values():  # A person reads these among the notes.
-            home.tasks.add_note(task, task.coordinator, text, now_ms)
+            home[TaskStore].add_note(task, task.coordinator, text, now_ms)
         return None
     if not task.options.on and not accepts_tasks(peer, peer.name, task.submitter):
         # The coordinator has an outdated heartbeat, and can choose another member.
@@ -84,7 +86,7 @@ def start_assignment(
         if is_pool_worker(peer.name) and list_needed_keys(peer, task):
             raise HumanNeededError(NO_SERVERS_IN_POOLS, POOL_REMEDY)
         if rule := permissions.admit_foreign_task(peer, task):
-            home.tasks.update(task.row_id, state="waiting", awaiting_approval=True)
+            home[TaskStore].update(task.row_id, state="waiting", awaiting_approval=True)
             report_to_coordinator(peer, task, "hold", f"waiting for a steward's approval: {rule}")
         elif blocker := network_access.find_attempt_blocker(peer, task):
             _wait_for_access(peer, task, blocker)
@@ -99,7 +101,7 @@ def _select_kept_work(peer: LocalPeer, task: Task, assignment: Assignment) -> No
     if (work := kept_work.load_kept_work(peer, task)) is None:
         return
     # The assignment may have crossed the offer, or the late result.
-    attempts = peer.home.tasks.list_attempts(task)
+    attempts = peer.home[TaskStore].list_attempts(task)
     is_missed = any(
         (work.offer.attempt, "", outcome) in attempts
         for outcome in ("moved", "lease_expired", "declined")
@@ -115,7 +117,7 @@ def release_held_task(peer: LocalPeer, task: Task) -> None:
     if task.is_replica and (blocker := network_access.find_attempt_blocker(peer, task)):
         _wait_for_access(peer, task, blocker)
         return
-    peer.home.tasks.approve(task.id, peer.clock.wall_ms())
+    peer.home[TaskStore].approve(task.id, peer.clock.wall_ms())
     if task.is_replica:
         report_to_coordinator(peer, task, "start")
 
@@ -126,7 +128,7 @@ def _wait_for_access(peer: LocalPeer, task: Task, blocker: network_access.Access
     if reason_code == "tools_missing" and task.options.on:  # No other member could run it.
         reason_code = "access_needed"
     if reason_code == "access_needed":
-        peer.home.tasks.update(
+        peer.home[TaskStore].update(
             task.row_id,
             state="waiting",
             awaiting_approval=True,
@@ -142,7 +144,7 @@ def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
     """Store an attempt's lease, limits and context. The limits also cover earlier local usage."""
     home = peer.home
     check = task.result_metadata.check
-    home.tasks.update(
+    home[TaskStore].update(
         task.row_id,
         lease_ms=max(assignment.lease_ms, MIN_OFFLINE_WORK_MS),
         result=None,
@@ -173,7 +175,7 @@ def holds_attempt(peer: LocalPeer, task: Task) -> bool:
 def stop_assignment(peer: LocalPeer, task: Task, reason: str) -> None:
     """Have the local attempt end and report any work that it has done, in a transaction."""
     if task.state == "running" and task.runs_here:
-        peer.home.tasks.update(task.row_id, reason=reason, reason_code="taking_back")
+        peer.home[TaskStore].update(task.row_id, reason=reason, reason_code="taking_back")
     else:
         transitions.end_assignment(peer, task, "decline", reason)
 
@@ -184,7 +186,9 @@ def report_stopped_attempt(peer: LocalPeer, task: Task) -> None:
     This frees the rest of the attempt's portion of the budgets.
     """
     has_portion = has_local_portion(peer, task)
-    if holds_attempt(peer, task) and (has_portion or any(peer.home.tasks.sum_local_usage(task))):
+    if holds_attempt(peer, task) and (
+        has_portion or any(peer.home[TaskStore].sum_local_usage(task))
+    ):
         report_to_coordinator(peer, task, "decline")
 
 
@@ -192,7 +196,7 @@ def report_start(peer: LocalPeer, task: Task) -> None:
     """Tell the coordinator of a task that may have been held that it has now started."""
     if task.is_coordinated_here:
         return
-    merge_queue = peer.home.merge_queues.find(task.code.queue)
+    merge_queue = peer.home[MergeQueueStore].find(task.code.queue)
     config = merge_queue.state.config if merge_queue else RepositoryConfig()
     if config.hosts or config.ports or config.tools or is_approved(peer, task):
         code: ReasonCode = "start_unconfirmed" if list_needed_keys(peer, task) else ""
@@ -210,7 +214,7 @@ def cancel_unauthorized_tasks(peer: LocalPeer) -> None:
     thefts = {
         address: stolen_keys.describe_stolen_key(peer, address) for address, _ in stolen_signers
     }
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     for task in store.list_foreign(peer.address):
         problems = (
             _describe_lost_rights(peer, address) or thefts.get(address)
@@ -226,7 +230,7 @@ def cancel_unauthorized_tasks(peer: LocalPeer) -> None:
                 transitions.end_assignment(peer, current, "decline", reason)
                 if current.is_foreign:
                     store.set_replica_state(current, "cancelled", now_ms)
-                    peer.home.tasks.update(current.row_id, reason=reason)
+                    peer.home[TaskStore].update(current.row_id, reason=reason)
             elif not current.is_finished:
                 transitions.apply_cancellation(peer, current, reason)
             pending = store.list_subtasks(task)
@@ -258,7 +262,7 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
         peer: The local peer.
         may_act: False if the peer is halted, in which case it advertises no capacity.
     """
-    tasks = peer.home.tasks
+    tasks = peer.home[TaskStore]
     for task in tasks.list_unreported_denials() if may_act else ():
         with peer.home.transaction():
             transitions.end_assignment(peer, task, "refuse", task.reason)
@@ -282,7 +286,7 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
 
 def _hand_back_unstarted(peer: LocalPeer, fault: str) -> None:
     """Note a fault on the local tasks, and give up those that another member could start."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     with peer.home.transaction():
         for task in store.list_by_state(("open", "running", "merging")):
             if not (task.is_coordinated_here if task.state == "merging" else task.runs_here):

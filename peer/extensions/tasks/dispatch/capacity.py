@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from peer.extensions.engines.selection.ranking import list_offered_engines
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tool_servers.offers import list_offered_keys
 from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer
@@ -26,8 +28,8 @@ def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacit
         peer: The local peer.
         is_own_task: Whether to count the engines that run only the user's own tasks.
     """
-    tasks = peer.home.tasks
-    work = peer.settings.work
+    tasks = peer.home[TaskStore]
+    work = peer.settings[WORK]
     engines = list_offered_engines(peer, is_own_task=is_own_task)
     methods = [
         method

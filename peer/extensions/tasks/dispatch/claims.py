@@ -15,12 +15,15 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.extensions.sessions.runtime.registry import list_live_sessions
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import transitions, updates
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.provenance import is_approved
 from peer.extensions.tasks.policy.workers import accepts_tasks
 from peer.extensions.tasks.storage.rows import Task, TaskAttempt
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -50,7 +53,7 @@ def claim_task(peer: LocalPeer, prefix: str = "") -> Task:
         HumanNeededError: The caller is an agent, and the task has text from a forge or is one
             that only the user may restart.
     """
-    tasks = peer.home.tasks
+    tasks = peer.home[TaskStore]
     task = tasks.get(prefix) if prefix else find_most_urgent(peer)
     permissions.check_can_modify(peer, task)
     if not _can_claim(peer, task):
@@ -92,7 +95,7 @@ def find_most_urgent(
     """Return the most urgent visible task that the caller may claim, or raise NotFoundError."""
     candidates = [
         task
-        for task in peer.home.tasks.list_by_state(("open",))
+        for task in peer.home[TaskStore].list_by_state(("open",))
         if _can_claim(peer, task) and is_visible(task)
         if not (task.origin.forge and get_agent_name(peer.caller))
     ]
@@ -103,12 +106,12 @@ def find_most_urgent(
 
 def _start_claimed_task(peer: LocalPeer, task: Task) -> bool:
     """Mark a task as run by the local user, or return False. Call inside a transaction."""
-    tasks = peer.home.tasks
+    tasks = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     if task.is_replica:  # The attempt must have been assigned to this peer, and not have started.
         if task.state != "open" or not task.runs_here:
             return False
-        peer.home.tasks.update(task.row_id, assignee=peer.address)
+        peer.home[TaskStore].update(task.row_id, assignee=peer.address)
         tasks.set_replica_state(task, "running", now_ms)
     else:
         # Retrying a task also requeues the tasks that failed because of it.
@@ -162,8 +165,8 @@ def abandon_claimed_task(peer: LocalPeer, prefix: str, reason: str) -> Task:
 def _end_claimed_task(
     peer: LocalPeer, prefix: str, reason: str, end: Callable[[Task], bool]
 ) -> Task:
-    tasks = peer.home.tasks
-    task = peer.home.tasks.get(prefix)
+    tasks = peer.home[TaskStore]
+    task = peer.home[TaskStore].get(prefix)
     permissions.check_can_modify(peer, task)
     if (task.state, task.assignee) != ("running", peer.address):
         short_id = task.id[:8]
@@ -173,7 +176,7 @@ def _end_claimed_task(
     if end(task):
         with peer.home.transaction():
             tasks.end_run(tasks.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
-            peer.home.agent_sessions.delete_claim(task.id)
+            peer.home[AgentSessionStore].delete_claim(task.id)
     assign.sync_tasks(peer, [task])
     return tasks.get_by_row_id(task.row_id)
 
@@ -189,7 +192,7 @@ def release_orphaned_tasks(peer: LocalPeer) -> list[Task]:
     """
     if not _list_orphaned_tasks(peer):
         return []
-    tasks = peer.home.tasks
+    tasks = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     released = []
     with peer.home.transaction():
@@ -205,13 +208,13 @@ def release_orphaned_tasks(peer: LocalPeer) -> list[Task]:
 def advertise_tasks(peer: LocalPeer) -> None:
     """Send squad members the records of the tasks that no member is free to run automatically."""
     home = peer.home
-    pending = [task for task in home.tasks.list_awaiting_dispatch() if task.options.squad]
-    busy = {peer.short_name(task.assignee or "") for task in home.tasks.list_dispatched()}
+    pending = [task for task in home[TaskStore].list_awaiting_dispatch() if task.options.squad]
+    busy = {peer.short_name(task.assignee or "") for task in home[TaskStore].list_dispatched()}
     for task in pending[:MAX_ADVERTISED_TASKS]:
         members = list_squad_members(peer, task.options.squad)
         if not (_is_text_only(task) and busy.isdisjoint(members)):  # A busy one will be free soon.
             continue
-        subscribers = {peer.address, *home.task_sync.list_subscribers(task.row_id)}
+        subscribers = {peer.address, *home[TaskSyncStore].list_subscribers(task.row_id)}
         newcomers = [
             address
             for address in map(peer.full_address, members)
@@ -221,7 +224,7 @@ def advertise_tasks(peer: LocalPeer) -> None:
         if newcomers and assign.select_assignee(peer, task) is None:
             with home.transaction():
                 for address in newcomers:
-                    home.task_sync.subscribe(task.row_id, address)
+                    home[TaskSyncStore].subscribe(task.row_id, address)
 
 
 def _is_text_only(task: Task) -> bool:
@@ -268,7 +271,7 @@ def _record_claim(peer: LocalPeer, task: Task) -> None:
     Raises:
         UsageError: The caller is an agent, and another live session holds the task.
     """
-    store = peer.home.agent_sessions
+    store = peer.home[AgentSessionStore]
     session_id = peer.caller.session_id
     holder_id = store.list_claims().get(task.id)
     if task.assignee == peer.address and session_id not in (None, holder_id):
@@ -286,13 +289,13 @@ def _record_claim(peer: LocalPeer, task: Task) -> None:
 def _list_orphaned_tasks(peer: LocalPeer) -> list[Task]:
     """Return the running tasks that are held by sessions that have ended."""
     home = peer.home
-    claims = home.agent_sessions.list_claims()
+    claims = home[AgentSessionStore].list_claims()
     if not claims:
         return []
     live_ids = {session.id for session in list_live_sessions(home)}
     return [
         task
-        for task in home.tasks.list_dispatched()
+        for task in home[TaskStore].list_dispatched()
         if task.assignee == peer.address and task.id in claims and claims[task.id] not in live_ids
     ]
 
@@ -302,7 +305,7 @@ def _record_release(peer: LocalPeer, task: Task) -> None:
 
     Must be called inside the transaction that releases the task.
     """
-    store = peer.home.agent_sessions
+    store = peer.home[AgentSessionStore]
     short_id = task.id[:8]
     outcome = f"was queued again; `peer task show {short_id}` shows its state"
     if task.is_replica:
@@ -322,5 +325,5 @@ def _post_notification(peer: LocalPeer, session_id: int, text: str) -> None:
     head = ItemHead(author=peer.address, kind=Note.kind, salt=salt, at=now_ms, auto=True)
     item = build_item(head, Note(text=text))
     peer.home.received.add_direct(item, peer.address, now_ms, is_internal=True)
-    peer.home.agent_sessions.index_message(item.id, head)
-    peer.home.agent_sessions.reserve_message(item.id, session_id)
+    peer.home[AgentSessionStore].index_message(item.id, head)
+    peer.home[AgentSessionStore].reserve_message(item.id, session_id)

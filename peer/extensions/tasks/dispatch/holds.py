@@ -13,12 +13,15 @@ from __future__ import annotations
 import hashlib
 import json
 
+from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, MODEL_API, WORK
 from peer.extensions.tasks.dispatch import assignee
 from peer.extensions.tasks.lifecycle.faults import count_fault_declines
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.repository.network_access import withdraw_obsolete_requests
+from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.governance.approvals import ApprovalRecord
@@ -48,7 +51,7 @@ def review_waiting_tasks(peer: LocalPeer) -> None:
 
 def _review_request(peer: LocalPeer, request: ApprovalRecord) -> None:
     """Close a request to run a task, unless the task still needs exactly that approval."""
-    task = peer.home.tasks.get(approval_requests.get_task_id(peer, request))
+    task = peer.home[TaskStore].get(approval_requests.get_task_id(peer, request))
     now_ms = peer.clock.wall_ms()
     try:
         decision = permissions.find_missing_approval(peer, task, runs_here=_starts_here(peer, task))
@@ -77,7 +80,7 @@ def _starts_here(peer: LocalPeer, task: Task) -> bool:
 
 def _find_declining_worker(peer: LocalPeer, task: Task) -> str | None:
     """Return the short name of the peer that declined or postponed a task's last attempt."""
-    for attempt in peer.home.tasks.list_attempts(task)[-1:]:
+    for attempt in peer.home[TaskStore].list_attempts(task)[-1:]:
         if attempt.outcome == "declined":
             return peer.short_name(attempt.worker or peer.address)
     return None
@@ -105,7 +108,7 @@ def _retry_declined_tasks(peer: LocalPeer) -> None:
             return  # The first tick has nothing to compare the conditions with.
         if _LOCAL_CONDITIONS in changed:
             home.state.put(state_keys.WORK_REVISION, home.state.get(state_keys.WORK_REVISION) + 1)
-        for task in home.tasks.list_by_state(("waiting",)):
+        for task in home[TaskStore].list_by_state(("waiting",)):
             is_delayed = task.is_coordinated_here and task.not_before_ms
             worker = _find_declining_worker(peer, task) if is_delayed else None
             has_new_tools = task.reason_code == "tools_missing" and _MEMBER_TOOLS in changed
@@ -113,8 +116,8 @@ def _retry_declined_tasks(peer: LocalPeer) -> None:
             is_credible = count_fault_declines(peer, task)[1] <= _MAX_EARLY_FAULT_RETRIES
             has_changed = _LOCAL_CONDITIONS in changed or (worker in changed and is_credible)
             if worker and (has_new_tools or has_changed):
-                home.tasks.update(task.row_id, not_before_ms=0)
-        home.tasks.promote_due(peer.clock.wall_ms())
+                home[TaskStore].update(task.row_id, not_before_ms=0)
+        home[TaskStore].promote_due(peer.clock.wall_ms())
 
 
 def _hash_conditions(peer: LocalPeer) -> str:
@@ -123,7 +126,13 @@ def _hash_conditions(peer: LocalPeer) -> str:
     state = peer.home.state
     authorization = get_authorization(peer)
     conditions = (
-        (settings.work, settings.engines, settings.acp, settings.methods, settings.api),
+        (
+            settings[WORK],
+            settings[CUSTOM_ENGINES],
+            settings[ACP_AGENTS],
+            settings[CUSTOM_METHODS],
+            settings[MODEL_API],
+        ),
         (authorization.roster, authorization.policy.charters),
         (state.get(state_keys.SANDBOX_PROBE) or "").partition(":")[2],  # Without the probe's time.
         [

@@ -14,12 +14,18 @@ import subprocess
 from contextlib import suppress
 
 from peer.extensions.chat.scan import is_scan_due
+from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.engines.base.accounts import remove_agent_values
+from peer.extensions.engines.settings import WORK
 from peer.extensions.forge.schedule import is_poll_due
 from peer.extensions.tasks.dispatch.idle_workers import remove_marker
 from peer.extensions.tasks.dispatch.shell_logins import is_login_needed
 from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.merge_state import list_ready_tasks
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.workspace.in_use import list_tasks_with_workspace
 from peer.kernel.base import lock
@@ -169,7 +175,7 @@ def start_parallel_worker(peer: LocalPeer) -> None:
 
 def find_builtin_task(peer: LocalPeer) -> str:
     """Return the ID of an open task that can run despite a fault, such as a report, or ""."""
-    tasks = peer.home.tasks.list_by_state(("open",))
+    tasks = peer.home[TaskStore].list_by_state(("open",))
     return next(
         (task.id for task in tasks if task.runs_here and task.method in BUILTIN_METHODS), ""
     )
@@ -177,7 +183,7 @@ def find_builtin_task(peer: LocalPeer) -> str:
 
 def has_startable_task(peer: LocalPeer) -> bool:
     """Return whether a local worker could start a task now."""
-    if not peer.home.tasks.has_open_task():
+    if not peer.home[TaskStore].has_open_task():
         return False
     return not faults.get_fault(peer) or bool(find_builtin_task(peer))
 
@@ -193,16 +199,20 @@ def list_free_merge_queues(peer: LocalPeer) -> list[str]:
     queue_ids = [task.code.queue or task.id for task in list_ready_tasks(peer)]
     return [
         queue_id
-        for queue_id in dict.fromkeys([*peer.home.merge_queues.list_changed(), *queue_ids])
+        for queue_id in dict.fromkeys([*peer.home[MergeQueueStore].list_changed(), *queue_ids])
         if not lock.is_held(peer.folder, name_merge_lock(queue_id))
     ]
 
 
 def _is_worker_needed(peer: LocalPeer) -> bool:
     # Only a worker polls Telegram and forges, and sends notifications.
-    if peer.settings.telegram.chat or is_scan_due(peer) or is_poll_due(peer):
+    if peer.settings[TELEGRAM].chat or is_scan_due(peer) or is_poll_due(peer):
         return True
-    if list_free_merge_queues(peer) or peer.home.transfers.has_pending() or is_login_needed(peer):
+    if (
+        list_free_merge_queues(peer)
+        or peer.home[TransferStore].has_pending()
+        or is_login_needed(peer)
+    ):
         return True
     # The agent of a dead worker may still run, even if its task has been stopped since. The
     # workspace of a finished task takes too long to delete in a tick.
@@ -215,7 +225,7 @@ def _is_worker_needed(peer: LocalPeer) -> bool:
     for task_id in (*list_open_attempts(peer), *finished_ids):
         if not lock.is_held(get_task_dir(peer, task_id), ATTEMPT_LOCK):
             return True
-    tasks = peer.home.tasks
+    tasks = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     due_ms = tasks.get_next_due_ms(now_ms)
     if (
@@ -224,7 +234,7 @@ def _is_worker_needed(peer: LocalPeer) -> bool:
         and not lock.is_held(peer.folder, WAITING_LOCK)
     ):
         return True
-    sync = peer.home.task_sync
+    sync = peer.home[TaskSyncStore]
     if (
         tasks.list_awaiting_dispatch()
         or sync.list_unsent_records()
@@ -270,4 +280,4 @@ def update_inhibitor(peer: LocalPeer, inhibitor: SleepInhibitor) -> bool:
 
 
 def _should_stay_awake(peer: LocalPeer) -> bool:
-    return peer.settings.work.awake == "yes" and peer.home.tasks.has_active_task()
+    return peer.settings[WORK].awake == "yes" and peer.home[TaskStore].has_active_task()

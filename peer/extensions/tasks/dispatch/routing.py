@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from peer.extensions.tasks.dispatch.track_record import rank_by_record
 from peer.extensions.tasks.lifecycle.topics import derive_task_topics
+from peer.extensions.tasks.storage.results import TaskResultStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
 
@@ -37,7 +38,7 @@ def choose_member(peer: LocalPeer, task: Task, free_slots: Mapping[str, int]) ->
     """
     if len(free_slots) == 1:
         return WorkerChoice(next(iter(free_slots)))
-    results = peer.home.task_results.list_all()
+    results = peer.home[TaskResultStore].list_all()
     workers = (result.worker or peer.address for result in results if result.is_accepted)
     accepted = Counter(map(peer.short_name, workers))
     names = sorted(

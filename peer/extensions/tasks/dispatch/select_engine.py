@@ -28,11 +28,13 @@ from peer.extensions.engines.selection.status import (
     list_engine_programs,
     list_installed_engines,
 )
+from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
 from peer.extensions.tasks.dispatch.engine_offers import list_offering_peers
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy.confinement import describe_missing_sandbox, is_own_task
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import AgentRun, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -71,7 +73,7 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
     is_own = is_own_task(peer, task)
 
     def find_obstacle(name: str, model: str) -> str:
-        is_custom = name in (*peer.settings.engines, *peer.settings.acp)
+        is_custom = name in (*peer.settings[CUSTOM_ENGINES], *peer.settings[ACP_AGENTS])
         is_built_in_acp = not is_custom and isinstance(load_engines().get(name), AcpEngine)
         # Without a sandbox, nothing keeps an ACP agent's file tools in the task's directory.
         if mode == "no-shell" and (is_custom or is_built_in_acp):
@@ -81,7 +83,7 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
             return f"a task from an issue could read the login of {name}; choose another engine"
         return find_login_refusal(peer, name, model, is_own_task=is_own, is_confined=mode != "off")
 
-    previous = next(reversed(peer.home.tasks.list_runs(task)), None)
+    previous = next(reversed(peer.home[TaskStore].list_runs(task)), None)
     is_resumable = previous is not None and _is_resumable(previous)
     if (
         previous is not None
@@ -107,7 +109,7 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
     for name, model in permitted:
         if is_engine_available(peer, name, model):
             # A plain command is never told the model, so its session must not name one.
-            is_command = name in peer.settings.engines
+            is_command = name in peer.settings[CUSTOM_ENGINES]
             return EngineChoice(name, get_engine(peer, name), "" if is_command else model)
     cooldowns = [
         cooldown
@@ -211,7 +213,7 @@ def predict_engine(peer: LocalPeer, options: TaskOptions) -> str:
             raise HumanNeededError(f"the {name} engine is disabled; {remedy}")
     if not installed:
         remedy = "see `peer agent engines` for the fix"
-        unused = [name for name in peer.settings.engines if is_engine_installed(peer, name)]
+        unused = [name for name in peer.settings[CUSTOM_ENGINES] if is_engine_installed(peer, name)]
         if unused and not options.engine:
             remedy = f"to use {unused[0]}, run `peer config set work.{options.level} {unused[0]}`"
         elif workers := list_offering_peers(peer, options):

@@ -12,6 +12,7 @@ import json
 from peer.extensions.engines.base.accounts import list_own_secrets, load_account
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base import lock
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
@@ -43,14 +44,14 @@ def wait_with_login(peer: LocalPeer) -> bool:
         with peer.home.transaction():
             for task in _list_dependent_tasks(peer):
                 if task.state == "waiting":
-                    peer.home.tasks.update(task.row_id, not_before_ms=0, reason="")
-            peer.home.tasks.promote_due(peer.clock.wall_ms())
+                    peer.home[TaskStore].update(task.row_id, not_before_ms=0, reason="")
+            peer.home[TaskStore].promote_due(peer.clock.wall_ms())
     return True
 
 
 def _list_dependent_tasks(peer: LocalPeer) -> list[Task]:
     """Return the local tasks that are about to start and whose secrets this process has."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     tasks = store.list_by_state(("open", "running"), limit=_MAX_EXAMINED_TASKS)
     tasks += map(store.get_by_row_id, store.list_postponed("login_missing"))
     pending = [task for task in tasks if task.runs_here and _is_about_to_start(peer, task)]
@@ -67,7 +68,7 @@ def _is_about_to_start(peer: LocalPeer, task: Task) -> bool:
         return False
     if task.state != "running":
         return True
-    runs = peer.home.tasks.list_runs(task)
+    runs = peer.home[TaskStore].list_runs(task)
     has_started = any(run.attempt == task.attempt for run in runs)
     return not has_started and peer.clock.wall_ms() - task.since_ms < _START_MS
 

@@ -22,8 +22,10 @@ from peer.extensions.tasks.equipment.loader import Equipment, load_equipment
 from peer.extensions.tasks.equipment.sources import ArchiveSource, HomeSource
 from peer.extensions.tasks.policy.readers import list_readers
 from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.paths import make_private_folder, write_private
@@ -48,7 +50,7 @@ def load_task_equipment(peer: LocalPeer, task: Task) -> Equipment:
         SomaError: The received archive is damaged.
     """
     repository = Equipment()
-    if queue := peer.home.merge_queues.find(task.code.queue):
+    if queue := peer.home[MergeQueueStore].find(task.code.queue):
         try:
             repository = load_equipment(
                 CommitSource(open_mirror(peer, queue).git, queue.state.root)
@@ -83,7 +85,7 @@ def _is_for_user(peer: LocalPeer, task: Task) -> bool:
         or other.origin.forge
         or other.origin.review_of
         or other.origin.agent == _REMOTE_CLIENT
-        for other in (task, *peer.home.tasks.list_ancestry(task))
+        for other in (task, *peer.home[TaskStore].list_ancestry(task))
     )
 
 
@@ -136,7 +138,9 @@ def may_use_personal_files(peer: LocalPeer, task: Task) -> bool:
     if sends_personal_files(task.method, task.options, task.origin):
         return True
     # A local task's transcript stays here, also if it builds on the work of the user's machines.
-    is_local = not any(other.options.is_remote for other in peer.home.tasks.list_ancestry(task))
+    is_local = not any(
+        other.options.is_remote for other in peer.home[TaskStore].list_ancestry(task)
+    )
     readers = set(map(peer.short_name, list_readers(peer, task)))
     return is_local and readers <= set(list_own_machines(peer))
 

@@ -14,9 +14,9 @@ import re
 from collections.abc import Collection, Iterable
 
 from peer.extensions.engines.git.command import Git, GitError, infer_object_format
+from peer.extensions.engines.resource_limits import ResourceLimits
 from peer.extensions.tasks.git import pack_size
 from peer.extensions.tasks.git.mirror import StagingRepository
-from peer.extensions.tasks.resource_limits import ResourceLimits
 from peer.kernel.platform import disks
 from soma_protocol.errors import MachineFaultError, SomaError
 from soma_protocol.records import record

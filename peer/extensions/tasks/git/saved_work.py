@@ -20,6 +20,7 @@ from peer.extensions.tasks.git.message_text import (
 )
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import find_secret, mask_secrets
 from peer.trust.governance.own_secrets import mask_own_secrets
@@ -83,7 +84,7 @@ def count_landings(peer: LocalPeer, task: Task) -> int:
     If the task has fewer commits than that, a rebuild may have combined several into one. A trailer
     on the user's branch may then stand for only a part of that commit.
     """
-    return sum(attempt.outcome == "landed" for attempt in peer.home.tasks.list_attempts(task))
+    return sum(attempt.outcome == "landed" for attempt in peer.home[TaskStore].list_attempts(task))
 
 
 def _has_merged_change(mirror: TaskMirror, task: Task, commit: str, head: str) -> bool:

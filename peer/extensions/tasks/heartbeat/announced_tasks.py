@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.extensions.engines.settings import WORK
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.policy import evaluate_policy
@@ -18,7 +19,7 @@ MAX_ANNOUNCED_BYTES = 8 * 1024
 
 def is_announcing(peer: LocalPeer) -> bool:
     """Return whether the local peer's settings and the charter let it announce tasks."""
-    if peer.settings.work.announce != "yes":
+    if peer.settings[WORK].announce != "yes":
         return False
     return evaluate_policy(peer, Announcement.kind, ALL).verdict in ("allowed", "notice")
 

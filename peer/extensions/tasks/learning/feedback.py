@@ -16,6 +16,7 @@ from collections.abc import Iterable
 
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import ID_CHARS
 from peer.knowledge.insights.feedback import record_feedback, split_ids
@@ -69,7 +70,7 @@ def record_shown_insights(peer: LocalPeer, task: Task, ids: Iterable[str]) -> No
     """Remember that a task's agent has seen the insights with these ids or id prefixes."""
     if prefixes := [item_id[:ID_CHARS] for item_id in ids]:
         with peer.home.db.atomic():
-            peer.home.tasks.add_shown_insights(task, prefixes)
+            peer.home[TaskStore].add_shown_insights(task, prefixes)
 
 
 def store_verdicts(peer: LocalPeer, task: Task, helped: str, wrong: str) -> list[str]:
@@ -89,13 +90,13 @@ def store_verdicts(peer: LocalPeer, task: Task, helped: str, wrong: str) -> list
         return [
             item_id
             for item_id, verdict in verdicts.items()
-            if not peer.home.tasks.set_insight_verdict(task, item_id[:ID_CHARS], verdict)
+            if not peer.home[TaskStore].set_insight_verdict(task, item_id[:ID_CHARS], verdict)
         ]
 
 
 def publish_verdicts(peer: LocalPeer, task: Task) -> None:
     """Publish the stored verdicts of a task's agent. Repeating the call publishes nothing more."""
-    verdicts = peer.home.tasks.get_insight_verdicts(task)
+    verdicts = peer.home[TaskStore].get_insight_verdicts(task)
     if not verdicts or task.origin.no_lesson or task.origin.is_from_stranger:
         return
     scorer = ReputationScorer(peer.home, peer.address)
@@ -106,7 +107,7 @@ def publish_verdicts(peer: LocalPeer, task: Task) -> None:
 
 def _list_instructors(peer: LocalPeer, task: Task) -> set[str]:
     """Return the addresses of the other peers whose words a task's agent acts on."""
-    ancestry = peer.home.tasks.list_ancestry(task)
+    ancestry = peer.home[TaskStore].list_ancestry(task)
     addresses = {address for entry in ancestry for address in (entry.submitter, entry.coordinator)}
     return addresses - {""}
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from peer.extensions.memory.staleness import FileHistory
 from peer.extensions.tasks.repository.repositories import identify_task_repository, open_mirror
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
 
 
 def open_task_history(peer: LocalPeer, task: Task) -> FileHistory | None:
     """Return the history of a task's base commit in the peer's mirror, or None if it has none."""
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     if queue is None or peer.folder is None:
         return None
     commit = task.code.base or queue.state.tip

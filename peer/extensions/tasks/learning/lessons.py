@@ -27,8 +27,9 @@ from peer.extensions.tasks.lifecycle.evidence import (
 from peer.extensions.tasks.lifecycle.topics import derive_task_topics
 from peer.extensions.tasks.policy.readers import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
-from peer.extensions.tasks.storage.lessons import Lesson
+from peer.extensions.tasks.storage.lessons import Lesson, LessonStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery import pushes
 from peer.kernel.mail.publication import flush_feed, queue_publication, withdraw_insight
@@ -48,7 +49,7 @@ _RETRACTION_REASON = "the result of its task was not accepted"
 
 def publish_lessons_now(peer: LocalPeer) -> None:
     """Settle the lessons that are due, and write them at once unless that costs a push."""
-    if peer.home.lessons.list_due() and get_authorization(peer).may_act:
+    if peer.home[LessonStore].list_due() and get_authorization(peer).may_act:
         settle_lessons(peer)
         if not get_batching(peer.share).is_rate_limited:
             flush_feed(peer)
@@ -62,15 +63,15 @@ def settle_lessons(peer: LocalPeer) -> list[str]:
     """
     problems = []
     with peer.home.transaction():
-        for lesson in peer.home.lessons.list_due():
-            task = peer.home.tasks.get_by_row_id(lesson.task_row_id)
+        for lesson in peer.home[LessonStore].list_due():
+            task = peer.home[TaskStore].get_by_row_id(lesson.task_row_id)
             try:
                 if lesson.insight_id is None:
                     _publish_lesson(peer, task, lesson)
                 else:
                     _retract_lesson(peer, lesson, lesson.insight_id)
             except HumanNeededError as error:
-                peer.home.lessons.delete(lesson)
+                peer.home[LessonStore].delete(lesson)
                 problems.append(f"the lesson of task {task.id[:8]} was dropped: {error}")
             except SomaError as error:
                 problems.append(
@@ -82,13 +83,13 @@ def settle_lessons(peer: LocalPeer) -> list[str]:
 
 def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
     if derive_evidence(task) in ("flaky", "tests_changed"):
-        peer.home.lessons.delete(lesson)  # It could teach other agents to get around a check.
+        peer.home[LessonStore].delete(lesson)  # It could teach other agents to get around a check.
         return
     sources = _list_source_tasks(peer, task)
     contributors = _list_contributors(peer, sources)
     pool_workers = {address for address in contributors if is_pool_worker(address)}
     if pool_workers and not task.code.merged:
-        peer.home.lessons.defer_until_merged(lesson)
+        peer.home[LessonStore].defer_until_merged(lesson)
         return
     # A worker whose token was cancelled has no squad, and stays as an untrusted contributor.
     vouched = {address for address in pool_workers if list_squads_of(peer, address)}
@@ -116,27 +117,27 @@ def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
     # A recurring task would otherwise publish the same lesson on every run.
     content = [body.text, body.repository or "", body.squad or "", *body.topics, *contributors]
     digest = hashlib.sha256(canonical.encode(content)).hexdigest()
-    insight_id = peer.home.lessons.find_insight(digest)
+    insight_id = peer.home[LessonStore].find_insight(digest)
     insight_id = insight_id or queue_publication(peer, body, is_automatic=True)
     pushes.defer_item(peer, insight_id)
-    peer.home.lessons.mark_published(lesson, insight_id, digest)
+    peer.home[LessonStore].mark_published(lesson, insight_id, digest)
 
 
 def _retract_lesson(peer: LocalPeer, lesson: Lesson, insight_id: str) -> None:
-    if peer.home.lessons.count_uses(insight_id) == 1:
+    if peer.home[LessonStore].count_uses(insight_id) == 1:
         withdraw_insight(peer, insight_id, _RETRACTION_REASON, is_automatic=True)
-    peer.home.lessons.delete(lesson)
+    peer.home[LessonStore].delete(lesson)
 
 
 def _find_squad(peer: LocalPeer, task: Task) -> str | None:
     """Return the squad to which a task, or the nearest task that added it, was submitted."""
-    squads = (ancestor.options.squad for ancestor in peer.home.tasks.list_ancestry(task))
+    squads = (ancestor.options.squad for ancestor in peer.home[TaskStore].list_ancestry(task))
     return next((squad for squad in squads if squad and not is_owner_squad(peer, squad)), None)
 
 
 def _list_source_tasks(peer: LocalPeer, task: Task) -> list[Task]:
     """Return a task and the stored tasks whose results lead to it, at any depth."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     sources = {task.row_id: task}
     pending = [task]
     while pending:
@@ -153,7 +154,7 @@ def _list_recalled_insights(peer: LocalPeer, tasks: list[Task]) -> list[Knowledg
 
     The agents are those of the tasks and of their ancestors, which wrote the tasks' texts.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     prefixes = {
         prefix
         for task in tasks
@@ -185,7 +186,7 @@ def _list_outsiders(peer: LocalPeer, nodes: list[KnowledgeNode]) -> list[str]:
 
 def _list_contributors(peer: LocalPeer, tasks: list[Task]) -> tuple[str, ...]:
     """Return the other peers that wrote part of these tasks, their code or their notes."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     addresses = set[str]()
     for task in tasks:
         addresses |= {note.author for note in store.list_notes(task) if "@" in note.sender}

@@ -9,7 +9,9 @@ from __future__ import annotations
 import re
 from typing import Literal
 
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.task_messages import CheckSummary
 
@@ -44,7 +46,7 @@ def has_check_failed(check: CheckSummary | None) -> bool:
 
 def classify_failure(peer: LocalPeer, task: Task) -> Cause:
     """Return the cause of the failed baseline that has paused a task."""
-    state = peer.home.merge_queues.get(task.code.queue).state
+    state = peer.home[MergeQueueStore].get(task.code.queue).state
     check = task.result_metadata.check or CheckSummary(is_setup=True)
     is_refused = not all(refusal.is_guess for refusal in check.refusals)
     causes: dict[Cause, object] = {
@@ -74,25 +76,28 @@ def describe_remedy(peer: LocalPeer, task: Task) -> str:
         steps.append(MISSING_FILE_HINT)
     if cause == "refusal" and has_check_failed(task.result_metadata.check):
         steps.append(f"if the tests fail for another reason: `peer task retry {short_id} --repair`")
-    if cause != "task_check" and peer.home.merge_queues.get(task.code.queue).state.config.detected:
+    if (
+        cause != "task_check"
+        and peer.home[MergeQueueStore].get(task.code.queue).state.config.detected
+    ):
         steps.append("to correct the detected commands, write .peer.toml with `peer task init`")
     return "\n".join([*steps, f"to start anyway: `peer task retry {short_id} --no-baseline`"])
 
 
 def find_active_repair(peer: LocalPeer, queue_id: str) -> Task | None:
     """Return the oldest unfinished repair in a merge queue, if there is one."""
-    tasks = peer.home.tasks.list_by_queue(queue_id)
+    tasks = peer.home[TaskStore].list_by_queue(queue_id)
     return next((task for task in tasks if task.origin.is_repair and not task.is_finished), None)
 
 
 def list_merge_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
     """Return a task's dependencies, and any unmerged repair without which its check would fail."""
-    predecessors = peer.home.tasks.list_dependencies(task)
-    queue = peer.home.merge_queues.find(task.code.queue)
+    predecessors = peer.home[TaskStore].list_dependencies(task)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     if queue is None or queue.state.baseline != "repaired" or task.origin.is_repair:
         return predecessors
     return predecessors + [
         other
-        for other in peer.home.tasks.list_by_queue(queue.id)
+        for other in peer.home[TaskStore].list_by_queue(queue.id)
         if other.origin.is_repair and other.code.landed and not other.is_merged
     ]

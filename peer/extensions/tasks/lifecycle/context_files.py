@@ -13,6 +13,8 @@ from peer.extensions.tasks.lifecycle.evidence import (
 )
 from peer.extensions.tasks.lifecycle.review_records import find_reviewed_task
 from peer.extensions.tasks.storage.rows import Task, TaskNote
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.trust.governance.authorization import get_policy_for
@@ -37,10 +39,10 @@ def collect_context_files(peer: LocalPeer, task: Task) -> dict[str, str]:
     A review gets the result, the notes and the evidence of the reviewed task.
     """
     if task.is_replica:
-        received = peer.home.task_sync.get_context(task.row_id)
+        received = peer.home[TaskSyncStore].get_context(task.row_id)
         return {name: text for name, text in received.items() if is_method_name(name)}
     if (reviewed := find_reviewed_task(peer, task)) is not None:
-        notes = "\n\n".join(expand_note(note) for note in peer.home.tasks.list_notes(reviewed))
+        notes = "\n\n".join(expand_note(note) for note in peer.home[TaskStore].list_notes(reviewed))
         texts = {
             REVIEWED_RESULT: reviewed.result or "",
             REVIEWED_NOTES: notes,
@@ -49,7 +51,7 @@ def collect_context_files(peer: LocalPeer, task: Task) -> dict[str, str]:
         return {name: text for name, text in texts.items() if text}
     files = {
         f"result-{predecessor.id[:8]}": _describe_predecessor(peer, task, predecessor)
-        for predecessor in peer.home.tasks.list_dependencies(task)
+        for predecessor in peer.home[TaskStore].list_dependencies(task)
     }
     check = task.result_metadata.check
     if check is not None and check.status:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 
 
@@ -12,7 +13,7 @@ def credit_verified_result(peer: LocalPeer, task: Task) -> None:
 
     Must be called inside a transaction.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     task = store.get_by_row_id(task.row_id)
     is_merged = task.code.landed and task.is_merged
     if task.state == "done" and (is_merged or derive_evidence(task) == "checked"):

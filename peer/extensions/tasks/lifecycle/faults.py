@@ -14,9 +14,11 @@ import tempfile
 from contextlib import suppress
 from threading import Thread
 
+from peer.extensions.engines.resource_limits import MIN_FLOOR_BYTES, parse_limits
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.lifecycle.incidents import record_incident
-from peer.extensions.tasks.resource_limits import MIN_FLOOR_BYTES, parse_limits
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform import disks
 from peer.kernel.platform.files import sync_file
@@ -67,7 +69,7 @@ def list_disk_floors(peer: LocalPeer) -> dict[str, int]:
     """Return the bytes that must stay free for each directory to which tasks write."""
     if peer.folder is None:
         return {}
-    limits = parse_limits(peer.settings.work.limits)
+    limits = parse_limits(peer.settings[WORK].limits)
     floors = {
         peer.folder: limits.compute_floor_bytes(disks.read_disk_space(peer.folder).total_bytes)
     }
@@ -207,7 +209,7 @@ def _probe_machine(peer: LocalPeer, *, uses_git: bool, uses_sandbox: bool) -> st
         return NO_PROCESSES
     except (OSError, SomaError) as error:
         return _classify_error(error) or BROKEN_GIT
-    is_expected = peer.settings.work.sandbox == "on" and peer.home.state.has(
+    is_expected = peer.settings[WORK].sandbox == "on" and peer.home.state.has(
         state_keys.SANDBOX_PROBE
     )
     if uses_sandbox and is_expected and (find_missing_programs() or run_probe(peer)):
@@ -238,7 +240,7 @@ def count_fault_declines(peer: LocalPeer, task: Task) -> tuple[str, int]:
         return "", 0
     names = [
         peer.short_name(attempt.worker or peer.address)
-        for attempt in peer.home.tasks.list_attempts(task)
+        for attempt in peer.home[TaskStore].list_attempts(task)
         if attempt.outcome == "declined"
     ]
     return (names[-1], names.count(names[-1])) if names else ("", 0)

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from soma_protocol.records import replace
@@ -41,7 +42,7 @@ def record_incident(
 
 def add_incidents(peer: LocalPeer, task: Task, incidents: Iterable[Incident]) -> None:
     """Store those incidents that a task does not have yet. Must be called inside a transaction."""
-    stored = peer.home.tasks.get_by_row_id(task.row_id).incidents
+    stored = peer.home[TaskStore].get_by_row_id(task.row_id).incidents
     distinct: dict[Incident, Incident] = {}
     for incident in (*stored, *incidents):
         key = replace(incident, text=one_line(incident.text, _MAX_TEXT_CHARS), at=0)
@@ -49,4 +50,4 @@ def add_incidents(peer: LocalPeer, task: Task, incidents: Iterable[Incident]) ->
         distinct.setdefault(key, replace(key, at=min(incident.at, peer.clock.wall_ms())))
     latest = tuple(sorted(distinct.values(), key=lambda incident: incident.at)[-MAX_INCIDENTS:])
     if latest != stored:
-        peer.home.tasks.update(task.row_id, incidents=latest)
+        peer.home[TaskStore].update(task.row_id, incidents=latest)

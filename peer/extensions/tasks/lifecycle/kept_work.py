@@ -15,7 +15,9 @@ import json
 from collections.abc import Sequence
 
 from peer.extensions.tasks.lifecycle import offers, updates
+from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import UNASSIGNED, ResultMetadata, Task, TaskAttempt
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol import wire
@@ -75,7 +77,7 @@ def request_work(peer: LocalPeer, task: Task) -> None:
 
 def list_kept_queues(peer: LocalPeer) -> set[str]:
     """Return the IDs of the merge queues whose mirrors hold kept work."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     task_ids = filter(store.exists, peer.home.state.list_suffixes(state_keys.KEPT_WORK))
     kept = [load_kept_work(peer, store.get(task_id)) for task_id in task_ids]
     return {work.metadata.saved_queue or work.code.queue or "" for work in kept if work}
@@ -103,7 +105,7 @@ def keep_outcome(
     Returns:
         True if the attempt was carried into a new term, in which case it has now ended.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     current = store.get_by_row_id(task.row_id)
     is_running = current.state == "running" and current.runs_here and current.continues(task)
     if not is_running:
@@ -126,7 +128,7 @@ def keep_outcome(
 
 def end_carried_attempt(peer: LocalPeer, task: Task) -> None:
     """Let a replica with a carried attempt wait for its coordinator's next record."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     store.update(
         task.row_id,
         assignee=UNASSIGNED,
@@ -145,7 +147,7 @@ def prepare_for_term(peer: LocalPeer, task: Task) -> Task:
     Returns:
         The task, with `carried_term` set if its attempt can continue. The row is unchanged.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     if task.is_coordinated_here:
         discard_if_obsolete(peer, task, task, store.list_attempts(task))
     work = load_kept_work(peer, task)
@@ -190,7 +192,7 @@ def discard_if_obsolete(
 
 def offer_in_new_term(peer: LocalPeer, before: Task) -> None:
     """Tell a new coordinator what has become of the work in a task's previous row, if any."""
-    task = peer.home.tasks.get_by_row_id(before.row_id)
+    task = peer.home[TaskStore].get_by_row_id(before.row_id)
     if not send_offer(peer, task) and before.runs_here:
         event = TaskEvent(task=task.id, term=task.term, action="offer")
         updates.send_update(peer, task.coordinator, event)
@@ -201,8 +203,8 @@ def send_offer(peer: LocalPeer, task: Task) -> bool:
     work = load_kept_work(peer, task)
     if work is None:
         return False
-    used = peer.home.tasks.sum_local_usage(task)
-    limit = peer.home.allowances.get_local_limit(task.row_id) if task.carried_term else (0, 0)
+    used = peer.home[TaskStore].sum_local_usage(task)
+    limit = peer.home[AllowanceStore].get_local_limit(task.row_id) if task.carried_term else (0, 0)
     tokens, micro_usd = (max(total - part, 0) for total, part in zip(limit, used, strict=True))
     event = TaskEvent(
         task=task.id,

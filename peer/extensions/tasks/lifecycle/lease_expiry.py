@@ -13,6 +13,7 @@ from peer.extensions.tasks.lifecycle.leases import (
     presume_silent,
     update_ages,
 )
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol.tasks import SHELL
@@ -20,7 +21,7 @@ from soma_protocol.tasks import SHELL
 
 def expire_leases(peer: LocalPeer) -> list[str]:
     """Requeue the tasks whose lease has expired, and return one report line for each."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     tasks = list_assigned_tasks(peer)
     neighbours = peer.home.neighbours.all()
     renewals = {}

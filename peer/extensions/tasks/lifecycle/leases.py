@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -134,12 +135,12 @@ def is_lost_epoch(peer: LocalPeer, epoch: str | None) -> bool:
 def is_stale_coordinator(peer: LocalPeer) -> bool:
     """Return whether this peer has a new epoch, and no tick has given up other peers' tasks yet."""
     is_new_epoch = is_lost_epoch(peer, peer.home.state.get(state_keys.TASK_EPOCH))
-    return is_new_epoch and bool(peer.home.tasks.list_coordinated_for_others())
+    return is_new_epoch and bool(peer.home[TaskStore].list_coordinated_for_others())
 
 
 def get_assigned_epoch(peer: LocalPeer, task: Task) -> str | None:
     """Return the epoch that a running task's worker had when it was assigned the attempt."""
-    runs = peer.home.tasks.list_runs(task)
+    runs = peer.home[TaskStore].list_runs(task)
     return runs[-1].session_id if runs else None
 
 
@@ -147,7 +148,7 @@ def list_assigned_tasks(peer: LocalPeer) -> list[Task]:
     """Return the tasks that this peer coordinates and that are running on other peers."""
     return [
         task
-        for task in peer.home.tasks.list_dispatched()
+        for task in peer.home[TaskStore].list_dispatched()
         if task.is_coordinated_here and task.assignee != peer.address
     ]
 

@@ -10,7 +10,8 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.forge.storage.pull_requests import PullRequestStore
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -58,7 +59,7 @@ def store_merge_record(peer: LocalPeer, task: Task, record: MergeRecord) -> None
 def get_target(peer: LocalPeer, task: Task) -> str:
     """Return the name of a repository task's branch, which may have been renamed or deleted."""
     moved_to = load_merge_record(peer, task).branch
-    return moved_to or peer.home.merge_queues.get(task.code.queue).state.target
+    return moved_to or peer.home[MergeQueueStore].get(task.code.queue).state.target
 
 
 def recall_landing(task: Task) -> Task:
@@ -87,11 +88,11 @@ def is_stranded(peer: LocalPeer, task: Task) -> bool:
 
 def is_for_pull_request(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task was submitted for a pull request, or has been pushed for one."""
-    queue = peer.home.merge_queues.find(task.code.queue)
-    row = peer.home.pull_requests.find_by_task(task.id)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
+    row = peer.home[PullRequestStore].find_by_task(task.id)
     return bool((queue and queue.state.pull_request) or (row and row.state in ("pushed", "open")))
 
 
 def list_user_queues(peer: LocalPeer) -> list[MergeQueue]:
     """Return the merge queues of the local user's repositories, on any coordinator."""
-    return [queue for queue in peer.home.merge_queues.list_all() if not queue.submitter]
+    return [queue for queue in peer.home[MergeQueueStore].list_all() if not queue.submitter]

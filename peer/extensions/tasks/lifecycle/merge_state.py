@@ -24,8 +24,10 @@ from typing import Any, Unpack
 
 from peer.extensions.tasks.lifecycle.baselines import find_active_repair, has_check_failed
 from peer.extensions.tasks.lifecycle.credit import credit_verified_result
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import NO_METADATA, ResultMetadata, Task, TaskChanges
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import quote_untrusted
@@ -59,16 +61,16 @@ def accept_submission(peer: LocalPeer, submitter: str, state: MergeQueueState, p
         state: The result of `repositories.prepare_submission` on the submitter.
         path: The user's repository, or "" if another peer is the submitter.
     """
-    queue = peer.home.merge_queues.find(state.id)
+    queue = peer.home[MergeQueueStore].find(state.id)
     if queue is None:
         initial = replace(state, tip=state.root, revision=0, baseline=state.initial_baseline)
-        peer.home.merge_queues.put(MergeQueue(submitter, "", path, initial))
+        peer.home[MergeQueueStore].put(MergeQueue(submitter, "", path, initial))
     else:
         current = replace(queue.state, scope=state.scope, project=state.project)
-        peer.home.merge_queues.put(queue._replace(coordinator="", path=path, state=current))
+        peer.home[MergeQueueStore].put(queue._replace(coordinator="", path=path, state=current))
         rebase_queue(peer, state)
     if not submitter:
-        peer.home.merge_queues.set_submitted_state(state)
+        peer.home[MergeQueueStore].set_submitted_state(state)
 
 
 def admit_task(peer: LocalPeer, task: Task, *, skip_baseline: bool = False) -> None:
@@ -81,15 +83,15 @@ def admit_task(peer: LocalPeer, task: Task, *, skip_baseline: bool = False) -> N
         task: The task.
         skip_baseline: Whether to continue although the baseline fails.
     """
-    task = peer.home.tasks.get_by_row_id(task.row_id)
+    task = peer.home[TaskStore].get_by_row_id(task.row_id)
     is_paused = is_paused_by_baseline(task)
     if task.state not in ("waiting", "open") and not is_paused:
         return
     if task.method == tasks.PLAN:  # The plan may be the one that repairs the baseline.
-        peer.home.tasks.promote_due(peer.clock.wall_ms())
+        peer.home[TaskStore].promote_due(peer.clock.wall_ms())
         return
     task = _update_code(peer, task, conflicts=0, failed_checks=0)
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     if queue is None:
         if task.options.repo:  # A worker adds it to the queue of the user's current commit.
             task = _update_code(peer, task, needs_baseline=True)
@@ -98,7 +100,7 @@ def admit_task(peer: LocalPeer, task: Task, *, skip_baseline: bool = False) -> N
     skip_baseline = skip_baseline or bool(queue.state.snapshot)
     baseline = queue.state.baseline
     if task.origin.is_repair and baseline == "failed" and not skip_baseline:
-        paused = filter(is_paused_by_baseline, peer.home.tasks.list_by_queue(queue.id))
+        paused = filter(is_paused_by_baseline, peer.home[TaskStore].list_by_queue(queue.id))
         if any(_start_repair(peer, queue, other.result_metadata.check) for other in paused):
             return
     is_restarted = skip_baseline or task.origin.is_repair
@@ -107,7 +109,7 @@ def admit_task(peer: LocalPeer, task: Task, *, skip_baseline: bool = False) -> N
         _resume_paused_tasks(peer, queue)
     elif is_paused:
         _resume_task(peer, task)
-    task = peer.home.tasks.get_by_row_id(task.row_id)
+    task = peer.home[TaskStore].get_by_row_id(task.row_id)
     has_commands = bool(task.options.check) or is_baseline_due(queue)
     # The submitter of uncommitted changes still has to learn that they have arrived.
     is_unconfirmed = bool(queue.submitter and queue.state.snapshot)
@@ -115,9 +117,9 @@ def admit_task(peer: LocalPeer, task: Task, *, skip_baseline: bool = False) -> N
     task = _update_code(peer, task, needs_baseline=needs_baseline)
     now_ms = peer.clock.wall_ms()
     if task.code.needs_baseline:
-        peer.home.tasks.apply_event(task, "baseline pending", now_ms)
+        peer.home[TaskStore].apply_event(task, "baseline pending", now_ms)
     else:
-        peer.home.tasks.promote_due(now_ms)
+        peer.home[TaskStore].promote_due(now_ms)
 
 
 def is_paused_by_baseline(task: Task) -> bool:
@@ -141,7 +143,7 @@ def fix_base(peer: LocalPeer, task: Task) -> Task:
     """Start a task's new attempt at the tip of the integration branch, and return the task."""
     if task.code.queue is None or task.origin.review_of:  # A review keeps the reviewed commit.
         return task
-    tip = peer.home.merge_queues.get(task.code.queue).state.tip
+    tip = peer.home[MergeQueueStore].get(task.code.queue).state.tip
     task = _update_code(peer, task, base=tip, is_withdrawn=False, formerly_landed=())
     return update_authors(peer, task)
 
@@ -150,7 +152,7 @@ def update_authors(peer: LocalPeer, task: Task) -> Task:
     """Record who wrote the unmerged commits and the saved work that a task is combined with."""
     contributors = [
         other
-        for other in peer.home.tasks.list_by_queue(task.code.queue or "")
+        for other in peer.home[TaskStore].list_by_queue(task.code.queue or "")
         if has_unmerged_commits(other) or (other.id == task.id and other.code.saved)
     ]
     authors = {
@@ -178,11 +180,11 @@ def list_authors(peer: LocalPeer, task: Task, *, is_starting: bool = False) -> s
     """
     authors = {
         attempt.worker or peer.address
-        for attempt in peer.home.tasks.list_attempts(task)
+        for attempt in peer.home[TaskStore].list_attempts(task)
         if not (is_starting and task.state == "running" and attempt.attempt >= task.attempt)
     }
     if (task.term > 1 and task.is_own) or task.has_failed_over:
-        authors.update(peer.home.task_sync.list_subscribers(task.row_id))
+        authors.update(peer.home[TaskSyncStore].list_subscribers(task.row_id))
     return authors
 
 
@@ -198,16 +200,16 @@ def is_left_behind(task: Task) -> bool:
 
 def withdraw_commits(peer: LocalPeer, task: Task) -> None:
     """Take the commits of a task that was just cancelled off the integration branch."""
-    task = peer.home.tasks.get_by_row_id(task.row_id)
+    task = peer.home[TaskStore].get_by_row_id(task.row_id)
     if not has_unmerged_commits(task):
         return
     if is_left_behind(task):
         _withdraw_task(peer, task)
         return
-    queue = peer.home.merge_queues.get(task.code.queue)
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
     on_branch = [
         other
-        for other in peer.home.tasks.list_by_queue(queue.id)
+        for other in peer.home[TaskStore].list_by_queue(queue.id)
         if other.code.landed and other.code.first_revision
     ]
     # A task is withdrawn whole, so a later follow-up takes the task's first commit with it.
@@ -229,9 +231,9 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
 
     Merged tasks are left out, because that commit is taken to contain them.
     """
-    peer.home.merge_queues.set_received_state(state)
-    queue = peer.home.merge_queues.get(state.id)
-    members = peer.home.tasks.list_by_queue(queue.id)
+    peer.home[MergeQueueStore].set_received_state(state)
+    queue = peer.home[MergeQueueStore].get(state.id)
+    members = peer.home[TaskStore].list_by_queue(queue.id)
     is_same_root = _has_same_baseline_inputs(state, queue.state)
     if is_same_root and not any(map(is_left_behind, members)):
         is_idle = all(task.is_finished and not has_unmerged_commits(task) for task in members)
@@ -257,10 +259,10 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
 
 def _hold_for_baseline(peer: LocalPeer, queue: MergeQueue) -> None:
     if is_baseline_due(queue):
-        for task in peer.home.tasks.list_by_queue(queue.id):
+        for task in peer.home[TaskStore].list_by_queue(queue.id):
             if task.state in ("waiting", "open") and not task.discards_changes:
                 _update_code(peer, task, needs_baseline=True)
-                peer.home.tasks.apply_event(task, "baseline pending", peer.clock.wall_ms())
+                peer.home[TaskStore].apply_event(task, "baseline pending", peer.clock.wall_ms())
 
 
 def mark_merged(peer: LocalPeer, task: Task, *, is_merged: bool = True) -> None:
@@ -268,13 +270,13 @@ def mark_merged(peer: LocalPeer, task: Task, *, is_merged: bool = True) -> None:
 
     Nothing changes if an agent has gone back to work on the task, because the user lacks that work.
     """
-    task = peer.home.tasks.get_by_row_id(task.row_id)
+    task = peer.home[TaskStore].get_by_row_id(task.row_id)
     is_rebuilding = task.code.is_withdrawn and (
         task.state == "merging" or is_paused_by_baseline(task)
     )
     if task.code.queue is not None and (task.state == "done" or is_rebuilding):
         _update_code(peer, task, merged=is_merged)
-        peer.home.tasks.update(task.row_id, finished_day=None)  # Retention counts from here.
+        peer.home[TaskStore].update(task.row_id, finished_day=None)  # Retention counts from here.
         credit_verified_result(peer, task)
 
 
@@ -318,9 +320,9 @@ def list_due_tasks(peer: LocalPeer) -> list[Task]:
 
 def _list_queued_tasks(peer: LocalPeer) -> list[Task]:
     """Return the tasks that need a step of their merge queue, and do not wait for a repair."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     queued = store.list_awaiting_merge_queue()
-    for queue in peer.home.merge_queues.list_unsettled():
+    for queue in peer.home[MergeQueueStore].list_unsettled():
         if queue.state.baseline == "repairing" and (repair := find_active_repair(peer, queue.id)):
             queued = [task for task in queued if task.code.queue != queue.id or task == repair]
         elif is_baseline_due(queue) and all(task.code.queue != queue.id for task in queued):
@@ -356,7 +358,7 @@ def record_baseline(
         failure: A description of the failure, or "" if the commands passed.
         check: The failed command's status and output, for the tasks' metadata.
     """
-    current = peer.home.merge_queues.find(queue.id)
+    current = peer.home[MergeQueueStore].find(queue.id)
     if current is None or current.coordinator or not is_baseline_due(current):
         return False
     if not _has_same_baseline_inputs(current.state, queue.state):
@@ -371,7 +373,7 @@ def record_baseline(
         return True
     _resume_paused_tasks(peer, current)
     for task in queued[:1]:  # The submitter learns of the queue only through a task's record.
-        peer.home.tasks.update(task.row_id, reason="")
+        peer.home[TaskStore].update(task.row_id, reason="")
     repair = find_active_repair(peer, queue.id)
     if repair is not None and repair.state == "waiting":
         _apply_event(peer, repair, "cancelled", reason="the check passes without a repair")
@@ -384,12 +386,12 @@ def _start_repair(peer: LocalPeer, queue: MergeQueue, check: CheckSummary | None
     if repair is None or not has_check_failed(check):
         return False
     _resume_paused_tasks(peer, _update_queue(peer, queue, baseline="repairing"))
-    repair = _update_code(peer, peer.home.tasks.get(repair.id), needs_baseline=False)
+    repair = _update_code(peer, peer.home[TaskStore].get(repair.id), needs_baseline=False)
     metadata = repair.result_metadata
     if repair.state in ("waiting", "open"):
         metadata = replace(metadata, check=check)
-    peer.home.tasks.update(repair.row_id, result_metadata=metadata)
-    peer.home.tasks.promote_due(peer.clock.wall_ms())
+    peer.home[TaskStore].update(repair.row_id, result_metadata=metadata)
+    peer.home[TaskStore].promote_due(peer.clock.wall_ms())
     return True
 
 
@@ -416,8 +418,8 @@ def record_task_baseline(
         _pause_task(peer, current, f"before the task, {failure}", check)
         return True
     _update_code(peer, current, needs_baseline=False)
-    peer.home.tasks.update(current.row_id, reason="", not_before_ms=0, interruptions=0)
-    peer.home.tasks.promote_due(peer.clock.wall_ms())
+    peer.home[TaskStore].update(current.row_id, reason="", not_before_ms=0, interruptions=0)
+    peer.home[TaskStore].promote_due(peer.clock.wall_ms())
     return True
 
 
@@ -458,7 +460,7 @@ def record_landing(
     if commit is not None:
         assert queue is not None
         revision = _update_queue(
-            peer, peer.home.merge_queues.get(queue.id), tip=commit
+            peer, peer.home[MergeQueueStore].get(queue.id), tip=commit
         ).state.revision
         columns["result_metadata"] = replace(metadata, commit=commit)
         changes |= {"landed": (*code.landed, commit), "last_revision": revision}
@@ -466,7 +468,7 @@ def record_landing(
             changes |= {"first_revision": revision, "parent": queue.state.tip}
     if queue is not None and queue.state.baseline == "repairing":
         baseline = "passed" if commit is None else "repaired"
-        _update_queue(peer, peer.home.merge_queues.get(queue.id), baseline=baseline)
+        _update_queue(peer, peer.home[MergeQueueStore].get(queue.id), baseline=baseline)
     current = _update_code(peer, current, **changes)
     is_done = _apply_event(peer, current, "done" if commit is None else "landed", **columns)
     credit_verified_result(peer, current)
@@ -484,7 +486,7 @@ def may_have_landed_elsewhere(peer: LocalPeer, task: Task) -> bool:
 
     A submitter that was restored from a backup runs tasks again that its user has since merged.
     """
-    outcomes = [attempt.outcome for attempt in peer.home.tasks.list_attempts(task)]
+    outcomes = [attempt.outcome for attempt in peer.home[TaskStore].list_attempts(task)]
     return task.term > 1 and "landed" not in outcomes
 
 
@@ -609,7 +611,7 @@ def postpone_task(
     if is_error and errors >= MAX_ERRORS:
         _apply_event(peer, current, "failed permanently", reason=reason)
     else:
-        peer.home.tasks.update(
+        peer.home[TaskStore].update(
             current.row_id,
             reason=reason,
             reason_code=reason_code,
@@ -625,13 +627,13 @@ def is_current(peer: LocalPeer, queue: MergeQueue | None, task: Task) -> bool:
 
 def _reload_unchanged(peer: LocalPeer, queue: MergeQueue | None, task: Task) -> Task | None:
     """Return a task's current row, or None if the task or its branch has moved on."""
-    if not peer.home.tasks.exists(task.id):
+    if not peer.home[TaskStore].exists(task.id):
         return None
-    current = peer.home.tasks.get(task.id)
+    current = peer.home[TaskStore].get(task.id)
     if current.is_replica or _identify_step(current) != _identify_step(task):
         return None
     if queue is not None:
-        state = peer.home.merge_queues.get(queue.id).state
+        state = peer.home[MergeQueueStore].get(queue.id).state
         if state.tip != queue.state.tip or not _has_same_baseline_inputs(state, queue.state):
             return None
     return current
@@ -651,7 +653,7 @@ def list_missing_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
         return []
     return [
         other
-        for other in peer.home.tasks.list_dependencies(task)
+        for other in peer.home[TaskStore].list_dependencies(task)
         if other.code.queue == task.code.queue
         and other.state != "done"
         and not (other.code.landed or other.code.merged)
@@ -673,8 +675,8 @@ def _return_to_agent(
         "result_metadata": metadata,
         "reason": one_line(reason, _MAX_REASON_CHARS),
     }
-    peer.home.tasks.set_outcome(task, tasks.EVENT_OUTCOMES[event])
-    peer.home.tasks.add_note(task, "", note, peer.clock.wall_ms())
+    peer.home[TaskStore].set_outcome(task, tasks.EVENT_OUTCOMES[event])
+    peer.home[TaskStore].add_note(task, "", note, peer.clock.wall_ms())
     if is_final:
         return _apply_event(peer, task, "failed permanently", **columns)
     task = _update_code(peer, task, needs_baseline=False)
@@ -712,7 +714,7 @@ def _pause_task(peer: LocalPeer, task: Task, failure: str, check: CheckSummary |
 
 
 def _resume_paused_tasks(peer: LocalPeer, queue: MergeQueue) -> None:
-    for task in peer.home.tasks.list_by_queue(queue.id):
+    for task in peer.home[TaskStore].list_by_queue(queue.id):
         if is_paused_by_baseline(task):
             _resume_task(peer, task)
 
@@ -728,7 +730,7 @@ def _withdraw_task(peer: LocalPeer, task: Task) -> None:
     """Make a task's landed commits its saved work, and queue it again if it is done."""
     former = task.code.landed if task.state == "done" else ()
     code = replace(_withdraw_code(task.code), is_withdrawn=bool(former), formerly_landed=former)
-    peer.home.tasks.set_code(task, code)
+    peer.home[TaskStore].set_code(task, code)
     if task.state == "done":
         _apply_event(peer, task, "enqueued", reason="the integration branch is being rebuilt")
 
@@ -740,18 +742,18 @@ def _withdraw_code(code: TaskCode) -> TaskCode:
 
 
 def _apply_event(peer: LocalPeer, task: Task, event: Event, **changes: Unpack[TaskChanges]) -> bool:
-    return peer.home.tasks.apply_event(task, event, peer.clock.wall_ms(), **changes)
+    return peer.home[TaskStore].apply_event(task, event, peer.clock.wall_ms(), **changes)
 
 
 def _update_code(peer: LocalPeer, task: Task, **changes: Any) -> Task:
     code = replace(task.code, **changes)
     if code == task.code:
         return task
-    peer.home.tasks.set_code(task, code)
-    return peer.home.tasks.get_by_row_id(task.row_id)
+    peer.home[TaskStore].set_code(task, code)
+    return peer.home[TaskStore].get_by_row_id(task.row_id)
 
 
 def _update_queue(peer: LocalPeer, queue: MergeQueue, **changes: Any) -> MergeQueue:
     queue = queue._replace(state=replace(queue.state, revision=queue.state.revision + 1, **changes))
-    peer.home.merge_queues.put(queue)
+    peer.home[MergeQueueStore].put(queue)
     return queue

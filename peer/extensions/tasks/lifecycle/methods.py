@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 from typing import NamedTuple
 
+from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import get_skills_dir
 from peer.kernel.base.local_peer import LocalPeer
@@ -108,7 +109,12 @@ class Skill(NamedTuple):
 
 def list_methods(peer: LocalPeer) -> list[str]:
     """Return the names of all ways to run a task: built-in methods, configured commands, skills."""
-    return [*BUILTIN_METHODS, AGENT, SHELL, *sorted({*peer.settings.methods, *list_skills(peer)})]
+    return [
+        *BUILTIN_METHODS,
+        AGENT,
+        SHELL,
+        *sorted({*peer.settings[CUSTOM_METHODS], *list_skills(peer)}),
+    ]
 
 
 def list_skills(peer: LocalPeer) -> list[str]:
@@ -131,7 +137,7 @@ def list_skill_sources(peer: LocalPeer) -> list[SkillSource]:
     if peer.folder is None:
         return approved
     own = _scan_directory(get_skills_dir(peer.folder))
-    taken_names = {*peer.settings.methods, *(source.name for source in own)}
+    taken_names = {*peer.settings[CUSTOM_METHODS], *(source.name for source in own)}
     builtin = [
         source for source in _scan_directory(_BUILTIN_SKILLS) if source.name not in taken_names
     ]
@@ -266,4 +272,4 @@ def list_skill_problems(peer: LocalPeer) -> list[tuple[SkillSource, UnusableSkil
 
 def uses_agent(peer: LocalPeer, method: str) -> bool:
     """Return whether a task method runs an AI agent, as `agent` and every skill do."""
-    return method not in (*BUILTIN_METHODS, SHELL, *peer.settings.methods)
+    return method not in (*BUILTIN_METHODS, SHELL, *peer.settings[CUSTOM_METHODS])

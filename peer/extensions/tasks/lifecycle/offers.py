@@ -14,6 +14,7 @@ from typing import Literal
 
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.storage.rows import Task, TaskAttempt
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol import wire
@@ -85,7 +86,7 @@ def is_adoptable(peer: LocalPeer, task: Task, offer: WorkOffer) -> bool:
         return False
     if offer.attempt > task.attempt:  # The term began with an older record.
         return True
-    attempts = peer.home.tasks.list_attempts(task)
+    attempts = peer.home[TaskStore].list_attempts(task)
     return task.state in ("waiting", "open", "running") and is_unjudged(
         (entry for entry in attempts if entry.attempt <= task.attempt), offer.attempt
     )
@@ -114,11 +115,11 @@ def use_offer(peer: LocalPeer, task: Task) -> int:
     offer = adoption.offer
     assert offer is not None
     worker = "" if adoption.worker == peer.address else adoption.worker
-    is_moved = (task.attempt, worker, "moved") in peer.home.tasks.list_attempts(task)
+    is_moved = (task.attempt, worker, "moved") in peer.home[TaskStore].list_attempts(task)
     is_free = is_moved and offer.attempt == task.attempt and offer.term < task.term
     number = task.attempt if is_free else max(offer.attempt, task.attempt + 1)
     store_adoption(peer, task, replace(adoption, offer=None, attempt=number, stage=offer.stage))
-    peer.home.tasks.set_choice(task, number, f"its {offer.stage} attempt was adopted")
+    peer.home[TaskStore].set_choice(task, number, f"its {offer.stage} attempt was adopted")
     text = "had earlier work, which was adopted"
     record_incident(peer, task, "adoption", text, adoption.worker)
     return number
@@ -126,7 +127,7 @@ def use_offer(peer: LocalPeer, task: Task) -> int:
 
 def requeue_for_offer(peer: LocalPeer, task: Task) -> None:
     """End a running attempt, so that finished work is assigned once the task is ready for it."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     store.set_outcome(task, "moved")
     store.apply_event(task, "released", now_ms, result=None, reason="", not_before_ms=0)

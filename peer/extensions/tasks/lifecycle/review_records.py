@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 
 
 def find_reviewed_task(peer: LocalPeer, review: Task) -> Task | None:
     """Return the task that a review is about. Only its coordinator and submitter have the link."""
     task_id = review.origin.review_of
-    is_linked = task_id and task_id == review.cause and peer.home.tasks.exists(task_id)
-    return peer.home.tasks.get(task_id) if is_linked else None
+    is_linked = task_id and task_id == review.cause and peer.home[TaskStore].exists(task_id)
+    return peer.home[TaskStore].get(task_id) if is_linked else None
 
 
 def list_reviews(peer: LocalPeer, task: Task) -> list[Task]:
     """Return the reviews of a task that are stored here, oldest first."""
-    subtasks = peer.home.tasks.list_subtasks(task) if task.options.reviewer else ()
+    subtasks = peer.home[TaskStore].list_subtasks(task) if task.options.reviewer else ()
     return [subtask for subtask in subtasks if subtask.origin.review_of]
 
 
@@ -30,7 +31,7 @@ def sum_review_cost(peer: LocalPeer, task: Task, coordinator: str) -> int:
     if coordinator == peer.address:
         return 0
     return sum(
-        peer.home.tasks.sum_task_usage(review)[1]
+        peer.home[TaskStore].sum_task_usage(review)[1]
         for review in list_reviews(peer, task)
         if review.coordinator != coordinator
     )

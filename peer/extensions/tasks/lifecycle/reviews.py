@@ -16,6 +16,8 @@ from peer.extensions.tasks.lifecycle import merge_state, transitions
 from peer.extensions.tasks.lifecycle.review_records import find_reviewed_task, list_reviews
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import UNASSIGNED, Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import quote_untrusted
@@ -33,7 +35,7 @@ _MAX_REVIEWS_PER_TASK = 200  # Limits the rows that a coordinator can add on a s
 
 def advance_reviews(peer: LocalPeer) -> None:
     """Add the reviews that are due, apply their verdicts and cancel those that are obsolete."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     if not store.list_reviewing() and not store.list_open_reviews():
         return
     with peer.home.transaction():
@@ -44,7 +46,7 @@ def advance_reviews(peer: LocalPeer) -> None:
             elif review.is_finished:
                 _apply_verdict(peer, task, review)
             elif (progress := _describe_progress(peer, task, review)) != task.reason:
-                peer.home.tasks.update(task.row_id, reason=progress)
+                peer.home[TaskStore].update(task.row_id, reason=progress)
         for review in store.list_open_reviews():
             _end_if_obsolete(peer, review)
 
@@ -57,7 +59,7 @@ def is_requested_review(peer: LocalPeer, record: TaskRecord, author: str) -> boo
         record: The untrusted record.
         author: The full address of the record's sender.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     options = record.options
     if not record.origin.review_of or not store.exists(record.origin.review_of):
         return False
@@ -89,12 +91,12 @@ def _find_current_review(peer: LocalPeer, task: Task) -> Task | None:
 
 def _list_authors(peer: LocalPeer, task: Task) -> set[str]:
     """Return the full addresses of the peers that have worked on a task."""
-    attempts = peer.home.tasks.list_attempts(task)
+    attempts = peer.home[TaskStore].list_attempts(task)
     return {attempt.worker or peer.address for attempt in attempts if attempt.outcome != "declined"}
 
 
 def _add_review(peer: LocalPeer, task: Task) -> None:
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     metadata = replace(task.result_metadata, review=None)
     result_files = (RESULT_FILE_PREFIX + name for name in metadata.files)
@@ -124,9 +126,9 @@ def _add_review(peer: LocalPeer, task: Task) -> None:
         priority=task.priority,
         cause=task.id,
     )
-    peer.home.tasks.update(review.row_id, submitter=task.submitter, term=task.term)
+    peer.home[TaskStore].update(review.row_id, submitter=task.submitter, term=task.term)
     if task.is_foreign:
-        peer.home.task_sync.subscribe(review.row_id, task.submitter)
+        peer.home[TaskSyncStore].subscribe(review.row_id, task.submitter)
     authors = _list_authors(peer, task)
     all_authors = sorted({*merge_state.list_authors(peer, task), *task.code.authors})
     del all_authors[limits.held_tasks_max :]
@@ -153,7 +155,7 @@ def _add_review(peer: LocalPeer, task: Task) -> None:
 
 def _describe_progress(peer: LocalPeer, task: Task, review: Task) -> str:
     name = peer.short_name(task.options.reviewer)
-    if review.state == "running" and not peer.home.tasks.is_held_by_assignee(review):
+    if review.state == "running" and not peer.home[TaskStore].is_held_by_assignee(review):
         return f"review {review.id[:8]} is assigned to {name}"
     detail = f": {one_line(review.reason, 200)}" if review.reason else ""
     return f"review {review.id[:8]} waits for {name}{detail}"
@@ -161,7 +163,7 @@ def _describe_progress(peer: LocalPeer, task: Task, review: Task) -> str:
 
 def _apply_verdict(peer: LocalPeer, task: Task, review: Task) -> None:
     """Accept or reject a task's result as its finished review says, or leave it to the user."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     name = peer.short_name(task.options.reviewer)
     verdict, comments = parse_verdict(review.result or "")
     if review.state != "done":
@@ -207,10 +209,10 @@ def _end_if_obsolete(peer: LocalPeer, review: Task) -> None:
     if review.is_replica:
         # A former coordinator may be dead, and would then never report the end of its review.
         if task is not None and task.term != review.term:
-            peer.home.tasks.update(
+            peer.home[TaskStore].update(
                 review.row_id, assignee=UNASSIGNED, reason="the reviewed task was moved"
             )
-            peer.home.tasks.set_replica_state(review, "cancelled", peer.clock.wall_ms())
+            peer.home[TaskStore].set_replica_state(review, "cancelled", peer.clock.wall_ms())
     elif review.state == "failed":
         transitions.apply_cancellation(peer, review, review.reason)
     elif task is None or task.state != "reviewing" or _find_current_review(peer, task) != review:

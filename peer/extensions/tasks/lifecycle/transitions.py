@@ -18,6 +18,8 @@ from peer.extensions.tasks.lifecycle import kept_work, merge_state, offers
 from peer.extensions.tasks.lifecycle.credit import credit_verified_result
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.lifecycle.updates import MAX_LESSON_CHARS, report_to_coordinator
+from peer.extensions.tasks.storage.lessons import LessonStore
+from peer.extensions.tasks.storage.private_records import PrivateRecordStore
 from peer.extensions.tasks.storage.rows import (
     LOCAL_WORKERS,
     NO_METADATA,
@@ -26,6 +28,7 @@ from peer.extensions.tasks.storage.rows import (
     Task,
     TaskChanges,
 )
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.departure import DEPARTURE_REASON
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.schedule import Timetable, check_cron
@@ -158,11 +161,11 @@ def give_up_attempt(
     if task.is_replica:
         return end_assignment(peer, task, "give-up", reason, metadata)
     with peer.home.db.atomic(durable=True):
-        current = peer.home.tasks.get_by_row_id(task.row_id)
+        current = peer.home[TaskStore].get_by_row_id(task.row_id)
         if (current.state, current.lease_id) != ("running", task.lease_id):
             return False
-        peer.home.tasks.update(task.row_id, result=None, result_metadata=metadata)
-        peer.home.tasks.set_outcome(task, "gave_up")
+        peer.home[TaskStore].update(task.row_id, result=None, result_metadata=metadata)
+        peer.home[TaskStore].set_outcome(task, "gave_up")
         has_other_workers = task.options.squad and not task.options.on
         return fail_attempt(peer, task, reason, is_permanent=not has_other_workers)
 
@@ -171,7 +174,7 @@ def _commit_event(
     peer: LocalPeer, task: Task, event: Event, **changes: Unpack[TaskChanges]
 ) -> bool:
     with peer.home.db.atomic(durable=True):
-        return peer.home.tasks.apply_event(task, event, peer.clock.wall_ms(), **changes)
+        return peer.home[TaskStore].apply_event(task, event, peer.clock.wall_ms(), **changes)
 
 
 def _keep_outcome(
@@ -193,11 +196,13 @@ def _keep_lesson(peer: LocalPeer, task: Task, metadata: ResultMetadata) -> None:
         return
     text = one_line(mask_secrets(metadata.learned or ""), MAX_LESSON_CHARS)
     # An agent that has only resolved a conflict does not repeat its lesson.
-    if not text and (task.attempt - 1, worker, "conflict") in peer.home.tasks.list_attempts(task):
-        text = peer.home.lessons.find_text(task.row_id, task.attempt - 1)
+    if not text and (task.attempt - 1, worker, "conflict") in peer.home[TaskStore].list_attempts(
+        task
+    ):
+        text = peer.home[LessonStore].find_text(task.row_id, task.attempt - 1)
     if text and text.lower().strip(" .!()") not in _EMPTY_LESSONS:
         with peer.home.db.atomic():
-            peer.home.lessons.add(task.row_id, task.attempt, text, worker)
+            peer.home[LessonStore].add(task.row_id, task.attempt, text, worker)
 
 
 def fail_attempt(peer: LocalPeer, task: Task, reason: str, *, is_permanent: bool = False) -> bool:
@@ -222,7 +227,7 @@ def fail_attempt(peer: LocalPeer, task: Task, reason: str, *, is_permanent: bool
         event = "failed"
         changes.update({"not_before_ms": now_ms + tasks.retry_backoff_ms(failures), "result": None})
     with peer.home.db.atomic(durable=True):
-        return peer.home.tasks.apply_event(task, event, now_ms, **changes)
+        return peer.home[TaskStore].apply_event(task, event, now_ms, **changes)
 
 
 def fail_at_limit(peer: LocalPeer, task: Task, reason: str) -> bool:
@@ -333,7 +338,7 @@ def release_task(
         # The result is checked locally, even if another peer produced it.
         changes["assignee"] = LOCAL_WORKERS
     with peer.home.db.atomic(durable=True):
-        return peer.home.tasks.apply_event(task, "released", now_ms, **changes)
+        return peer.home[TaskStore].apply_event(task, "released", now_ms, **changes)
 
 
 def interrupt_attempt(
@@ -376,7 +381,7 @@ def requeue_declined_task(
         False if the attempt is no longer current.
     """
     explanation = f"{peer.short_name(assignee)} declined: {reason}"
-    earlier = peer.home.tasks.list_attempts(task)[:-1]
+    earlier = peer.home[TaskStore].list_attempts(task)[:-1]
     repeats = sum(
         (attempt.worker or peer.address, attempt.outcome) == (assignee, "declined")
         for attempt in earlier
@@ -423,19 +428,19 @@ def end_assignment(
     """
     home = peer.home
     with home.db.atomic(durable=True):
-        current = home.tasks.get_by_row_id(task.row_id)
+        current = home[TaskStore].get_by_row_id(task.row_id)
         is_assigned = current.assignee in (LOCAL_WORKERS, peer.address)
         if not is_assigned or current.lease_id != task.lease_id:
             return False
         metadata = metadata or current.result_metadata
         if current.carried_term:  # The new coordinator may lack the base of these commits.
             metadata = replace(metadata, packed=())
-        home.tasks.update(task.row_id, result_metadata=metadata)
+        home[TaskStore].update(task.row_id, result_metadata=metadata)
         report_to_coordinator(peer, task, action, text, reason_code)
         has_result = action in ("result", "question")
         detail = "" if has_result else f" ({one_line(text, 200)})"
         reason = f"the attempt has ended{detail}; waiting for {peer.short_name(task.coordinator)}"
-        home.tasks.update(
+        home[TaskStore].update(
             task.row_id,
             assignee=UNASSIGNED,
             slot=None,
@@ -449,12 +454,14 @@ def end_assignment(
         is_examined = options.repo or options.check or options.review or options.reviewer
         # Another peer's plain task needs nothing more from here, even if its coordinator sleeps.
         is_done = action == "result" and task.is_foreign and not is_examined
-        home.tasks.set_replica_state(task, "done" if is_done else "waiting", peer.clock.wall_ms())
+        home[TaskStore].set_replica_state(
+            task, "done" if is_done else "waiting", peer.clock.wall_ms()
+        )
         # The coordinator's later records omit the outcome, unless this peer is the submitter.
         if action == "result":
-            home.private_records.add_result(task, text, metadata, peer.clock.wall_ms())
+            home[PrivateRecordStore].add_result(task, text, metadata, peer.clock.wall_ms())
         elif action in ("error", "give-up"):
-            home.private_records.add_failure(task, text, "", peer.clock.wall_ms())
+            home[PrivateRecordStore].add_failure(task, text, "", peer.clock.wall_ms())
     return True
 
 
@@ -462,15 +469,15 @@ def apply_acceptance(peer: LocalPeer, task: Task) -> None:
     """Finish a reviewed task, or let its result land. Must be called inside a transaction."""
     now_ms = peer.clock.wall_ms()
     if task.is_stopped_short:  # Its checks and any review are still to come.
-        peer.home.tasks.clear_outcome(task)
-        peer.home.tasks.apply_event(task, "enqueued", now_ms, result=task.question, reason="")
+        peer.home[TaskStore].clear_outcome(task)
+        peer.home[TaskStore].apply_event(task, "enqueued", now_ms, result=task.question, reason="")
         return
     if not task.options.repo or task.discards_changes:
-        peer.home.tasks.apply_event(task, "accepted", now_ms, reason="")
+        peer.home[TaskStore].apply_event(task, "accepted", now_ms, reason="")
         credit_verified_result(peer, task)
         return
     metadata = replace(task.result_metadata, accepted=True)
-    peer.home.tasks.apply_event(task, "enqueued", now_ms, result_metadata=metadata, reason="")
+    peer.home[TaskStore].apply_event(task, "enqueued", now_ms, result_metadata=metadata, reason="")
 
 
 def apply_rejection(peer: LocalPeer, task: Task, reason: str) -> None:
@@ -478,7 +485,7 @@ def apply_rejection(peer: LocalPeer, task: Task, reason: str) -> None:
     now_ms = peer.clock.wall_ms()
     offers.close_adoption(peer, task)
     metadata = drop_verdicts(task) if task.code.queue else NO_METADATA
-    peer.home.tasks.apply_event(
+    peer.home[TaskStore].apply_event(
         task, "rejected", now_ms, result=None, result_metadata=metadata, reason=reason
     )
 
@@ -492,9 +499,9 @@ def apply_merge(peer: LocalPeer, task: Task, *, is_merged: bool, is_final: bool)
             code = replace(
                 code, landed=(code.saved,), saved=None, first_revision=0, last_revision=0
             )
-        peer.home.tasks.set_code(task, code)
+        peer.home[TaskStore].set_code(task, code)
         reason = "its pull request was merged without the last correction"
-        peer.home.tasks.apply_event(
+        peer.home[TaskStore].apply_event(
             task, "merged", peer.clock.wall_ms(), result=reason, reason="", not_before_ms=0
         )
     merge_state.mark_merged(peer, task, is_merged=is_merged)
@@ -515,7 +522,7 @@ def apply_cancellation(
     """
     if not is_allowed(task, "cancelled"):
         return False
-    if not peer.home.tasks.apply_event(
+    if not peer.home[TaskStore].apply_event(
         task, "cancelled", peer.clock.wall_ms(), reason=reason, reason_code=reason_code
     ):
         return False
@@ -530,7 +537,7 @@ def stop_handoff(peer: LocalPeer, task: Task) -> None:
         return
     reason = "stopped to be taken back"
     if task.state == "running":
-        peer.home.tasks.update(task.row_id, reason=reason, reason_code="taking_back")
+        peer.home[TaskStore].update(task.row_id, reason=reason, reason_code="taking_back")
     else:
         apply_cancellation(peer, task, reason, "taking_back")
 

@@ -12,7 +12,9 @@ from typing import Any
 
 from peer.extensions.engines.selection.ranking import format_shared_engine
 from peer.extensions.tasks.git.message_text import limit_proposal
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -61,12 +63,12 @@ def report_to_coordinator(
         text: The result, question, reason or note. It is truncated to fit into a message.
         reason_code: The code of that reason.
     """
-    current = peer.home.tasks.get_by_row_id(task.row_id)
+    current = peer.home[TaskStore].get_by_row_id(task.row_id)
     metadata = current.result_metadata
-    tokens, micro_usd = peer.home.tasks.sum_local_usage(task)
+    tokens, micro_usd = peer.home[TaskStore].sum_local_usage(task)
     runs = [
         run
-        for run in peer.home.tasks.list_runs(task)
+        for run in peer.home[TaskStore].list_runs(task)
         if run.attempt == task.attempt and "@" not in run.engine
     ]
     engine, model = format_shared_engine(runs[-1]) if runs else (None, None)
@@ -96,14 +98,14 @@ def is_routine_start(peer: LocalPeer, task: Task, worker: str) -> bool:
     """
     if not (task.plan and get_batching(peer.share).is_rate_limited):
         return False
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     if queue is None or queue.state.config.tools:
         return False
     return any(
         (attempt.worker or peer.address) == worker and attempt.outcome in ("landed", "done")
-        for other in peer.home.tasks.list_by_plan(task.plan)
+        for other in peer.home[TaskStore].list_by_plan(task.plan)
         if other.code.queue == queue.id
-        for attempt in peer.home.tasks.list_attempts(other)
+        for attempt in peer.home[TaskStore].list_attempts(other)
     )
 
 

@@ -16,6 +16,7 @@ from typing import Any, Literal, NamedTuple
 from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
@@ -183,7 +184,7 @@ def restore_local_check(peer: LocalPeer, task: Task) -> None:
         check := _load_record(peer, task.id).check
     ):
         metadata = replace(task.result_metadata, check=wire.trusted(CheckSummary, check))
-        peer.home.tasks.update(task.row_id, result_metadata=metadata)
+        peer.home[TaskStore].update(task.row_id, result_metadata=metadata)
 
 
 def record_command(peer: LocalPeer, task: Task, action: str) -> None:
@@ -203,7 +204,7 @@ def _is_finished_review(peer: LocalPeer, task: Task) -> bool:
     return (
         bool(re.match(_REVIEW_REQUEST, clauses[0]))
         and all(re.match(_READ_ONLY_CLAUSE, clause) for clause in clauses[1:] if clause)
-        and not peer.home.tasks.list_notes(task)
+        and not peer.home[TaskStore].list_notes(task)
     )
 
 

@@ -20,10 +20,12 @@ import os
 from typing import TYPE_CHECKING
 
 from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
 from peer.extensions.tasks.policy.provenance import list_involved_peers
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.task_environment import is_called_by_agent
 from soma_protocol.records import replace
@@ -42,7 +44,7 @@ def is_own_task(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task comes from the user or the user's agents, and from no other peer."""
     return not any(
         _has_foreign_influence(peer, other)
-        for other in (task, *peer.home.tasks.list_ancestry(task))
+        for other in (task, *peer.home[TaskStore].list_ancestry(task))
     )
 
 
@@ -68,7 +70,7 @@ def select_sandbox_mode(
         origin: Its origin.
         trusted: The result of `is_trusted`.
     """
-    is_turned_off = peer.settings.work.sandbox == "off" or (options.no_sandbox and trusted)
+    is_turned_off = peer.settings[WORK].sandbox == "off" or (options.no_sandbox and trusted)
     if is_turned_off and not origin.requires_sandbox:
         return "off"
     problem = find_sandbox_problem(peer)
@@ -122,7 +124,7 @@ def _find_untrusted_work(peer: LocalPeer, repository: str) -> Task | None:
     for queue in list_user_queues(peer) if repository else ():
         if os.path.realpath(queue.path) != os.path.realpath(repository):
             continue
-        for task in peer.home.tasks.list_by_queue(queue.id):
+        for task in peer.home[TaskStore].list_by_queue(queue.id):
             is_pending = not task.is_merged and (task.code.landed or not task.is_finished)
             if is_pending and not is_trusted(peer, task):
                 return task

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import canonical, wire
 from soma_protocol.records import replace
@@ -32,7 +33,7 @@ def restrict_task(peer: LocalPeer, task: Task, forge: ForgeOrigin | None) -> Tas
     """
     if forge is None:
         return task
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     origin = store.get_by_row_id(task.row_id).origin
     forge = combine_origins(origin.forge, forge)
     if forge != origin.forge:

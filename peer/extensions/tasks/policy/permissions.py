@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.provenance import (
@@ -29,6 +30,7 @@ from peer.extensions.tasks.policy.provenance import (
     name_approval,
 )
 from peer.extensions.tasks.policy.workers import accepts_tasks, describe_non_worker
+from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.extensions.tasks.storage.options import (
     DEFAULT_TASK_OPTIONS,
     USER_ORIGIN,
@@ -36,6 +38,7 @@ from peer.extensions.tasks.storage.options import (
     TaskOrigin,
 )
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.trust.governance import approval_requests
@@ -125,7 +128,7 @@ def authorize_task(
 
 def may_read_other_tasks(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task's result goes to no other peer, session or remote client."""
-    ancestry = peer.home.tasks.list_ancestry(task)
+    ancestry = peer.home[TaskStore].list_ancestry(task)
     root = ancestry[-1]
     is_for_agent = root.origin.by_agent and not root.origin.is_planned
     return not (is_for_agent or any(list_involved_peers(peer, other) for other in ancestry))
@@ -145,8 +148,8 @@ def check_predecessors(peer: LocalPeer, parent: Task, predecessors: Sequence[Tas
     Raises:
         HumanNeededError: A predecessor belongs to an unrelated task.
     """
-    root = peer.home.tasks.list_ancestry(parent)[-1]
-    if any(peer.home.tasks.list_ancestry(task)[-1].id != root.id for task in predecessors):
+    root = peer.home[TaskStore].list_ancestry(parent)[-1]
+    if any(peer.home[TaskStore].list_ancestry(task)[-1].id != root.id for task in predecessors):
         raise HumanNeededError(
             "a subtask can wait only for related tasks; name tasks that you added"
         )
@@ -181,7 +184,7 @@ def _evaluate_run_policy(
     if options.check:
         methods.append(check_method)
     decision = evaluate_run_policy(peer, methods)
-    is_shell_enabled = peer.settings.work.shell == "yes"
+    is_shell_enabled = peer.settings[WORK].shell == "yes"
     if decision.verdict in ("approve", "forbidden"):
         return decision
     if origin.approval_reason:
@@ -217,7 +220,7 @@ def admit_foreign_task(peer: LocalPeer, task: Task) -> str:
     options = task.options
     runs_here = task.is_replica or peer.full_address(options.on or "") == peer.address
     # The command could run untrusted code from the repository.
-    if options.repo and task.method in (*BUILTIN_METHODS, SHELL, *peer.settings.methods):
+    if options.repo and task.method in (*BUILTIN_METHODS, SHELL, *peer.settings[CUSTOM_METHODS]):
         raise UsageError(f"method {task.method} cannot be used with a repository")
     is_available = task.method in list_methods(peer) if runs_here else is_method_name(task.method)
     if task.method in LOCAL_ONLY_METHODS:
@@ -330,7 +333,9 @@ def get_access_level(peer: LocalPeer, task: Task) -> AccessLevel:
         return "folder"
     if task.origin.forge:
         return "folder"
-    trusted_squads = set() if task.origin.by_agent else {*peer.settings.work.trusted_squads.split()}
+    trusted_squads = (
+        set() if task.origin.by_agent else {*peer.settings[WORK].trusted_squads.split()}
+    )
     for address in list_involved_peers(peer, task):
         if is_pool_worker(address) or not list_shared_squads(peer, address) & trusted_squads:
             return "folder"
@@ -406,7 +411,7 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
         with home.transaction():
             if task.is_replica:  # The next assignment requests the approval.
                 transitions.end_assignment(peer, task, "decline", decision.rule)
-            elif home.tasks.apply_event(
+            elif home[TaskStore].apply_event(
                 task, "released", now_ms, awaiting_approval=True, reason=""
             ):
                 request_run_approval(peer, task, decision)
@@ -416,13 +421,13 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
             if task.is_replica:
                 transitions.end_assignment(peer, task, "refuse", reason)
             else:
-                home.tasks.apply_event(task, "failed permanently", now_ms, reason=reason)
+                home[TaskStore].apply_event(task, "failed permanently", now_ms, reason=reason)
     return False
 
 
 def is_sandbox_disabled(peer: LocalPeer, task: Task) -> bool:
     """Return whether this machine's settings let a task run unconfined, for any submitter."""
-    return peer.settings.work.sandbox == "off" and not task.origin.requires_sandbox
+    return peer.settings[WORK].sandbox == "off" and not task.origin.requires_sandbox
 
 
 def check_can_modify(peer: LocalPeer, task: Task, *, is_note: bool = False) -> None:
@@ -437,7 +442,7 @@ def check_can_modify(peer: LocalPeer, task: Task, *, is_note: bool = False) -> N
         HumanNeededError: The caller is the agent of an unrelated task.
     """
     caller = get_calling_task(peer)
-    list_ancestry = peer.home.tasks.list_ancestry
+    list_ancestry = peer.home[TaskStore].list_ancestry
     if caller is None:
         return
     if task.origin.review_of:

@@ -6,7 +6,10 @@ import hashlib
 import json
 import os
 
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.task_environment import TASK_VARIABLE
 from peer.trust.governance.authorization import get_authorization
@@ -27,12 +30,12 @@ def get_calling_task(peer: LocalPeer) -> Task | None:
         raise HumanNeededError(
             f"this agent runs a task of {address} and cannot act as {peer.address}"
         )
-    return peer.home.tasks.get(attempt_id.partition(":")[0])
+    return peer.home[TaskStore].get(attempt_id.partition(":")[0])
 
 
 def list_commands(peer: LocalPeer, task: Task) -> str:
     """Return the setup and the checks that run for a task, one per line."""
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     commands = () if queue is None else (queue.state.config.setup, queue.state.config.check)
     return "\n".join(filter(None, (*commands, task.options.check)))
 
@@ -54,7 +57,7 @@ def _number_run(peer: LocalPeer, task: Task) -> int:
     return max(
         (
             attempt.attempt
-            for attempt in peer.home.tasks.list_attempts(task)
+            for attempt in peer.home[TaskStore].list_attempts(task)
             if attempt.attempt <= task.attempt and attempt.outcome not in (None, "declined")
         ),
         default=0,
@@ -77,12 +80,12 @@ def list_involved_peers(peer: LocalPeer, task: Task) -> set[str]:
         task.submitter,
         task.coordinator,
         *task.code.authors,
-        *(run.engine for run in peer.home.tasks.list_runs(task)),
+        *(run.engine for run in peer.home[TaskStore].list_runs(task)),
     }
     if task.options.is_remote:
-        names.update(attempt.worker for attempt in peer.home.tasks.list_attempts(task))
+        names.update(attempt.worker for attempt in peer.home[TaskStore].list_attempts(task))
     if task.options.reviewer and task.attempt > 1:  # Its comments may be among the notes.
         names.add(task.options.reviewer)
     if task.term > 1:  # These include the earlier coordinators.
-        names.update(peer.home.task_sync.list_subscribers(task.row_id))
+        names.update(peer.home[TaskSyncStore].list_subscribers(task.row_id))
     return {name for name in names if "@" in name and name != peer.address}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.policy.provenance import list_involved_peers
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 
 
@@ -13,5 +14,5 @@ def list_readers(peer: LocalPeer, task: Task) -> set[str]:
     These are the submitter and earlier workers. A subtask inherits the readers of its ancestors,
     because their agents read its result.
     """
-    ancestry = peer.home.tasks.list_ancestry(task)
+    ancestry = peer.home[TaskStore].list_ancestry(task)
     return {address for ancestor in ancestry for address in list_involved_peers(peer, ancestor)}

@@ -6,8 +6,11 @@ from peer.extensions.tasks.labels import accepts_labels
 from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.policy.workers import accepts_tasks
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.policy import evaluate_policy
@@ -28,11 +31,11 @@ def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:
     options = task.options
     if not _may_have_standbys(options):
         return None
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     first = Rank(task.coordinator, leases.find_epoch(peer, task.coordinator))
     candidates = [rank for rank in _list_candidates(peer, options) if rank != first]
     # Tasks that share a queue or depend on each other should fail over to the same peer.
-    preferred = peer.home.task_sync.list_latest_standbys()
+    preferred = peer.home[TaskSyncStore].list_latest_standbys()
     chosen = sorted(candidates, key=lambda rank: rank.address not in preferred)[: MAX_RANKS - 1]
     ranks = (first, *(rank for rank in candidates if rank in chosen))
     plan = store.list_by_plan(task.plan) if task.plan and options.plan_budget else []
@@ -44,7 +47,7 @@ def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:
         ranks, plan_cost = shared.ranks, shared.plan_cost
     if len(ranks) == 1:
         return None
-    queue = peer.home.merge_queues.find_submitted_state(task.code.queue)
+    queue = peer.home[MergeQueueStore].find_submitted_state(task.code.queue)
     unsigned = Succession(
         task=task.id,
         term=task.term,
@@ -100,7 +103,7 @@ def find_acting_coordinator(peer: LocalPeer, squad: str) -> str:
     if appointed in ("", peer.address):
         return appointed
     members = list_squad_members(peer, squad)
-    for task in reversed(peer.home.tasks.list_own_replicas()):
+    for task in reversed(peer.home[TaskStore].list_own_replicas()):
         is_open = not task.is_finished or has_unmerged_commits(task)
         if is_open and task.options.squad == squad:
             if peer.short_name(task.coordinator) in members:

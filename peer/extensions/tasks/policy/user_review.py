@@ -13,6 +13,7 @@ from typing import Literal, NamedTuple
 from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, recall_landing
 from peer.extensions.tasks.policy.provenance import list_involved_peers
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -124,7 +125,7 @@ def _list_combined_ids(reviews: Mapping[str, _Review]) -> set[str]:
 
 
 def _load_reviews(peer: LocalPeer) -> dict[str, _Review]:
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     stored = json.loads(peer.home.state.get(state_keys.USER_REVIEWS) or "{}")
     reviews = {
         task_id: _Review(*fields) for task_id, fields in stored.items() if store.exists(task_id)

@@ -7,6 +7,7 @@ the tasks of its own home, as their worker, reviewer or coordinator. No approval
 
 from __future__ import annotations
 
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.kernel.base.agent_config import is_agent_home
@@ -21,7 +22,7 @@ def get_worker_setting(peer: LocalPeer) -> bool | None:
     """Return whether the user has made this peer a worker, or None for `auto`. No agent is one."""
     if is_agent_home(peer.home):
         return False
-    return {"yes": True, "no": False}.get(peer.settings.work.worker)
+    return {"yes": True, "no": False}.get(peer.settings[WORK].worker)
 
 
 def is_worker(peer: LocalPeer, name: str) -> bool:

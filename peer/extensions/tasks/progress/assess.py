@@ -17,8 +17,11 @@ from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.lifecycle.review_records import list_reviews
 from peer.extensions.tasks.progress import machines
 from peer.extensions.tasks.progress.model import Progress
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyEntry
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.storage.transfers import name_queue_subject
 from peer.extensions.tasks.tool_servers.offers import (
     NO_SERVERS_IN_POOLS,
@@ -105,7 +108,10 @@ def has_unsent_messages_for(peer: LocalPeer, name: str) -> bool:
     """Return whether a submission or another message for a peer is not in the shared folder yet."""
     address = peer.full_address(name)
     return bool(
-        any(recipient == address for _, recipient in peer.home.task_sync.list_unsent_submissions())
+        any(
+            recipient == address
+            for _, recipient in peer.home[TaskSyncStore].list_unsent_submissions()
+        )
         or peer.home.sent.list_waiting(address, 1)
         or any(page.delivered_at is None for page in peer.home.sent.list_open_pages(address))
     )
@@ -129,8 +135,10 @@ def _list_awaited_tasks(peer: LocalPeer, task: Task) -> list[Task]:
     if task.state == "reviewing":
         others += list_reviews(peer, task)
     elif task.state in ("waiting", "merging"):
-        others += peer.home.tasks.list_dependencies(task)
-        queue = peer.home.merge_queues.find(task.code.queue) if task.code.needs_baseline else None
+        others += peer.home[TaskStore].list_dependencies(task)
+        queue = (
+            peer.home[MergeQueueStore].find(task.code.queue) if task.code.needs_baseline else None
+        )
         if queue and queue.state.baseline == "repairing":
             others += filter(None, [baselines.find_active_repair(peer, queue.id)])
     return [other for other in others if not other.is_finished and other.id != task.id]
@@ -252,7 +260,7 @@ def _find_recorded_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
     """Return the obstacle that a task's coordinator or worker has given as its reason."""
     name = peer.short_name(task.assignee or task.coordinator or peer.address)
     code = task.reason_code
-    is_held = task.awaiting_approval or peer.home.tasks.is_held_by_assignee(task)
+    is_held = task.awaiting_approval or peer.home[TaskStore].is_held_by_assignee(task)
     if is_held and not task.is_awaiting_access:
         reason = "a steward's approval is missing"
         remedy = "see `peer steward approvals`"
@@ -261,7 +269,7 @@ def _find_recorded_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
     if code == "engine_missing" and (empty := machines.describe_empty_pool(peer, task.options)):
         return replace(empty, detail=task.reason)
     if code in _BLOCKING_REASONS and (is_held or task.state != "running"):
-        attempts = peer.home.tasks.list_attempts(task)
+        attempts = peer.home[TaskStore].list_attempts(task)
         if attempts and attempts[-1].outcome == "declined" and not task.is_blocked:
             name = peer.short_name(attempts[-1].worker or peer.address)
         detail = task.reason.removeprefix("blocked: ")
@@ -401,7 +409,7 @@ def _find_missed_assignment(peer: LocalPeer, task: Task) -> Progress | None:
     """Notice a ready task that stays unassigned for no known cause while all workers are idle."""
     if task.state != "open" or not _is_reply_overdue(peer, task, task.since_ms):
         return None
-    if peer.home.tasks.list_by_state(("running", "merging"), limit=1):
+    if peer.home[TaskStore].list_by_state(("running", "merging"), limit=1):
         return None
     neighbours = map(peer.home.neighbours.all().get, machines.list_workers(peer, task))
     if any(neighbour and neighbour.lifecycle == "busy" for neighbour in neighbours):

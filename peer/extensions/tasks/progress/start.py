@@ -25,7 +25,9 @@ from peer.extensions.tasks.progress.machines import (
     reports_sandbox,
 )
 from peer.extensions.tasks.progress.model import AbsenceCode, Progress
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tool_servers import offers
 from peer.extensions.tasks.workspace.hints import list_task_hints
 from peer.kernel.base.clock import read_clock
@@ -109,7 +111,7 @@ def assess_start(peer: LocalPeer, task_ids: Sequence[str] | None = None) -> Star
     if task_ids is None:
         status = overall = _assess_home(peer)
     else:
-        status = _combine_stages(peer, [*map(peer.home.tasks.get, task_ids)])
+        status = _combine_stages(peer, [*map(peer.home[TaskStore].get, task_ids)])
         overall = _assess_home(peer) if status.stage == "ready" else status
     if status.stage == "ready" and overall.is_pending:
         return overall  # A wait continues until earlier work is confirmed too.
@@ -123,7 +125,7 @@ def assess_start(peer: LocalPeer, task_ids: Sequence[str] | None = None) -> Star
 
 def has_passed_baseline(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task's repository has commands, and they passed on the user's commit."""
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     if queue is None or queue.state.baseline != "passed":
         return False
     return bool(queue.state.config.setup or queue.state.config.check)
@@ -137,25 +139,25 @@ def _make_status(
 
 def _assess_home(peer: LocalPeer) -> StartStatus:
     """Assess all work, except for recurring tasks and results that can wait for the morning."""
-    if peer.home.tasks.has_active_task():
+    if peer.home[TaskStore].has_active_task():
         return _make_status("local", "it runs or coordinates tasks")
     if is_watching(peer.home.db) and not peer.home.state.has(state_keys.HAS_LEFT):
         return _make_status("local", "it watches issues")
     tasks = [
         task
-        for task in peer.home.tasks.list_by_state(OPEN_STATES)
+        for task in peer.home[TaskStore].list_by_state(OPEN_STATES)
         if task.is_own or task.is_coordinated_here
         if task.state not in ("scheduled", "needs_input", "review") or is_paused_by_baseline(task)
     ]
     tasks += [
         task
-        for task in peer.home.tasks.list_own_replicas()
+        for task in peer.home[TaskStore].list_own_replicas()
         if has_unconfirmed_command(task) or (is_unaccepted(task) and task.state == "failed")
     ]
     status = _combine_stages(peer, tasks)
     for name in find_home_peers(peer.home) if status.stage == "ready" else ():
         with open_home_peer(peer, peer.full_address(name)) as other:
-            if other is not None and other.home.tasks.has_active_task():
+            if other is not None and other.home[TaskStore].has_active_task():
                 return _make_status("local", f"{name} has tasks here")
     return status
 
@@ -164,7 +166,7 @@ def _combine_stages(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
     # A retry, a rebase or a repair names one task, but it also resumes others.
     changing = {
         task.code.queue or task.plan
-        for task in peer.home.tasks.list_own_replicas()
+        for task in peer.home[TaskStore].list_own_replicas()
         if task.state == "submitted" or has_unconfirmed_command(task)
     } - {None}
     local_names = {peer.name, *find_home_peers(peer.home)}
@@ -194,9 +196,9 @@ def _combine_stages(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
 
 def _add_awaited_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
     """Return tasks with their predecessors and the tasks that hold up their baselines."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     pending = [*tasks]
-    for queue in map(peer.home.merge_queues.find, {task.code.queue for task in tasks}):
+    for queue in map(peer.home[MergeQueueStore].find, {task.code.queue for task in tasks}):
         if queue is not None and queue.state.baseline in ("pending", "failed", "repairing"):
             pending += [
                 other
@@ -270,7 +272,7 @@ def _describe_standbys(peer: LocalPeer, tasks: Sequence[Task]) -> tuple[tuple[st
 def _find_stage(peer: LocalPeer, task: Task, local_names: set[str]) -> StartStatus:
     """Return the status of an accepted task that has no obstacle."""
     name = peer.short_name(task.coordinator or peer.address)
-    queue = None if task.discards_changes else peer.home.merge_queues.find(task.code.queue)
+    queue = None if task.discards_changes else peer.home[MergeQueueStore].find(task.code.queue)
     baseline = queue.state.baseline if queue else "passed"
     if queue and baseline == "repairing" and not baselines.find_active_repair(peer, queue.id):
         baseline = "pending"
@@ -310,7 +312,7 @@ def _has_untried_servers(peer: LocalPeer, task: Task) -> bool:
         return False
     if task.open_dependencies and not task.options.is_remote:
         return False
-    running = peer.home.tasks.list_by_state(("running",))
+    running = peer.home[TaskStore].list_by_state(("running",))
     for other in running:
         is_alike = offers.list_needed_keys(peer, other) == keys
         if is_alike and other.options.on == task.options.on and not other.reason_code:

@@ -14,8 +14,11 @@ from __future__ import annotations
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import kept_work, leases, offers, updates
 from peer.extensions.tasks.policy.forge_rights import restrict_for_command
-from peer.extensions.tasks.storage.allowances import Amounts, Reservation
+from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, Reservation
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, LOCAL_WORKERS, Task, TaskAttempt
+from peer.extensions.tasks.storage.spending import SpendingStore
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import usage
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -35,7 +38,7 @@ def begin_adoption(peer: LocalPeer, before: Task, limit: Amounts) -> None:
         before: The result of `kept_work.prepare_for_term`.
         limit: The limit that a local attempt had before the term began.
     """
-    task = peer.home.tasks.get_by_row_id(before.row_id)
+    task = peer.home[TaskStore].get_by_row_id(before.row_id)
     if task.code.merged or task.term == 1:
         return
     names = [task.options.on] if task.options.on else list_squad_workers(peer, task.options.squad)
@@ -68,7 +71,7 @@ def _get_wait_ms(peer: LocalPeer, task: Task, address: str) -> int:
         return 0
     held = leases.get_advertised_capacity(neighbour).leases
     has_work = any(lease_id.startswith(task.id) for lease_id in held)
-    has_work |= (task.attempt, address, "moved") in peer.home.tasks.list_attempts(task)
+    has_work |= (task.attempt, address, "moved") in peer.home[TaskStore].list_attempts(task)
     if address == task.origin.moved_from:  # It has probably been replaced because it is gone.
         return ANSWER_WAIT_MS if has_work and not task.has_failed_over else 0
     return ANSWER_WAIT_MS + (leases.lease_duration_ms(peer, neighbour) if has_work else 0)
@@ -83,7 +86,7 @@ def _continue_local_attempt(
     peer: LocalPeer, before: Task, offer: WorkOffer, limit: Amounts
 ) -> None:
     """Give a resumed task back the columns of the attempt that is still running here."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     task = store.get_by_row_id(before.row_id)
     if task.awaiting_approval or task.is_finished:
         return
@@ -106,7 +109,7 @@ def _continue_local_attempt(
     if any(limit):
         now_ms = peer.clock.wall_ms()
         reservation = Reservation(task.row_id, 0, 0, LOCAL_PEER, now_ms, *limit, None)
-        peer.home.allowances.reserve(reservation)
+        peer.home[AllowanceStore].reserve(reservation)
 
 
 def _is_acceptable(peer: LocalPeer, task: Task, worker: str, offer: WorkOffer) -> bool:
@@ -160,7 +163,7 @@ def receive_offer(peer: LocalPeer, task: Task | None, worker: str, event: TaskEv
             return
         usage.release_portions(peer, task, worker, task.term, task.attempt)
         offers.requeue_for_offer(peer, task)
-        task = peer.home.tasks.get_by_row_id(task.row_id)
+        task = peer.home[TaskStore].get_by_row_id(task.row_id)
     is_acceptable = is_expected and _is_acceptable(peer, task, worker, offer)
     if is_acceptable and offers.store_offer(peer, task, worker, offer):
         if adoption.offer and adoption.worker != worker:
@@ -187,15 +190,15 @@ def _deny_offer(peer: LocalPeer, task: Task, worker: str, offer: WorkOffer) -> N
 def _charge_offer(peer: LocalPeer, task: Task, worker: str, event: TaskEvent) -> None:
     """Record the cost of offered work, which an earlier allowance has paid for."""
     assert event.offer is not None
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     number = event.offer.attempt
-    if worker not in peer.home.task_sync.list_subscribers(task.row_id):
-        peer.home.task_sync.subscribe(task.row_id, worker)
+    if worker not in peer.home[TaskSyncStore].list_subscribers(task.row_id):
+        peer.home[TaskSyncStore].subscribe(task.row_id, worker)
     if all(run.engine != worker for run in store.list_runs(task)):
         run_id = store.start_run(task._replace(attempt=0), worker, "", None, now_ms)
         store.end_run(run_id, "", now_ms)
-        peer.home.allowances.exclude_run(run_id)
+        peer.home[AllowanceStore].exclude_run(run_id)
     usage.charge_worker(peer, task, worker, number, (event.tokens, event.micro_usd))
 
 
@@ -203,7 +206,9 @@ def record_late_result(peer: LocalPeer, task: Task, worker: str, event: TaskEven
     """Treat a result or question that arrives after its lease as an offer, in a transaction."""
     if task.is_replica or task.term != event.term or task.origin.review_of:
         return
-    attempts = [entry for entry in peer.home.tasks.list_attempts(task) if entry.worker == worker]
+    attempts = [
+        entry for entry in peer.home[TaskStore].list_attempts(task) if entry.worker == worker
+    ]
     offer = WorkOffer(
         stage="finished", term=event.term, attempt=event.attempt, coordinator=peer.address
     )
@@ -222,7 +227,7 @@ def _apply_offer(peer: LocalPeer, task: Task) -> None:
     if offer.stage == "running":
         is_latest = offer.attempt > task.attempt or (
             offer.attempt == task.attempt
-            and (task.attempt, adoption.worker, "moved") in peer.home.tasks.list_attempts(task)
+            and (task.attempt, adoption.worker, "moved") in peer.home[TaskStore].list_attempts(task)
         )
         is_usable = is_usable and is_latest and task.state != "running"
     elif task.state == "running":
@@ -236,11 +241,11 @@ def _apply_offer(peer: LocalPeer, task: Task) -> None:
         if offer.stage == "running":
             _adopt_running_attempt(peer, task, adoption.worker, offer)
         elif task.runs_here:  # The local workers were about to repeat it.
-            peer.home.tasks.set_assignee(task, "")
+            peer.home[TaskStore].set_assignee(task, "")
 
 
 def _adopt_running_attempt(peer: LocalPeer, task: Task, worker: str, offer: WorkOffer) -> None:
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     number = offers.use_offer(peer, task)
     store.apply_event(task, "claimed", now_ms, attempt=number, assignee=worker, reason="")
@@ -248,11 +253,11 @@ def _adopt_running_attempt(peer: LocalPeer, task: Task, worker: str, offer: Work
     store.record_attempt(task, TaskAttempt(number, worker, None), now_ms)
     run_id = store.start_run(task, worker, "", leases.find_epoch(peer, worker), now_ms)
     if is_pool_worker(worker):
-        peer.home.spending.mark_pool_run(run_id)
-    peer.home.allowances.exclude_run(run_id)
+        peer.home[SpendingStore].mark_pool_run(run_id)
+    peer.home[AllowanceStore].exclude_run(run_id)
     if any(portion := (offer.reserved_tokens, offer.reserved_micro_usd)):
         reservation = Reservation(task.row_id, task.term, number, worker, now_ms, *portion, None)
-        peer.home.allowances.reserve(reservation)
+        peer.home[AllowanceStore].reserve(reservation)
 
 
 def reject_earlier_work(peer: LocalPeer, task: Task, event: TaskEvent, sender: str) -> bool:
@@ -263,7 +268,7 @@ def reject_earlier_work(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
     Returns:
         False if the event is not such a rejection.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     is_pending = task.state in ("waiting", "open", "running", "merging")
     is_unseen = task.term > 1 and event.attempt >= task.attempt and is_pending
     if event.action != "reject" or event.data.get("agent") or not is_unseen or task.code.merged:
@@ -281,7 +286,7 @@ def reject_earlier_work(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
 
 def advance_adoptions(peer: LocalPeer) -> None:
     """Apply the stored offers, and stop waiting for workers that do not answer. Call in a tick."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     task_ids = filter(store.exists, peer.home.state.list_suffixes(state_keys.ADOPTION))
     pending = {
         f"{task.id}:{task.term}": task

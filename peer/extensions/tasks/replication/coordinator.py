@@ -15,6 +15,7 @@ from peer.extensions.tasks.lifecycle.incidents import add_incidents
 from peer.extensions.tasks.lifecycle.leases import is_lost_epoch, presume_silent
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.replication import adoption, lost_tasks, standby
+from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import (
     HELD,
     LOCAL_PEER,
@@ -24,6 +25,8 @@ from peer.extensions.tasks.storage.rows import (
     Task,
     TaskChanges,
 )
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import allowances, artifacts, records, usage
 from peer.extensions.tasks.transfer.commit_transfer import list_bundle_parts
@@ -74,7 +77,7 @@ def receive_submission(peer: LocalPeer, item: Item, submission: TaskSubmission) 
                 accept_task(peer, member)
                 assert isinstance(member.body, TaskSubmission)
                 standby.record_term(peer, submitter, member.body.task.id, member.body.task.term)
-            peer.home.tasks.promote_due(peer.clock.wall_ms())
+            peer.home[TaskStore].promote_due(peer.clock.wall_ms())
     except SomaError as error:
         reply_to_batch(peer, items, "deny", str(error))
         return str(error)
@@ -104,15 +107,15 @@ def accept_task(peer: LocalPeer, item: Item) -> None:
         raise UsageError("the submission is invalid")
     if problem := records.find_inconsistency(record, peer.address):
         raise UsageError(f"the submission is invalid: {problem}")
-    if home.tasks.exists(record.id):
-        task = home.tasks.get(record.id)
+    if home[TaskStore].exists(record.id):
+        task = home[TaskStore].get(record.id)
         if task.submitter != record.submitter or not records.has_same_definition(task, record):
             raise UsageError(f"another task has the id {record.id[:8]}")
         if record.term <= task.term:
             _answer_repeated_submission(peer, task, item)
             return
         before = kept_work.prepare_for_term(peer, task)
-        limit = home.allowances.get_local_limit(task.row_id)
+        limit = home[AllowanceStore].get_local_limit(task.row_id)
         if task.is_coordinated_here:
             merge_state.withdraw_commits(peer, task)
         records.adopt_definition(peer, task, record, record.submitter)
@@ -133,18 +136,18 @@ def _resume_submission(peer: LocalPeer, task: Task, item: Item, submission: Task
         "coordinator": LOCAL_PEER,
         "revision": 0,
     }
-    home.tasks.update(task.row_id, **changes)
+    home[TaskStore].update(task.row_id, **changes)
     code = record.code
     # Only the commits that land here are on this peer's integration branch.
-    home.tasks.set_code(
+    home[TaskStore].set_code(
         task, merge_state.detach_from_queue(code, code.queue) if code.queue else code
     )
-    home.tasks.replace_dependencies(task, _find_predecessors(peer, submission))
+    home[TaskStore].replace_dependencies(task, _find_predecessors(peer, submission))
     if record.queue is not None:
         merge_state.accept_submission(peer, record.submitter, record.queue, "")
-    home.task_sync.subscribe(task.row_id, record.submitter)
-    task = home.tasks.get_by_row_id(task.row_id)
-    home.task_sync.set_standbys(task.row_id, task.standbys)
+    home[TaskSyncStore].subscribe(task.row_id, record.submitter)
+    task = home[TaskStore].get_by_row_id(task.row_id)
+    home[TaskSyncStore].set_standbys(task.row_id, task.standbys)
     if record.origin.moved_from:
         presume_silent(peer, record.origin.moved_from)
     records.import_history(peer, task, record)
@@ -153,7 +156,7 @@ def _resume_submission(peer: LocalPeer, task: Task, item: Item, submission: Task
     resume_task(peer, task, record.state)
     if rule and record.state not in ("done", "failed", "cancelled"):
         reason = f"{peer.name} is waiting for a steward's approval: {rule}"
-        home.tasks.update(task.row_id, state="waiting", awaiting_approval=True, reason=reason)
+        home[TaskStore].update(task.row_id, state="waiting", awaiting_approval=True, reason=reason)
 
 
 def _answer_repeated_submission(peer: LocalPeer, task: Task, item: Item) -> None:
@@ -161,7 +164,7 @@ def _answer_repeated_submission(peer: LocalPeer, task: Task, item: Item) -> None
     assert isinstance(item.body, TaskSubmission)
     peer.home.attachments.release([item.id])
     if task.is_coordinated_here and task.term == item.body.task.term:
-        peer.home.task_sync.subscribe(task.row_id, task.submitter)
+        peer.home[TaskSyncStore].subscribe(task.row_id, task.submitter)
     else:
         send_resignation(peer, task.submitter, task.id, item.body.task.term, task.term)
 
@@ -181,7 +184,7 @@ def send_resignation(peer: LocalPeer, to: str, task_id: str, term: int, known_te
 
 
 def _find_predecessors(peer: LocalPeer, submission: TaskSubmission) -> list[Task]:
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     predecessors = []
     for task_id in submission.task.after:
         known = store.get(task_id) if store.exists(task_id) else None
@@ -201,7 +204,7 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
         task: The task, after its predecessors have been resumed.
         state: Its state in the submitter's checkpoint. A running task waits for `adoption`.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     if state in ("submitted", "scheduled", "open", "running"):
         state = "waiting"
@@ -210,7 +213,7 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
     if state == "waiting":
         store.set_outcome(task, "moved")
     store.set_replica_state(task, state, now_ms)  # Its dependents may be here already.
-    peer.home.tasks.update(
+    peer.home[TaskStore].update(
         task.row_id, state=state, since_ms=now_ms, assignee=UNASSIGNED, awaiting_approval=False
     )
     store.add_dependencies(task, ())
@@ -244,7 +247,7 @@ def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
     """
     if event.seq <= task.processed_commands:
         return
-    peer.home.tasks.update(task.row_id, processed_commands=event.seq)
+    peer.home[TaskStore].update(task.row_id, processed_commands=event.seq)
     if not commands.record_chat_message(peer, task, str(event.data.get("chat_message"))):
         return
     is_final = event.action == "merged" and event.data.get("final") is True
@@ -277,7 +280,7 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
         The reason if the event was refused, otherwise None.
     """
     worker = item.head.author
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     runs = [run for run in store.list_runs(task) if run.engine == worker]
     is_current = (task.state, task.assignee) == ("running", worker) and (
         (task.term, task.attempt) == (event.term, event.attempt)
@@ -309,13 +312,13 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
 def _record_progress(peer: LocalPeer, task: Task, run: AgentRun, event: TaskEvent) -> None:
     """Store a worker's note, or whether it holds the attempt for a steward's approval."""
     if event.action == "note":
-        peer.home.tasks.add_note(task, run.engine, event.text, peer.clock.wall_ms())
+        peer.home[TaskStore].add_note(task, run.engine, event.text, peer.clock.wall_ms())
         return
     is_held = event.action == "hold"
     reason = f"{peer.short_name(run.engine)} is {one_line(event.text, 300)}" if is_held else ""
-    peer.home.tasks.set_run_state(run.row_id, HELD if is_held else "busy")
+    peer.home[TaskStore].set_run_state(run.row_id, HELD if is_held else "busy")
     has_code = event.reason_code == ("access_needed" if is_held else "start_unconfirmed")
-    peer.home.tasks.update(
+    peer.home[TaskStore].update(
         task.row_id, reason=reason, reason_code=event.reason_code if has_code else ""
     )
 
@@ -324,7 +327,7 @@ def _end_attempt(
     peer: LocalPeer, task: Task, item: Item, event: TaskEvent, *, is_spent: bool
 ) -> None:
     """Apply a worker's final event. `is_spent` is true if the attempt exhausted its budget."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     worker = item.head.author
     is_result = event.action == "result"
     is_question = event.action == "question" and bool(event.text.strip())

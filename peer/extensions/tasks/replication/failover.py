@@ -16,7 +16,8 @@ from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.replication import promotion, standby, takeover
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.standby import StandbyEntry
+from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.squads import list_squads_of
@@ -35,16 +36,16 @@ def supervise_coordinators(peer: LocalPeer) -> list[str]:
     """
     reports = takeover.resubmit_lost_tasks(peer)
     own: dict[_Line, list[Task]] = {}
-    for task in peer.home.tasks.list_own_replicas():
+    for task in peer.home[TaskStore].list_own_replicas():
         if task.options.squad and _needs_coordinator(task) and not is_unaccepted(task):
             own.setdefault(_get_own_line(task), []).append(task)
     entries: dict[_Line, list[StandbyEntry]] = {}
-    for entry in peer.home.standby.list_active():
+    for entry in peer.home[StandbyStore].list_active():
         line = entry.succession.list_later_ranks(entry.term - 1)
         entries.setdefault(line, []).append(entry)
     ages = _measure_silence(peer, [line[0] for line in (*own, *entries)])
     has_taken_over = bool(entries) and any(
-        task.has_failed_over for task in peer.home.tasks.list_coordinated_for_others()
+        task.has_failed_over for task in peer.home[TaskStore].list_coordinated_for_others()
     )
     for line, group in entries.items():
         is_due = _is_local_turn(peer, line, ages) and _is_connected(peer, line)
@@ -86,7 +87,7 @@ def _is_separated(peer: LocalPeer, task: Task) -> bool:
             other.has_failed_over
             and (other.since_ms >= task.since_ms or has_unmerged_commits(other))
         )
-        for other in peer.home.tasks.list_dependencies(task)
+        for other in peer.home[TaskStore].list_dependencies(task)
         if other.coordinator != task.coordinator
     )
 

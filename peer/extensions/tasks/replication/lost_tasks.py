@@ -20,7 +20,11 @@ from peer.extensions.tasks.lifecycle import leases, updates
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy.stolen_keys import is_stolen_message
 from peer.extensions.tasks.repository.repositories import name_queue, open_mirror
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.transfer import commit_transfer, records
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
@@ -108,7 +112,7 @@ def answer_recall(peer: LocalPeer, task: Task | None, author: str, event: TaskEv
 def _send_records(peer: LocalPeer, address: str) -> bool:
     tasks = [
         task
-        for task in peer.home.tasks.list_coordinated_for_others()
+        for task in peer.home[TaskStore].list_coordinated_for_others()
         if _is_wanted(task) and _may_recover(peer, task, address)
     ]
     for task in tasks[-MAX_BATCH_TASKS:]:
@@ -135,19 +139,19 @@ def return_task(peer: LocalPeer, task: Task | None, author: str, event: TaskEven
         return
     if task.submitter != author:
         _pass_to_heir(peer, task.submitter, author)
-    task = peer.home.tasks.get_by_row_id(task.row_id)
-    if (queue := peer.home.merge_queues.find(task.code.queue)) is not None:
+    task = peer.home[TaskStore].get_by_row_id(task.row_id)
+    if (queue := peer.home[MergeQueueStore].find(task.code.queue)) is not None:
         channel = commit_transfer.name_channel(peer, queue, author)
-        peer.home.transfers.forget_confirmations(channel)
+        peer.home[TransferStore].forget_confirmations(channel)
         if re.fullmatch(r"[0-9a-f]{40}|[0-9a-f]{64}", event.text):
-            peer.home.transfers.flag_commits(channel, [event.text], "confirmed")
-    peer.home.task_sync.subscribe(task.row_id, author)
+            peer.home[TransferStore].flag_commits(channel, [event.text], "confirmed")
+    peer.home[TaskSyncStore].subscribe(task.row_id, author)
 
 
 def _pass_to_heir(peer: LocalPeer, submitter: str, heir: str) -> None:
     """Make an heir the submitter of all tasks and merge queues of a removed machine."""
-    store = peer.home.tasks
-    queues = peer.home.merge_queues
+    store = peer.home[TaskStore]
+    queues = peer.home[MergeQueueStore]
     for task in store.list_coordinated_for_others():
         if task.submitter != submitter or not _may_recover(peer, task, heir):
             continue
@@ -158,7 +162,7 @@ def _pass_to_heir(peer: LocalPeer, submitter: str, heir: str) -> None:
             queues.put(queue)
             store.set_code(task, replace(task.code, queue=queue.id))
         store.update(task.row_id, submitter=heir, origin=replace(task.origin, succession=None))
-        peer.home.task_sync.set_standbys(task.row_id, ())
+        peer.home[TaskSyncStore].set_standbys(task.row_id, ())
         peer.home.state.delete(state_keys.SUBMITTER_REUSE[task.id])
         record_submitter(peer, store.get_by_row_id(task.row_id))
 
@@ -179,9 +183,9 @@ def store_recalled_record(peer: LocalPeer, item: Item, record: TaskRecord) -> No
 
 def is_lost(peer: LocalPeer, task_id: str) -> bool:
     """Return whether a task is unknown here, or this peer has only worked on it and is its heir."""
-    if not peer.home.tasks.exists(task_id):
+    if not peer.home[TaskStore].exists(task_id):
         return True
-    task = peer.home.tasks.get(task_id)
+    task = peer.home[TaskStore].get(task_id)
     if task.origin.is_recovered:  # The request may have gone to a former coordinator.
         return is_unaccepted(task)
     is_idle = task.is_foreign and task.is_replica and not task.runs_here

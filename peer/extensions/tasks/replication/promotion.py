@@ -15,7 +15,10 @@ from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.policy.stolen_keys import is_stolen_message
 from peer.extensions.tasks.policy.succession import is_genuine
 from peer.extensions.tasks.replication import coordinator, replica, standby, takeover
-from peer.extensions.tasks.storage.standby import StandbyEntry
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import allowances, artifacts, borrowing
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
@@ -28,7 +31,7 @@ from soma_protocol.task_records import MergeQueueState
 
 def is_left_behind(peer: LocalPeer, entry: StandbyEntry) -> bool:
     """Return whether this peer has taken over the predecessor of a task, but not the task."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     required_ids = filter(store.exists, standby.combine_messages(peer, entry).requires)
     return any(
         task.is_coordinated_here and task.submitter == entry.submitter and task.has_failed_over
@@ -62,7 +65,7 @@ def take_over(peer: LocalPeer, due: Sequence[StandbyEntry], reason: str) -> list
                 except SomaError as error:  # The next standby gets its turn.
                     reports.append(f"cannot take over task {entry.task_id[:8]}: {error}")
                 standby.record_term(peer, submitter, entry.task_id, own_term)
-            peer.home.tasks.promote_due(peer.clock.wall_ms())
+            peer.home[TaskStore].promote_due(peer.clock.wall_ms())
     return list(dict.fromkeys(reports))
 
 
@@ -72,7 +75,7 @@ def _list_movable(
     """Return the unfinished or unmerged tasks and those linked to them, predecessors first."""
     kept = {
         entry.task_id: (entry, standby.combine_messages(peer, entry))
-        for entry in peer.home.standby.list_all()
+        for entry in peer.home[StandbyStore].list_all()
         if entry.submitter == submitter and entry.submission
         if entry.succession.find_owner(entry.term) == former
     }
@@ -100,7 +103,7 @@ def _accept_entry(
     peer: LocalPeer, entry: StandbyEntry, submission: TaskSubmission, reason: str
 ) -> None:
     """Begin the local peer's term for one task, or raise SomaError."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     succession = entry.succession
     term = succession.find_term(peer.address)
     # A thief can copy a succession that an earlier key has signed.
@@ -124,7 +127,7 @@ def _accept_entry(
     store.update(task.row_id, origin=origin)
     borrowing.stop_ceding(peer, task)
     for address in earlier:  # They count as authors of the work, and step down when they return.
-        peer.home.task_sync.subscribe(task.row_id, address)
+        peer.home[TaskSyncStore].subscribe(task.row_id, address)
     takeover.announce_term(peer, task, peer.address, term)
     record_incident(peer, task, "failover", f"took over because {reason}")
     for command in submission.commands:
@@ -141,7 +144,7 @@ def _resume_submission(
     """Return the submission that the submitter would send for the local peer's term."""
     record = submission.task
     state = takeover.derive_resume_state(record)
-    queue = peer.home.merge_queues.find_submitted_state(record.code.queue)
+    queue = peer.home[MergeQueueStore].find_submitted_state(record.code.queue)
     if state == "waiting":
         record = replace(record, result=None, question=None, reason="", reason_code="")
     checkpoint = standby.load_checkpoint(peer, entry)
@@ -157,8 +160,10 @@ def _resume_submission(
 
 def _inherit_baseline(peer: LocalPeer, queue_id: str, former: MergeQueueState) -> None:
     """Spare the agents a second wait for the baseline of the same commit."""
-    queue = peer.home.merge_queues.get(queue_id)
+    queue = peer.home[MergeQueueStore].get(queue_id)
     state = queue.state
     is_same = (state.submitted_commits, state.config) == (former.submitted_commits, former.config)
     if is_same and state.baseline == "pending" and former.baseline in ("passed", "skipped"):
-        peer.home.merge_queues.put(queue._replace(state=replace(state, baseline=former.baseline)))
+        peer.home[MergeQueueStore].put(
+            queue._replace(state=replace(state, baseline=former.baseline))
+        )

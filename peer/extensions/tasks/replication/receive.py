@@ -15,6 +15,8 @@ from peer.extensions.tasks.replication import (
     takeover,
 )
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import (
     allowances,
@@ -106,7 +108,7 @@ def _refuse_message(peer: LocalPeer, item: Item, reason: str) -> None:
 
 def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     author = item.head.author
-    task = peer.home.tasks.get(event.task) if peer.home.tasks.exists(event.task) else None
+    task = peer.home[TaskStore].get(event.task) if peer.home[TaskStore].exists(event.task) else None
     if task is not None and event.action in coordinator.WORKER_ACTIONS:
         return coordinator.apply_worker_event(peer, task, item, event)
     if task is not None and event.action == "rebase" and _is_commanded(task, author, event):
@@ -147,7 +149,7 @@ def _receive_command(
     if task is not None and _is_commanded(task, author, event):
         allowances.receive_allowance(peer, author, event.allowance, task.allowance_holder)
         if event.action == "sync":
-            peer.home.task_sync.raise_revision(task.row_id)
+            peer.home[TaskSyncStore].raise_revision(task.row_id)
         else:
             coordinator.apply_command_event(peer, task, event, author)
     else:

@@ -20,9 +20,10 @@ from peer.extensions.tasks.policy.workers import (
 )
 from peer.extensions.tasks.replication import standby
 from peer.extensions.tasks.replication.lost_tasks import is_heir
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, UNASSIGNED, Task, TaskChanges
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import artifacts, records, settlement, submissions, usage
 from peer.kernel.base.local_peer import LocalPeer
@@ -48,7 +49,7 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     """
     record = message.task
     author = item.head.author
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     task = _follow_heir(peer, record, author) if store.exists(record.id) else None
     if problem := _find_record_problem(peer, task, message, author):
         peer.home.attachments.release([item.id])
@@ -76,7 +77,7 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
         _confirm_commands(peer, task, message)
     _store_queue(peer, task, record)
     records.import_history(peer, task, record)
-    peer.home.tasks.update(task.row_id, revision=record.revision)
+    peer.home[TaskStore].update(task.row_id, revision=record.revision)
     keeps_state = is_assigned and not is_new_attempt
     if not keeps_state:
         assignee.report_stopped_attempt(peer, task)
@@ -92,7 +93,7 @@ def _follow_assignment(
     peer: LocalPeer, task: Task, message: TaskState, *, is_new_attempt: bool
 ) -> str | None:
     """Start or stop the local attempt, and return any refusal. `task` predates the message."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     record = message.task
     refusal = None
     if message.assignment is not None and is_new_attempt:
@@ -108,14 +109,14 @@ def _follow_assignment(
 
 def _follow_heir(peer: LocalPeer, record: TaskRecord, author: str) -> Task:
     """Return a record's stored task, with its new submitter if an heir has recovered it."""
-    task = peer.home.tasks.get(record.id)
+    task = peer.home[TaskStore].get(record.id)
     is_replaced = task.is_foreign and record.submitter not in (task.submitter, peer.address)
     if (
         is_replaced
         and task.coordinator == author
         and is_heir(peer, record.submitter, task.submitter)
     ):
-        peer.home.tasks.update(task.row_id, submitter=record.submitter)
+        peer.home[TaskStore].update(task.row_id, submitter=record.submitter)
         return task._replace(submitter=record.submitter)
     return task
 
@@ -160,7 +161,7 @@ def _add_replica(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
     task = records.add_foreign_task(peer, record, coordinator)
     if record.submitter != peer.address:
         return task
-    reviewed = peer.home.tasks.get(record.origin.review_of)
+    reviewed = peer.home[TaskStore].get(record.origin.review_of)
     # The user's own options decide what may happen on this machine.
     options = TaskOptions(
         on=task.options.on,
@@ -172,10 +173,10 @@ def _add_replica(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
     origin = TaskOrigin(
         review_of=reviewed.id, by_agent=reviewed.origin.by_agent, forge=reviewed.origin.forge
     )
-    peer.home.tasks.update(
+    peer.home[TaskStore].update(
         task.row_id, submitter=LOCAL_PEER, cause=reviewed.id, options=options, origin=origin
     )
-    return peer.home.tasks.get_by_row_id(task.row_id)
+    return peer.home[TaskStore].get_by_row_id(task.row_id)
 
 
 def _find_record_problem(
@@ -241,9 +242,9 @@ def _find_update_problem(
 def _confirm_commands(peer: LocalPeer, task: Task, message: TaskState) -> None:
     """Drop the commands that a record confirms, and note the epoch of the task's coordinator."""
     pending = [item for item in task.pending_commands if item.seq > message.task.processed_commands]
-    peer.home.tasks.update(task.row_id, pending_commands=tuple(pending))
+    peer.home[TaskStore].update(task.row_id, pending_commands=tuple(pending))
     if task.revision < 0:  # The commands may have overtaken the submission.
-        submissions.send_pending_commands(peer, peer.home.tasks.get_by_row_id(task.row_id))
+        submissions.send_pending_commands(peer, peer.home[TaskStore].get_by_row_id(task.row_id))
         known, own = message.task.origin, task.origin
         if (known.task_carryover, known.plan_carryover) != (own.task_carryover, own.plan_carryover):
             settlement.send_release(peer, task)
@@ -256,16 +257,16 @@ def _store_queue(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     state = record.queue
     if state is None:
         return
-    known = peer.home.merge_queues.find(state.id)
+    known = peer.home[MergeQueueStore].find(state.id)
     if known is None:
-        peer.home.merge_queues.put(MergeQueue(task.submitter, task.coordinator, "", state))
+        peer.home[MergeQueueStore].put(MergeQueue(task.submitter, task.coordinator, "", state))
     elif state.revision >= known.state.revision or task.revision < 0:
         if task.is_own:  # Only the user's own commit says which commands run here.
             state = replace(state, config=known.state.config)
-            submitted = peer.home.merge_queues.find_submitted_state(state.id) or known.state
+            submitted = peer.home[MergeQueueStore].find_submitted_state(state.id) or known.state
             if state.clone != submitted.clone:  # It could name the content of another branch.
                 state = replace(state, clone=known.state.clone)
-        peer.home.merge_queues.put(known._replace(state=state))
+        peer.home[MergeQueueStore].put(known._replace(state=state))
 
 
 def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
@@ -278,17 +279,17 @@ def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
         "assignee": peer.address if is_still_claimed else worker or UNASSIGNED,
         "awaiting_approval": record.awaiting_approval and task.is_own,
     }
-    peer.home.tasks.update(task.row_id, **changes)
+    peer.home[TaskStore].update(task.row_id, **changes)
     code = record.code
     if task.is_own:  # Only the submitter can know what the user's branch has.
         actions = {command.action for command in task.pending_commands}
         is_merged = task.code.merged and (code.merged or "merged" in actions)
         code = replace(code, merged=is_merged)
-    peer.home.tasks.set_code(task, code)
+    peer.home[TaskStore].set_code(task, code)
     state = "waiting" if is_running and record.awaiting_approval else record.state
-    peer.home.tasks.set_replica_state(task, state, peer.clock.wall_ms())
+    peer.home[TaskStore].set_replica_state(task, state, peer.clock.wall_ms())
     if task.is_own and task.code.queue:
-        acceptance.restore_local_check(peer, peer.home.tasks.get_by_row_id(task.row_id))
+        acceptance.restore_local_check(peer, peer.home[TaskStore].get_by_row_id(task.row_id))
 
 
 def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
@@ -300,7 +301,7 @@ def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
         The reason if the announcement was refused, otherwise None.
     """
     coordinator = str(event.data.get("coordinator"))
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     if not re.fullmatch(address_pattern, coordinator) or coordinator == peer.address:
         return f"task {event.task[:8]}: its new coordinator is invalid"
     standby.record_term(peer, submitter, event.task, event.term)
@@ -323,7 +324,7 @@ def _follow_coordinator(
     peer: LocalPeer, task: Task, coordinator: str, term: int, reason: str
 ) -> None:
     """Enter a new term of another peer's task, and offer any work to its coordinator."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     carried_term = kept_work.prepare_for_term(peer, task).carried_term
     usage.send_late_usage(peer, task, task.term)
     # Without a squad, a task that leaves its worker is meant to run on its new coordinator.
@@ -353,7 +354,7 @@ def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reaso
     """
     if task.is_coordinated_here:
         merge_state.withdraw_commits(peer, task)
-    peer.home.tasks.update(
+    peer.home[TaskStore].update(
         task.row_id,
         coordinator=coordinator,
         term=term,
@@ -365,13 +366,13 @@ def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reaso
         question=None,
         reason=reason,
     )
-    peer.home.tasks.set_replica_state(task, "cancelled", peer.clock.wall_ms())
+    peer.home[TaskStore].set_replica_state(task, "cancelled", peer.clock.wall_ms())
 
 
 def find_known_term(peer: LocalPeer, submitter: str, task_id: str) -> int:
     """Return the latest term of a task that is known here, or 0."""
-    if peer.home.tasks.exists(task_id):
-        return peer.home.tasks.get(task_id).term
+    if peer.home[TaskStore].exists(task_id):
+        return peer.home[TaskStore].get(task_id).term
     return _load_early_terms(peer, submitter).get(task_id, (0, ""))[0]
 
 
@@ -394,4 +395,6 @@ def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:
     elif task.state == "submitted":
         submissions.fail_submission(peer, task, f"{name} refused: {event.text}")
     elif (task.state, task.assignee) == ("open", peer.address):
-        peer.home.tasks.update(task.row_id, assignee=UNASSIGNED, reason=one_line(event.text, 300))
+        peer.home[TaskStore].update(
+            task.row_id, assignee=UNASSIGNED, reason=one_line(event.text, 300)
+        )

@@ -13,9 +13,9 @@ from peer.extensions.tasks.policy import permissions, stolen_keys
 from peer.extensions.tasks.policy.forge_rights import combine_origins
 from peer.extensions.tasks.policy.succession import is_genuine, may_coordinate
 from peer.extensions.tasks.policy.workers import accepts_tasks
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
-from peer.extensions.tasks.storage.standby import StandbyEntry
-from peer.extensions.tasks.storage.transfers import PendingTransfer
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
+from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
+from peer.extensions.tasks.storage.transfers import PendingTransfer, TransferStore
 from peer.extensions.tasks.transfer import commit_transfer, records
 from peer.extensions.tasks.transfer.artifacts import release_items
 from peer.kernel.base.local_peer import LocalPeer
@@ -57,7 +57,7 @@ def store_message(peer: LocalPeer, item: Item, message: TaskSubmission | TaskSta
     """Keep a submission or a checkpoint unless it is outdated; return the reason for a refusal."""
     record = message.task
     succession = record.origin.succession
-    store = peer.home.standby
+    store = peer.home[StandbyStore]
     problem = _find_problem(peer, message, item.head.author)
     entry = store.find(record.submitter, record.id)
     earlier_ids = [entry.submission, entry.checkpoint] if entry else []
@@ -81,7 +81,7 @@ def _find_problem(peer: LocalPeer, message: TaskSubmission | TaskState, author: 
     if (
         not (is_shared and accepts_tasks(peer, peer.name, record.submitter))
         or not succession.term <= record.term < succession.find_term(peer.address)
-        or peer.home.standby.count(record.submitter) >= _MAX_ENTRIES
+        or peer.home[StandbyStore].count(record.submitter) >= _MAX_ENTRIES
     ):
         return f"{peer.name} is not one of its standbys"
     if isinstance(message, TaskSubmission):
@@ -119,7 +119,7 @@ def _add_message(
 
 def _receive_repository(peer: LocalPeer, item: Item, state: MergeQueueState) -> None:
     """Have the user's commits imported now, because later submissions leave them out."""
-    queues = peer.home.merge_queues
+    queues = peer.home[MergeQueueStore]
     submitter = item.head.author
     if queues.find(state.id) is None:
         initial = replace(state, tip=state.root, revision=0, baseline=state.initial_baseline)
@@ -127,7 +127,7 @@ def _receive_repository(peer: LocalPeer, item: Item, state: MergeQueueState) -> 
     queues.set_received_state(state)
     if peer.folder is not None:
         channel = commit_transfer.name_channel(peer, queues.get(state.id), submitter)
-        peer.home.transfers.add_pending(
+        peer.home[TransferStore].add_pending(
             PendingTransfer(
                 item.id,
                 submitter,
@@ -154,12 +154,12 @@ def _save_entry(peer: LocalPeer, entry: StandbyEntry) -> None:
         )
         if submission.task.code.merged:
             entry = entry._replace(checkpoint="")
-    peer.home.standby.put(entry._replace(is_active=is_active, day=peer.home.state.age_days))
+    peer.home[StandbyStore].put(entry._replace(is_active=is_active, day=peer.home.state.age_days))
 
 
 def record_term(peer: LocalPeer, submitter: str, task_id: str, term: int) -> None:
     """Watch the owner of a term that has begun, or stop if the local peer's turn has passed."""
-    entry = peer.home.standby.find(submitter, task_id)
+    entry = peer.home[StandbyStore].find(submitter, task_id)
     if entry is not None and term >= entry.term:
         _save_entry(peer, entry._replace(term=term))
         release_items(peer, entry.submission, entry.checkpoint)

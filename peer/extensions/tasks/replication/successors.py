@@ -10,6 +10,7 @@ from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.policy.succession import is_genuine, may_coordinate
 from peer.extensions.tasks.replication import adoption, coordinator, replica, takeover
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.squads import list_squads_of
 from soma_protocol.errors import UsageError
@@ -28,14 +29,14 @@ def receive_announcement(peer: LocalPeer, author: str, event: TaskEvent) -> str 
         return f"task {event.task[:8]}: {author} has no right to term {event.term}"
     if submitter != peer.address:
         return _enter_term(peer, submitter, event.task, event.term, author)
-    if peer.home.tasks.exists(event.task):  # The replica stays usable until a record arrives.
-        takeover.record_announced_term(peer, peer.home.tasks.get(event.task), event.term)
+    if peer.home[TaskStore].exists(event.task):  # The replica stays usable until a record arrives.
+        takeover.record_announced_term(peer, peer.home[TaskStore].get(event.task), event.term)
     return None
 
 
 def _enter_term(peer: LocalPeer, submitter: str, task_id: str, term: int, owner: str) -> str | None:
     """Follow the standby of another peer's task, and return the reason if that was refused."""
-    task = peer.home.tasks.get(task_id) if peer.home.tasks.exists(task_id) else None
+    task = peer.home[TaskStore].get(task_id) if peer.home[TaskStore].exists(task_id) else None
     event = TaskEvent(task=task_id, term=term, action="move", data={"coordinator": owner})
     problem = replica.begin_term(peer, submitter, event)
     if task is not None and task.is_coordinated_here and task.term < term and not problem:
@@ -47,8 +48,10 @@ def _enter_term(peer: LocalPeer, submitter: str, task_id: str, term: int, owner:
 def _is_entitled(
     peer: LocalPeer, author: str, submitter: str, task_id: str, term: int, succession: Succession
 ) -> bool:
-    if peer.home.tasks.exists(task_id):
-        is_in_squad = peer.home.tasks.get(task_id).options.squad in list_squads_of(peer, author)
+    if peer.home[TaskStore].exists(task_id):
+        is_in_squad = peer.home[TaskStore].get(task_id).options.squad in list_squads_of(
+            peer, author
+        )
     else:
         is_in_squad = bool({*list_squads_of(peer, author)} & {*list_squads_of(peer, submitter)})
     return (
@@ -64,7 +67,7 @@ def receive_record(peer: LocalPeer, item: Item, message: TaskState) -> str | Non
     record = message.task
     author = item.head.author
     succession = record.origin.succession
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     task = store.get(record.id) if store.exists(record.id) else None
     if (
         task is None

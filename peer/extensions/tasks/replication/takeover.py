@@ -21,7 +21,11 @@ from peer.extensions.tasks.policy.workers import accepts_tasks, describe_non_wor
 from peer.extensions.tasks.progress.machines import find_absence
 from peer.extensions.tasks.replication import adoption, coordinator, replica
 from peer.extensions.tasks.repository.repositories import name_queue
+from peer.extensions.tasks.storage.allowances import AllowanceStore
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, LOCAL_WORKERS, Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import artifacts, settlement, submissions
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
@@ -74,7 +78,7 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
     with peer.home.transaction():
         candidates = [
             task
-            for task in peer.home.tasks.list_own_remote()
+            for task in peer.home[TaskStore].list_own_remote()
             if old in (task.coordinator or peer.address, _get_sole_worker(peer, task))
             # Another coordinator could not enforce the daily budget.
             and (new == peer.address or not task.uses_daily_budget)
@@ -100,11 +104,11 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
         for task in tasks:
             if _get_sole_worker(peer, task) == old:
                 options = replace(task.options, on=peer.short_name(new))
-                peer.home.tasks.update(task.row_id, options=options)
+                peer.home[TaskStore].update(task.row_id, options=options)
         leases.presume_silent(peer, old)
         recipients = hand_over(peer, tasks, new)
     updates.flush_outbox(peer, [*assign.dispatch_pending(peer), *recipients])
-    return [peer.home.tasks.get_by_row_id(task.row_id) for task in tasks]
+    return [peer.home[TaskStore].get_by_row_id(task.row_id) for task in tasks]
 
 
 def _check_handoffs(peer: LocalPeer, tasks: Sequence[Task], address: str) -> None:
@@ -131,7 +135,7 @@ def _select_movable(peer: LocalPeer, candidates: Sequence[Task]) -> list[Task]:
     """
     candidates = [task for task in candidates if not task.origin.review_of]
     links = {
-        task.id: {task.id, *(other.id for other in peer.home.tasks.list_dependencies(task))}
+        task.id: {task.id, *(other.id for other in peer.home[TaskStore].list_dependencies(task))}
         for task in candidates
     }
     remaining = [task for task in candidates if _has_remaining_work(task)]
@@ -151,7 +155,7 @@ def _complete_plans(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
 
     A coordinator that kept a task of the plan would go on spending the part that it has returned.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     selected = {task.row_id: store.get_by_row_id(task.row_id) for task in tasks}
     completed = set[str]()
     while plans := _collect_budgeted_plans([*selected.values()]) - completed:
@@ -171,7 +175,7 @@ def _share_budget_with_local_task(peer: LocalPeer, tasks: Sequence[Task]) -> boo
     return any(
         not member.options.is_remote
         for plan in _collect_budgeted_plans(tasks)
-        for member in peer.home.tasks.list_by_plan(plan)
+        for member in peer.home[TaskStore].list_by_plan(plan)
     )
 
 
@@ -210,7 +214,7 @@ def _list_recallable(peer: LocalPeer, address: str) -> list[Task]:
     """Return the user's unmerged squad tasks on a coordinator, and those linked to them."""
     candidates = [
         task
-        for task in peer.home.tasks.list_own_replicas()
+        for task in peer.home[TaskStore].list_own_replicas()
         if task.coordinator == address and not is_unaccepted(task)
     ]
     return _select_squad_tasks(peer, _select_movable(peer, candidates))
@@ -228,7 +232,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
     Returns:
         The peers that were told. The new coordinator gets its batch from `dispatch_pending`.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     recipients = list[str]()
     opened_queues = set[str]()
     tasks = _complete_plans(peer, tasks)
@@ -241,18 +245,22 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
     for row_id in [task.row_id for task in tasks]:
         task = store.get_by_row_id(row_id)
         before = kept_work.prepare_for_term(peer, task)
-        limit = peer.home.allowances.get_local_limit(row_id)
+        limit = peer.home[AllowanceStore].get_local_limit(row_id)
         state = _get_checkpoint_state(peer, task)
         term = terms[task.id]
         recipients += announce_term(peer, task, new, term)
-        peer.home.tasks.update(row_id, term=term, slot=None, awaiting_approval=False, revision=0)
+        peer.home[TaskStore].update(
+            row_id, term=term, slot=None, awaiting_approval=False, revision=0
+        )
         review_cost = sum_review_cost(peer, task, new)
         set_local_portion(peer, task, (0, 0))
         moved_from = task.coordinator or peer.address
         origin = replace(task.origin, review_cost=review_cost, moved_from=moved_from)
-        peer.home.tasks.update(row_id, lease_ms=0, carried_term=0, origin=origin)
+        peer.home[TaskStore].update(row_id, lease_ms=0, carried_term=0, origin=origin)
         if state == "waiting":
-            peer.home.tasks.update(row_id, result=None, question=None, not_before_ms=0, reason="")
+            peer.home[TaskStore].update(
+                row_id, result=None, question=None, not_before_ms=0, reason=""
+            )
         if task.code.queue is not None:
             queue_id = _open_queue(peer, task, new, opened_queues)
             store.set_code(task, merge_state.detach_from_queue(task.code, queue_id))
@@ -260,9 +268,9 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
             submissions.mark_submitted(peer, task, new, state)
             artifacts.forget_sent_commits(peer, store.get_by_row_id(row_id))
             continue
-        peer.home.tasks.update(row_id, coordinator=LOCAL_PEER, pending_commands=())
-        for address in peer.home.task_sync.list_subscribers(row_id):
-            peer.home.task_sync.subscribe(row_id, address)
+        peer.home[TaskStore].update(row_id, coordinator=LOCAL_PEER, pending_commands=())
+        for address in peer.home[TaskSyncStore].list_subscribers(row_id):
+            peer.home[TaskSyncStore].subscribe(row_id, address)
         coordinator.resume_task(peer, store.get_by_row_id(row_id), state)
         adoption.begin_adoption(peer, before, limit)
     for task in tasks if new == peer.address else ():
@@ -278,8 +286,8 @@ def _leave_succession(peer: LocalPeer, task: Task) -> None:
     # The new term starts from the user's latest commit, which a rebase would set back.
     pending = [command for command in task.pending_commands if command.action != "rebase"]
     origin = replace(task.origin, succession=None)
-    peer.home.tasks.update(task.row_id, pending_commands=tuple(pending), origin=origin)
-    peer.home.task_sync.set_standbys(task.row_id, ())
+    peer.home[TaskStore].update(task.row_id, pending_commands=tuple(pending), origin=origin)
+    peer.home[TaskSyncStore].set_standbys(task.row_id, ())
 
 
 def _end_terms(peer: LocalPeer, tasks: Sequence[Task], min_term: int) -> dict[str, int]:
@@ -299,7 +307,7 @@ def _choose_term(peer: LocalPeer, last_term: int) -> int:
 
 def _get_checkpoint_state(peer: LocalPeer, task: Task) -> State:
     if task.state == "submitted":
-        return peer.home.task_sync.get_resume_state(task.row_id)
+        return peer.home[TaskSyncStore].get_resume_state(task.row_id)
     return derive_resume_state(task)
 
 
@@ -339,8 +347,8 @@ def _list_informed_peers(peer: LocalPeer, task: Task) -> set[str]:
     """Return the addresses of the other peers that may know a task."""
     members = list_squad_workers(peer, task.options.squad)
     return {
-        *peer.home.task_sync.list_subscribers(task.row_id),
-        *(attempt.worker for attempt in peer.home.tasks.list_attempts(task)),
+        *peer.home[TaskSyncStore].list_subscribers(task.row_id),
+        *(attempt.worker for attempt in peer.home[TaskStore].list_attempts(task)),
         *map(peer.full_address, members),
     } - {"", peer.address}
 
@@ -358,14 +366,14 @@ def _send_announcement(peer: LocalPeer, to: str, task: Task, new: str, term: int
 
 def _open_queue(peer: LocalPeer, task: Task, new: str, opened: set[str]) -> str:
     """Return the ID of a task's merge queue at its new coordinator, creating that if necessary."""
-    old_queue = peer.home.merge_queues.get(task.code.queue)
-    state = peer.home.merge_queues.find_submitted_state(old_queue.id) or old_queue.state
+    old_queue = peer.home[MergeQueueStore].get(task.code.queue)
+    state = peer.home[MergeQueueStore].find_submitted_state(old_queue.id) or old_queue.state
     queue_id = name_queue(peer.address, new, state.repository, state.target, state.partition)
     if queue_id not in opened:
         opened.add(queue_id)
         if old_queue.coordinator:  # This removes its branch from the user's repository.
             emptied = replace(old_queue.state, root=state.root, tip=state.root)
-            peer.home.merge_queues.put(old_queue._replace(state=emptied))
+            peer.home[MergeQueueStore].put(old_queue._replace(state=emptied))
         state = replace(state, id=queue_id, tip=state.root, revision=0, baseline="pending")
         if new == peer.address:
             merge_state.accept_submission(peer, "", state, old_queue.path)
@@ -383,7 +391,7 @@ def record_announced_term(peer: LocalPeer, task: Task, term: int) -> bool:
     ):
         return False
     origin = replace(task.origin, announced_term=max(term, task.origin.announced_term))
-    peer.home.tasks.update(task.row_id, origin=origin)
+    peer.home[TaskStore].update(task.row_id, origin=origin)
     return True
 
 
@@ -391,7 +399,7 @@ def follow_standby(
     peer: LocalPeer, task: Task, new: str, term: int, succession: Succession
 ) -> None:
     """Prepare one of the user's tasks for the first record of a standby, inside a transaction."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     # The allowance closes when the standby finishes, but its predecessor may still be spending.
     if grant := settlement.list_grants(peer, task).get("allowance"):
         settlement.end_term(
@@ -407,7 +415,7 @@ def follow_standby(
     origin = replace(task.origin, succession=succession)
     store.update(task.row_id, coordinator=new, term=term, revision=-1, origin=origin)
     store.update(task.row_id, carried_term=carried_term)
-    peer.home.task_sync.subscribe(task.row_id, new, 0)
+    peer.home[TaskSyncStore].subscribe(task.row_id, new, 0)
     kept_work.offer_in_new_term(peer, task)
 
 
@@ -416,7 +424,7 @@ def record_resignation(peer: LocalPeer, task: Task, known_term: int) -> None:
     if record_announced_term(peer, task, known_term):
         return  # It has stepped down for a standby.
     if not _select_movable(peer, [task]):
-        peer.home.tasks.update(task.row_id, pending_commands=())
+        peer.home[TaskStore].update(task.row_id, pending_commands=())
         return
     key = state_keys.RESIGNED_TERM[task.coordinator]
     peer.home.state.put(key, max(peer.home.state.get(key), min(known_term, _MAX_RESIGNED_TERM), 1))
@@ -438,14 +446,14 @@ def check_own_epoch(peer: LocalPeer) -> None:
             state.put(state_keys.TASK_EPOCH, state.epoch)
         if known_epoch is None:
             return
-        for task in peer.home.tasks.list_coordinated_for_others():
+        for task in peer.home[TaskStore].list_coordinated_for_others():
             reason = f"{peer.name} was restored or reset, and no longer coordinates it"
             replica.abandon_task(peer, task, task.submitter, task.term, reason)
             if may_send:  # Otherwise the submitter learns of the new epoch from the heartbeat.
                 coordinator.send_resignation(peer, task.submitter, task.id, task.term, task.term)
         if not may_send:
             return  # A halted peer does the rest once it is resumed.
-        tasks = _select_movable(peer, peer.home.tasks.list_own_remote())
+        tasks = _select_movable(peer, peer.home[TaskStore].list_own_remote())
         for task in tasks:
             if task.is_replica:  # Its coordinator sends the record again.
                 event = TaskEvent(task=task.id, term=task.term, action="sync")
@@ -457,7 +465,7 @@ def check_own_epoch(peer: LocalPeer) -> None:
 
 def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
     """Begin a new term for a task that stays with this peer, and look for a remote attempt."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     if task.state == "running" and task.assignee not in (LOCAL_WORKERS, peer.address):
         reason = f"{peer.name} was restored or reset"
         store.set_outcome(task, "moved")
@@ -465,14 +473,14 @@ def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
     elif task.state == "running":
         return  # No other peer has an attempt, and a new term would discard the local one.
     announce_term(peer, task, peer.address, term)
-    peer.home.tasks.update(task.row_id, term=term)
+    peer.home[TaskStore].update(task.row_id, term=term)
     adoption.begin_adoption(peer, task, (0, 0))
 
 
 def resubmit_lost_tasks(peer: LocalPeer) -> list[str]:
     """Submit tasks again to each coordinator that has lost them, and return report lines."""
     by_coordinator: dict[str, list[Task]] = {}
-    for task in peer.home.tasks.list_own_replicas():
+    for task in peer.home[TaskStore].list_own_replicas():
         if not is_unaccepted(task) and task.origin.announced_term <= task.term:
             by_coordinator.setdefault(task.coordinator, []).append(task)
     reports = (_resubmit_if_lost(peer, *group) for group in by_coordinator.items())
@@ -484,7 +492,7 @@ def recall_tasks(peer: LocalPeer, address: str, reason: str) -> list[str]:
 
     They join any predecessors that have failed over, and otherwise come to the local peer.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     with peer.home.transaction():
         tasks = _list_recallable(peer, address)
         successors = (
@@ -525,7 +533,7 @@ def _select_squad_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
             task.id,
             task.code.queue or task.id,
             task.plan if task.plan and task.options.plan_budget else task.id,
-            *(other.id for other in peer.home.tasks.list_dependencies(task)),
+            *(other.id for other in peer.home[TaskStore].list_dependencies(task)),
         }
         for task in tasks
     }

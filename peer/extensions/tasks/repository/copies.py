@@ -19,6 +19,7 @@ from peer.extensions.tasks.repository.repo_config import find_path_problem
 from peer.extensions.tasks.repository.repository_data import COPIES, locate_repository_data
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.deletion import delete_tree, is_real_directory
 from peer.kernel.platform.files import replace_file
@@ -150,7 +151,7 @@ def withholds_copies(peer: LocalPeer, queue: MergeQueue, task: Task) -> bool:
         return False
     if task.origin.forge or any(
         other.origin.forge and other.code.landed and not other.code.merged
-        for other in peer.home.tasks.list_by_queue(queue.id)
+        for other in peer.home[TaskStore].list_by_queue(queue.id)
     ):
         return True
     is_private = not (queue.submitter or task.options.send_copies)

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.extensions.tasks.git.user_repository import UserRepository
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
 from peer.kernel.storage import state_keys
@@ -75,7 +75,7 @@ def _is_same_repository(peer: LocalPeer, queue: MergeQueue, repository: UserRepo
     _, fingerprint = _load_location(peer, queue.state.repository)
     if fingerprint and fingerprint == _read_fingerprint(repository):
         return True
-    state = peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
+    state = peer.home[MergeQueueStore].find_submitted_state(queue.id) or queue.state
     scope = state.scope or ""
     worktree = find_repository(repository.path)
     # Different projects can start from the same template.

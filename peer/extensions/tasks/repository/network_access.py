@@ -15,14 +15,16 @@ from typing import NamedTuple
 
 from peer.extensions.engines.gateway import approvals
 from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.repository.config_rules import (
     CONFIG_FILE,
     find_host_problem,
     find_port_problem,
 )
 from peer.extensions.tasks.repository.repository_data import name_repository
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -112,7 +114,7 @@ def _find_pool_blocker(
     """Decide by the settings alone, because a pool worker runs unattended (POOL-51)."""
     if ports:
         return AccessBlocker(f"a pool worker opens no `ports` of {CONFIG_FILE}; use --on MEMBER")
-    if missing := " ".join(sorted({*hosts} - {*peer.settings.work.hosts.split()})):
+    if missing := " ".join(sorted({*hosts} - {*peer.settings[WORK].hosts.split()})):
         return AccessBlocker(f"{CONFIG_FILE} needs more hosts; add {missing} to PEER_WORK_HOSTS")
     return None
 
@@ -126,8 +128,8 @@ def find_attempt_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
 
 def _find_network_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
     """Apply `find_access_blocker` to a task's queue, unless the sandbox is turned off."""
-    queue = peer.home.merge_queues.find(task.code.queue)
-    if queue is None or (peer.settings.work.sandbox == "off" and not task.origin.requires_sandbox):
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
+    if queue is None or (peer.settings[WORK].sandbox == "off" and not task.origin.requires_sandbox):
         return None
     return find_access_blocker(peer, queue)
 
@@ -136,7 +138,7 @@ def list_access_requests(peer: LocalPeer) -> list[AccessRequest]:
     """Return the approved requests, then the pending ones."""
     keys = peer.home.state.list_suffixes(state_keys.ACCESS_APPROVAL)
     approved = [approval for key in keys if (approval := _load_approval(peer, key))]
-    requests = [_build_request(peer, queue) for queue in peer.home.merge_queues.list_all()]
+    requests = [_build_request(peer, queue) for queue in peer.home[MergeQueueStore].list_all()]
     pending = {request.id: request for request in requests if not request.is_approved}
     return [*approved, *pending.values()]
 
@@ -184,7 +186,7 @@ def withdraw_obsolete_requests(peer: LocalPeer) -> None:
     for key in approvals.list_obsolete_keys(peer):
         with home.transaction():
             approvals.resolve_problems(peer, key)
-            resume_tasks(peer, home.tasks.list_by_state(("waiting",)))
+            resume_tasks(peer, home[TaskStore].list_by_state(("waiting",)))
 
 
 def get_approved_access(peer: LocalPeer, queue: MergeQueue) -> tuple[Sequence[str], Sequence[int]]:
@@ -195,13 +197,15 @@ def get_approved_access(peer: LocalPeer, queue: MergeQueue) -> tuple[Sequence[st
 
 def _list_tasks(peer: LocalPeer, key: str) -> list[Task]:
     """Return the tasks of the repository with this key."""
-    queues = [queue for queue in peer.home.merge_queues.list_all() if name_repository(queue) == key]
-    return [task for queue in queues for task in peer.home.tasks.list_by_queue(queue.id)]
+    queues = [
+        queue for queue in peer.home[MergeQueueStore].list_all() if name_repository(queue) == key
+    ]
+    return [task for queue in queues for task in peer.home[TaskStore].list_by_queue(queue.id)]
 
 
 def resume_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> None:
     """Resume those tasks whose requests are now all approved here. Call inside a transaction."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     for task in tasks:
         if not task.is_awaiting_access:
             continue

@@ -25,8 +25,9 @@ from peer.extensions.tasks.repository.locations import (
 from peer.extensions.tasks.repository.mirrors import hash_names, name_mirror
 from peer.extensions.tasks.repository.remote_base import fetch_base
 from peer.extensions.tasks.repository.repo_config import read_repository_config
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import identify_repository
 from soma_protocol.errors import SomaError, UsageError
@@ -122,7 +123,7 @@ def store_clone(
         branch: The name of its branch, or `HEAD`.
     """
     mirror = open_mirror(peer, queue)
-    queues = peer.home.merge_queues
+    queues = peer.home[MergeQueueStore]
     own = queues.find_submitted_state(queue.id)
     states = [own] if own else [other.state for other in queues.list_all() if not other.submitter]
     known = next(
@@ -158,7 +159,7 @@ def load_clone(peer: LocalPeer, queue: MergeQueue) -> CloneManifest:
 
 def _store_clone_again(peer: LocalPeer, queue: MergeQueue) -> str:
     """Replace the `clone` of a lost mirror. It has the same hash unless the user's has changed."""
-    state = peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
+    state = peer.home[MergeQueueStore].find_submitted_state(queue.id) or queue.state
     repository = locate_repository(peer, queue)
     open_mirror(peer, queue).fetch_from_user(repository, state.root)
     return store_clone(peer, queue, repository, state.root, state.target)
@@ -166,7 +167,7 @@ def _store_clone_again(peer: LocalPeer, queue: MergeQueue) -> str:
 
 def _choose_repository_id(peer: LocalPeer, repository: UserRepository) -> str:
     """Return the ID that a repository has from earlier tasks, also after a move, or a new one."""
-    queues = [queue for queue in peer.home.merge_queues.list_all() if not queue.submitter]
+    queues = [queue for queue in peer.home[MergeQueueStore].list_all() if not queue.submitter]
     path = os.path.realpath(repository.git_directory)
     unused_id = hash_names(peer.address, path, infer_object_format(repository.head))
     while any(queue.state.repository == unused_id for queue in queues):
@@ -195,7 +196,9 @@ def release_unused_commits(peer: LocalPeer, mirror: TaskMirror) -> None:
     """Delete a mirror's refs for the tasks and merge queues that no longer exist."""
     home = peer.home
     mirror.collect_garbage(
-        lambda owner_id: home.tasks.exists(owner_id) or bool(home.merge_queues.find(owner_id))
+        lambda owner_id: (
+            home[TaskStore].exists(owner_id) or bool(home[MergeQueueStore].find(owner_id))
+        )
     )
 
 
@@ -210,9 +213,9 @@ def identify_task_repository(peer: LocalPeer, task: Task) -> str | None:
     The submitter determines the identifier, and the merge queue carries it to other peers. A task
     without a repository has that of the task that created it.
     """
-    for relative in peer.home.tasks.list_ancestry(task):
-        if state := peer.home.merge_queues.find_submitted_state(relative.code.queue):
-            path = peer.home.merge_queues.get(state.id).path
+    for relative in peer.home[TaskStore].list_ancestry(task):
+        if state := peer.home[MergeQueueStore].find_submitted_state(relative.code.queue):
+            path = peer.home[MergeQueueStore].get(state.id).path
             return state.scope or (identify_repository(path) if path else None)
     return None
 
@@ -258,12 +261,12 @@ def join_merge_queue(peer: LocalPeer, task: Task) -> Task:
         raise UsageError("the task has no merge queue; its submitter must submit it again")
     state = prepare_submission(peer, task.options.repo, "")
     with peer.home.transaction():
-        current = peer.home.tasks.get_by_row_id(task.row_id)
+        current = peer.home[TaskStore].get_by_row_id(task.row_id)
         if lacks_merge_queue(current):
             merge_state.accept_submission(peer, "", state, task.options.repo)
-            peer.home.tasks.set_code(task, replace(current.code, queue=state.id, saved=None))
-            merge_state.fix_base(peer, peer.home.tasks.get_by_row_id(task.row_id))
-    return peer.home.tasks.get_by_row_id(task.row_id)
+            peer.home[TaskStore].set_code(task, replace(current.code, queue=state.id, saved=None))
+            merge_state.fix_base(peer, peer.home[TaskStore].get_by_row_id(task.row_id))
+    return peer.home[TaskStore].get_by_row_id(task.row_id)
 
 
 def open_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:

@@ -11,7 +11,7 @@ import hashlib
 import os
 from contextlib import suppress
 
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.deletion import delete_tree
 from soma_protocol import DAY_MS
@@ -41,7 +41,7 @@ def prune_repository_data(peer: LocalPeer) -> None:
     if peer.folder is None:
         return
     parent = os.path.join(peer.folder, _REPOSITORIES_DIR)
-    in_use = set(map(name_repository, peer.home.merge_queues.list_all()))
+    in_use = set(map(name_repository, peer.home[MergeQueueStore].list_all()))
     for name in set(glob.glob("*", root_dir=parent)) - in_use:
         directory = os.path.join(parent, name)
         with suppress(OSError):  # The next call tries again.

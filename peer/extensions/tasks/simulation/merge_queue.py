@@ -18,8 +18,9 @@ from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import merge_state, updates
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.simulation.repository import Edit, RepositoryModel, has_defect
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer import publish
 from peer.kernel.base.local_peer import LocalPeer
 from peer.simulation.instance import Instance
@@ -69,9 +70,9 @@ def save_work(world: World, peer: LocalPeer, task: Task, author: str) -> Attempt
 
 def _store_commit(peer: LocalPeer, task: Task, saved: str) -> ResultMetadata:
     with peer.home.transaction():
-        current = peer.home.tasks.get_by_row_id(task.row_id)
+        current = peer.home[TaskStore].get_by_row_id(task.row_id)
         if not current.carried_term:
-            peer.home.tasks.set_code(current, replace(current.code, saved=saved))
+            peer.home[TaskStore].set_code(current, replace(current.code, saved=saved))
     # A worker may report a command, and an agent's result has none.
     return ResultMetadata(command=saved if task.is_replica else None, saved_commit=saved)
 
@@ -101,10 +102,10 @@ def unpack_results(instance: Instance) -> None:
     )
     for (row_id,) in rows:
         with instance.suspend_armed_actions(), home.transaction():
-            task = home.tasks.get_by_row_id(row_id)
+            task = home[TaskStore].get_by_row_id(row_id)
             metadata = task.result_metadata
-            home.tasks.set_code(task, replace(task.code, saved=metadata.command))
-            home.tasks.update(row_id, result_metadata=replace(metadata, command=None))
+            home[TaskStore].set_code(task, replace(task.code, saved=metadata.command))
+            home[TaskStore].update(row_id, result_metadata=replace(metadata, command=None))
 
 
 def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
@@ -130,7 +131,7 @@ def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
 def _start_step(
     world: World, peer: LocalPeer, task: Task, planners: dict[str, BatchPlanner]
 ) -> Verdict:
-    queue = peer.home.merge_queues.get(task.code.queue)
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
     if merge_state.is_baseline_due(queue, task):
         is_broken = has_defect(world.repository.get_tree(queue.state.root))
         failure = "the check failed" if is_broken else ""
@@ -176,7 +177,7 @@ def _stack_result(
     head = _find_head(queue, stack)
     tree = repository.get_tree(head)
     with peer.home.transaction():
-        task = peer.home.tasks.get(task_id)
+        task = peer.home[TaskStore].get(task_id)
         if task.state != "merging" or merge_state.fail_without_predecessor(peer, task):
             return "removed"
         task = merge_state.update_authors(peer, task)

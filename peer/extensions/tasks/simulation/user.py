@@ -27,6 +27,7 @@ from peer.extensions.tasks.simulation.workers import SQUAD
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands, submit
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.prepare import PreparedTasks
@@ -145,7 +146,7 @@ def _submit_plan(world: World, peer: LocalPeer, rng: SeededRng) -> None:
 
 
 def _list_tasks(peer: LocalPeer) -> list[Task]:
-    return peer.home.tasks.list_own_remote()
+    return peer.home[TaskStore].list_own_remote()
 
 
 def _list_needed_commands(peer: LocalPeer) -> list[tuple[Task, str]]:
@@ -163,7 +164,7 @@ def _list_needed_commands(peer: LocalPeer) -> list[tuple[Task, str]]:
         and not task.pending_action
         and not any(
             other.state in ("failed", "cancelled") and task.state == "failed"
-            for other in peer.home.tasks.list_dependencies(task)
+            for other in peer.home[TaskStore].list_dependencies(task)
         )
     ]
 

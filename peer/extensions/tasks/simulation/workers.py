@@ -8,6 +8,7 @@ result identifies the attempt. Occasionally a user cancels a task.
 from __future__ import annotations
 
 from peer.extensions.engines.selection import rate_limits
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.budgets.limits import remaining_micro_usd
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.dispatch.select_engine import select_engine
@@ -19,6 +20,7 @@ from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.simulation import merge_queue
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands, submit
 from peer.extensions.tasks.worker import loop
 from peer.extensions.tasks.worker.adopted_work import find_adopted_outcome
@@ -66,7 +68,7 @@ def submit_task(world: World, instance: Instance, to: list[str], text: str) -> N
 def _submit_task(world: World, peer: LocalPeer, text: str, options: TaskOptions) -> None:
     dispatched = [
         task
-        for task in peer.home.tasks.list_dispatched()
+        for task in peer.home[TaskStore].list_dispatched()
         if task.is_own and not task.pending_action
     ]
     if (
@@ -91,7 +93,7 @@ def poll_worker(world: World, instance: Instance, number: int, crash_permille: i
         number: The index of this poll within the round.
         crash_permille: The probability, per thousand, that the worker is killed during the poll.
     """
-    is_busy = instance.agents or instance.merge_step or instance.home.tasks.has_active_task()
+    is_busy = instance.agents or instance.merge_step or instance.home[TaskStore].has_active_task()
     if world.user_name and not is_busy:  # No worker process is started for a night's idle peer.
         return
     rng = world.make_rng("work", instance.view.owner, world.round, number)
@@ -114,21 +116,21 @@ def _poll_worker(world: World, instance: Instance) -> None:
             instance.agents.remove(agent)
             _finish_task(peer, agent.attempt.task, outcome)
     # A peer that reused a name is in no squad, so its tasks need approval.
-    for received in peer.home.tasks.list_foreign(peer.address):
+    for received in peer.home[TaskStore].list_foreign(peer.address):
         if received.awaiting_approval:
             with peer.home.transaction():
-                peer.home.tasks.deny(received.id, "a steward said no", peer.clock.wall_ms())
-    orphaned = {running.row_id for running in peer.home.tasks.list_running()}
+                peer.home[TaskStore].deny(received.id, "a steward said no", peer.clock.wall_ms())
+    orphaned = {running.row_id for running in peer.home[TaskStore].list_running()}
     orphaned -= {agent.attempt.task.row_id for agent in instance.agents}
     for row_id in sorted(orphaned):
-        loop.recover_task(peer, peer.home.tasks.get_by_row_id(row_id))
+        loop.recover_task(peer, peer.home[TaskStore].get_by_row_id(row_id))
     updates.flush_outbox(peer, assign.dispatch_pending(peer))
     if world.user_name and not find_work_blocker(peer):
         merge_queue.run_merge_queues(world, instance, peer)
-    while not find_work_blocker(peer) and len(instance.agents) < peer.settings.work.slots:
+    while not find_work_blocker(peer) and len(instance.agents) < peer.settings[WORK].slots:
         submit.enqueue_due_tasks(peer)
         with peer.home.transaction(durable=False):
-            task = peer.home.tasks.claim(len(instance.agents), peer.clock.wall_ms())
+            task = peer.home[TaskStore].claim(len(instance.agents), peer.clock.wall_ms())
             if task is not None and task.is_coordinated_here:
                 task = merge_state.fix_base(peer, task)
         if task is None:
@@ -151,7 +153,7 @@ def _charge_agent(world: World, peer: LocalPeer, agent: ScriptedAgent) -> Attemp
     agent.tokens += TOKENS_PER_POLL
     agent.micro_usd += cost
     with peer.home.transaction(durable=cost > 0):
-        peer.home.tasks.update_run(agent.run_id, None, agent.tokens, agent.micro_usd)
+        peer.home[TaskStore].update_run(agent.run_id, None, agent.tokens, agent.micro_usd)
     world.ledger.costs[task.id] += cost
     return None
 
@@ -174,7 +176,7 @@ def _start_agent(world: World, instance: Instance, peer: LocalPeer, task: Task) 
     max_rounds = 1 if world.quiet else MAX_TASK_ROUNDS
     finish_ms = now_ms + rng.randrange(max_rounds * 1_000) * rng.randrange(world.every_ms) // 1_000
     with peer.home.transaction():
-        run_id = peer.home.tasks.start_run(task, ENGINE, "", None, peer.clock.wall_ms())
+        run_id = peer.home[TaskStore].start_run(task, ENGINE, "", None, peer.clock.wall_ms())
     attempt = Attempt(peer, task, None, lambda line: None)
     instance.agents.append(ScriptedAgent(attempt, task.lease_id, now_ms, finish_ms, run_id))
 

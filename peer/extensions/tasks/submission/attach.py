@@ -6,6 +6,7 @@ import sys
 
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.terminal.tmux import TmuxSession
 from peer.kernel.base.caller import get_agent_name
@@ -40,7 +41,7 @@ def attach_task(peer: LocalPeer, task: Task) -> None:
     tmux = TmuxSession(get_task_dir(peer, task.id))
     deadline_ms = peer.clock.monotonic_ms() + _START_WAIT_MS
     while not tmux.is_running():
-        state = peer.home.tasks.get_by_row_id(task.row_id).state
+        state = peer.home[TaskStore].get_by_row_id(task.row_id).state
         if state not in ("waiting", "open", "running") or peer.clock.monotonic_ms() > deadline_ms:
             raise UsageError(
                 f"task {short_id} has no tmux session now; see `peer task show {short_id}`"

@@ -18,7 +18,10 @@ from peer.extensions.tasks.lifecycle.states import PENDING_STATES, is_unaccepted
 from peer.extensions.tasks.policy import acceptance, permissions, user_review
 from peer.extensions.tasks.policy.forge_rights import restrict_for_command
 from peer.extensions.tasks.policy.provenance import get_calling_task
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer import artifacts, submissions
 from peer.kernel.base.caller import format_author, get_agent_name, require_user
@@ -79,7 +82,7 @@ def submit_command(
     with peer.home.transaction():
         stage_command(peer, task, action, text, data, files=files)
     assign.sync_tasks(peer, [task])
-    return peer.home.tasks.get_by_row_id(task.row_id)
+    return peer.home[TaskStore].get_by_row_id(task.row_id)
 
 
 def stage_command(
@@ -107,7 +110,7 @@ def stage_command(
         data = data | {"agent": agent}
         if action == "cancel" and get_calling_task(peer) is None:
             text = f"cancelled by {format_author(peer.name, agent)}" + (f": {text}" if text else "")
-    task = peer.home.tasks.get_by_row_id(task.row_id)
+    task = peer.home[TaskStore].get_by_row_id(task.row_id)
     if task.is_foreign:
         _apply_to_foreign_task(peer, task, action, text, sender)
         return
@@ -119,18 +122,20 @@ def stage_command(
     if task.is_coordinated_here:
         apply_command(peer, task, action, text, data, sender)
         if "queue" in data:  # The tasks continue from this commit if they move.
-            peer.home.merge_queues.set_submitted_state(wire.trusted(MergeQueueState, data["queue"]))
+            peer.home[MergeQueueStore].set_submitted_state(
+                wire.trusted(MergeQueueState, data["queue"])
+            )
     elif is_unaccepted(task):
         _apply_to_unaccepted_task(peer, task, action)
     else:
         _check_remote_command(peer, task, action, data)
         if action == "reject":  # The coordinator's record keeps the outcome of a finished attempt.
-            peer.home.tasks.record_verdict(task, "rejected")
+            peer.home[TaskStore].record_verdict(task, "rejected")
         if action == "merged":
             merge_state.mark_merged(peer, task, is_merged=data.get("merged") is not False)
         if "queue" in data:  # Later submissions and takeovers start from this commit.
             state = wire.trusted(MergeQueueState, data["queue"])
-            path = peer.home.merge_queues.get(state.id).path
+            path = peer.home[MergeQueueStore].get(state.id).path
             submissions.store_own_queue(peer, task.coordinator, state, path)
         submissions.queue_command(peer, task, action, text, data, files)
         peer.home.problems.resolve("denied_command", peer.clock.wall_ms(), task.id[:8])
@@ -138,7 +143,11 @@ def stage_command(
 
 def _check_draft(peer: LocalPeer, task: Task, action: str) -> None:
     """Raise UsageError if a draft would be accepted without its tasks being added."""
-    if task.method == PLAN and action == "accept" and not peer.home.tasks.list_by_plan(task.id):
+    if (
+        task.method == PLAN
+        and action == "accept"
+        and not peer.home[TaskStore].list_by_plan(task.id)
+    ):
         raise UsageError(f"task {task.id[:8]} drafts a plan; use `peer task accept {task.id[:8]}`")
 
 
@@ -158,7 +167,7 @@ def _apply_to_foreign_task(
     elif action == "cancel":
         transitions.end_assignment(peer, task, "decline", f"{peer.name} cancelled the task")
     else:
-        peer.home.tasks.add_note(task, sender, text, peer.clock.wall_ms())
+        peer.home[TaskStore].add_note(task, sender, text, peer.clock.wall_ms())
         if task.assignee == peer.address:  # The user has claimed it, so no agent reads the note.
             updates.report_to_coordinator(peer, task, "note", text)
 
@@ -167,11 +176,11 @@ def _apply_to_unaccepted_task(peer: LocalPeer, task: Task, action: str) -> None:
     """Retry or dismiss a task that its coordinator refused or never got."""
     _check_state(task, action)
     if action == "retry":
-        transitions.check_dependencies(task.method, peer.home.tasks.list_dependencies(task))
+        transitions.check_dependencies(task.method, peer.home[TaskStore].list_dependencies(task))
         submissions.resubmit_task(peer, task)
     elif action == "cancel":
-        peer.home.tasks.set_replica_state(task, "cancelled", peer.clock.wall_ms())
-        peer.home.task_sync.set_standbys(task.row_id, task.standbys)
+        peer.home[TaskStore].set_replica_state(task, "cancelled", peer.clock.wall_ms())
+        peer.home[TaskSyncStore].set_standbys(task.row_id, task.standbys)
 
 
 def _check_remote_command(peer: LocalPeer, task: Task, action: str, data: dict[str, Any]) -> None:
@@ -184,7 +193,7 @@ def _check_remote_command(peer: LocalPeer, task: Task, action: str, data: dict[s
             f"{peer.short_name(task.coordinator)} has applied it"
         )
     if (task.state, action) == ("submitted", "reject"):  # The command follows the submission.
-        task = task._replace(state=peer.home.task_sync.get_resume_state(task.row_id))
+        task = task._replace(state=peer.home[TaskSyncStore].get_resume_state(task.row_id))
     # The state is about to change after these commands.
     is_changing = task.pending_action in _EVENTS and action not in ATTEMPT_ACTIONS
     if not is_changing and not (task.state == "submitted" and action == "cancel"):
@@ -234,7 +243,7 @@ def apply_command(
         return
     _check_state(task, action)
     task = restrict_for_command(peer, task, data)
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     if action == "tell":
         store.add_note(task, sender, text, now_ms)
@@ -268,7 +277,7 @@ def _cancel_task(peer: LocalPeer, task: Task, text: str) -> None:
     if task.origin.is_handoff and task.state == "running" and not task.is_stopping:
         transitions.stop_handoff(peer, task)
     elif task.is_stopped_handoff:
-        peer.home.tasks.update(task.row_id, reason=text or "cancelled", reason_code="stopped")
+        peer.home[TaskStore].update(task.row_id, reason=text or "cancelled", reason_code="stopped")
     else:
         transitions.apply_cancellation(peer, task, text or "cancelled", "" if text else "stopped")
 
@@ -280,7 +289,7 @@ def _only_changes_budget(task: Task, action: str, data: dict[str, Any]) -> bool:
 
 def _set_budgets(peer: LocalPeer, task: Task, data: dict[str, Any]) -> None:
     """Store the new budgets that a retry names."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     budget = data.get("budget")
     if isinstance(budget, int) and 0 <= budget <= limits.int_abs_max:
         store.update(task.row_id, options=replace(task.options, budget=budget))
@@ -291,7 +300,7 @@ def _set_budgets(peer: LocalPeer, task: Task, data: dict[str, Any]) -> None:
 
 def _retry_task(peer: LocalPeer, task: Task, data: dict[str, Any]) -> None:
     """Requeue a task, and the tasks that failed only because of it."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     skip_baseline = data.get("baseline") is False
     _set_budgets(peer, task, data)
@@ -316,7 +325,7 @@ def record_chat_message(peer: LocalPeer, task: Task, message_id: str) -> bool:
         return False
     if re.fullmatch(r"[0-9a-f]{12}", message_id):
         latest = [*message_ids, message_id][-MAX_CHAT_MESSAGES:]
-        peer.home.tasks.update(task.row_id, chat_messages=" ".join(latest))
+        peer.home[TaskStore].update(task.row_id, chat_messages=" ".join(latest))
     return True
 
 
@@ -371,7 +380,7 @@ def drain_pending_tasks(
     states = (*PENDING_STATES, "submitted")
     pending = [
         task
-        for task in peer.home.tasks.list_by_state(states, parse_label(label))
+        for task in peer.home[TaskStore].list_by_state(states, parse_label(label))
         if task.pending_action != "cancel"
         and not (task.is_foreign and not task.runs_here and task.is_replica)
     ]
@@ -393,7 +402,7 @@ def drain_pending_tasks(
     cancelled = []
     with peer.home.transaction():
         for task in pending:
-            if peer.home.tasks.get_by_row_id(task.row_id).state == task.state:
+            if peer.home[TaskStore].get_by_row_id(task.row_id).state == task.state:
                 stage_command(peer, task, "cancel", "drained")
                 cancelled.append(task)
     assign.sync_tasks(peer, cancelled)
@@ -424,7 +433,7 @@ def cancel_plan(peer: LocalPeer, prefix: str, reason: str = "") -> list[Task]:
     Raises:
         UsageError: The task belongs to no plan, or nothing is left to cancel.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     with peer.home.transaction():
         cancelled = [
             task
@@ -467,7 +476,7 @@ def retry_plan(peer: LocalPeer, prefix: str, budget: float | None = None) -> lis
             plan has failed.
         HumanNeededError: An agent wants to change the budget.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     data = {} if budget is None else {"plan_budget": validate_new_budget(peer, budget)}
     with peer.home.transaction():
         tasks = _list_modifiable_tasks(peer, prefix)
@@ -502,9 +511,9 @@ def _can_retry(task: Task) -> bool:
 
 def _list_modifiable_tasks(peer: LocalPeer, prefix: str) -> list[Task]:
     """Return all tasks of a task's plan, after checking that the caller may modify them."""
-    member = peer.home.tasks.get(prefix)
+    member = peer.home[TaskStore].get(prefix)
     # An accepted plan has the ID of the task that drafted it.
-    tasks = peer.home.tasks.list_by_plan(member.plan or member.id)
+    tasks = peer.home[TaskStore].list_by_plan(member.plan or member.id)
     if not tasks or not (member.plan or member.is_own):
         raise UsageError(f"task {member.id[:8]} is not part of a plan; remove --plan")
     for task in tasks:

@@ -26,6 +26,7 @@ from peer.extensions.tasks.progress.machines import (
     is_overdue,
 )
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.tool_notes import find_unoffered_server
 from peer.extensions.tasks.tool_servers.offers import NO_SERVERS_IN_POOLS
@@ -173,7 +174,7 @@ def _list_coordinators(peer: LocalPeer, prefixes: Iterable[str]) -> set[str]:
     coordinators = set()
     for prefix in prefixes:
         with suppress(SomaError):  # Submitting the task reports an unknown dependency.
-            task = peer.home.tasks.get(prefix)
+            task = peer.home[TaskStore].get(prefix)
             if task.state != "done" or has_unmerged_commits(task):
                 coordinators.add(task.coordinator)
     return coordinators

@@ -20,6 +20,7 @@ from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.dispatch.engine_offers import check_tool_choice
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.submission.agent_plan import check_draft_size, parse_agent_plan
 from peer.extensions.tasks.submission.plan_file import Plan
@@ -97,7 +98,7 @@ def require_open_draft(peer: LocalPeer, id: str, expected_hash: str | None = Non
         HumanNeededError: The caller is an agent, or the text is not the expected one.
         UsageError: The task has no open draft.
     """
-    task = peer.home.tasks.get(id)
+    task = peer.home[TaskStore].get(id)
     command = f"`peer task show {task.id[:8]}`"
     require_user(peer.caller, "decide about a plan")
     if not is_open_draft(task):
@@ -114,7 +115,7 @@ def record_shown(peer: LocalPeer, id: str, text_hash: str) -> None:
     """Record that the user was shown the text with a hash. An agent's reading does not count."""
     if not get_agent_name(peer.caller):
         with peer.home.transaction():
-            draft = load_draft(peer, peer.home.tasks.get(id))
+            draft = load_draft(peer, peer.home[TaskStore].get(id))
             _store_draft(peer, draft._replace(shown_hash=text_hash))
 
 
@@ -124,7 +125,7 @@ def parse_draft(peer: LocalPeer, draft: Draft) -> Plan:
     request = _build_request(peer, draft.task)
     limits = request.options
     plan = parse_agent_plan(peer, draft.text, request)
-    remaining = limits.budget - peer.home.tasks.sum_task_usage(draft.task)[1]
+    remaining = limits.budget - peer.home[TaskStore].sum_task_usage(draft.task)[1]
     if limits.budget and remaining <= 0:
         raise UsageError(
             "drafting has used up the budget; save the plan to a file, and submit that with "
@@ -197,7 +198,7 @@ def reject_draft(peer: LocalPeer, id: str, feedback: str) -> Task:
         commands.stage_command(peer, task, "tell", note)
         commands.stage_command(peer, task, "reject", feedback)
     assign.sync_tasks(peer, [task])
-    return peer.home.tasks.get(task.id)
+    return peer.home[TaskStore].get(task.id)
 
 
 def accept_draft(peer: LocalPeer, id: str, shown_hash: str | None = None) -> SubmittedTasks:
@@ -213,7 +214,7 @@ def accept_draft(peer: LocalPeer, id: str, shown_hash: str | None = None) -> Sub
             forbids a task.
         UsageError: The task has no open draft, or the draft is invalid.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     task = store.get(id)
     require_user(peer.caller, "decide about a plan")
     with peer.home.transaction():

@@ -13,6 +13,7 @@ from peer.extensions.engines.git.file_sources import CommitSource
 from peer.extensions.engines.selection.engines import get_engine, load_engines
 from peer.extensions.engines.selection.model_offers import list_model_offers, select_offered_model
 from peer.extensions.engines.selection.ranking import list_candidates
+from peer.extensions.engines.settings import CUSTOM_ENGINES
 from peer.extensions.tasks.dispatch.engine_offers import (
     list_peer_engines,
     offers_engine,
@@ -111,7 +112,7 @@ class EquipmentPreview:
         peer = self._peer
         if options.is_remote or runner is None:
             return split_engine_option(options).model
-        if runner in peer.settings.engines:  # A plain command is never told the model.
+        if runner in peer.settings[CUSTOM_ENGINES]:  # A plain command is never told the model.
             return ""
         candidates = list_candidates(peer, options, self._origin)
         models = [model for engine, model in candidates if engine == runner] or [""]

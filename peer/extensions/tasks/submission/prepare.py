@@ -39,6 +39,7 @@ from peer.extensions.tasks.repository.remote_base import fetch_base, require_log
 from peer.extensions.tasks.repository.uncommitted import capture_uncommitted, describe_snapshot
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.current_repository import (
     describe_uncommitted_files,
     select_repository,
@@ -145,8 +146,8 @@ class PreparedTasks:
         if self.key is None:
             return []
         if self.plan is None:
-            return list(filter(None, [peer.home.tasks.get_by_key(self.key)]))
-        stored = {task.name: task for task in peer.home.tasks.list_by_plan(self.key)}
+            return list(filter(None, [peer.home[TaskStore].get_by_key(self.key)]))
+        stored = {task.name: task for task in peer.home[TaskStore].list_by_plan(self.key)}
         return [stored[name] for name in self.tasks if name in stored]
 
 
@@ -245,7 +246,7 @@ def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> N
         _validate_plan_request(peer, options, prepared)
         options = replace(options, review=True)
     if prepared.plan and prepared.parent:
-        ancestry = peer.home.tasks.list_ancestry(prepared.parent)
+        ancestry = peer.home[TaskStore].list_ancestry(prepared.parent)
         if any(ancestor.origin.is_planned for ancestor in ancestry):
             raise HumanNeededError("a planned task cannot plan again; do the work in this task")
     if options.terminal:

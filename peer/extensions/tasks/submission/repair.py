@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.prepare import prepare_tasks
@@ -38,7 +39,7 @@ def submit_repair(peer: LocalPeer, paused: Task) -> Task:
         return repair
     if paused.is_foreign or not is_paused_by_baseline(paused):
         raise UsageError(f"task {short_id} does not wait for your baseline; remove --repair")
-    queue = peer.home.merge_queues.get(paused.code.queue)
+    queue = peer.home[MergeQueueStore].get(paused.code.queue)
     check = paused.result_metadata.check
     if queue.state.baseline != "failed" or not baselines.has_check_failed(check):
         remedy = baselines.describe_remedy(peer, paused).splitlines()[0]
@@ -50,7 +51,7 @@ def submit_repair(peer: LocalPeer, paused: Task) -> Task:
                 "a repair needs a steward's approval, so it cannot join the waiting tasks",
                 "commit a fix and run `peer task rebase`",
             )
-        return peer.home.merge_queues.find_submitted_state(queue.id) or queue.state
+        return peer.home[MergeQueueStore].find_submitted_state(queue.id) or queue.state
 
     options = replace(
         paused.options,

@@ -33,6 +33,7 @@ from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.repository import copies, repositories
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.plan_file import unknown_dependency_error
 from peer.extensions.tasks.submission.prepare import PreparedTasks, describe_limits, prepare_tasks
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, NewTask
@@ -216,7 +217,7 @@ def _choose_coordinators(
 
 def _get_dependency(peer: LocalPeer, prepared: PreparedTasks, prefix: str) -> Task:
     try:
-        task = peer.home.tasks.get(prefix)
+        task = peer.home[TaskStore].get(prefix)
     except NotFoundError as error:
         if prepared.plan:  # It may be a misspelt name.
             raise unknown_dependency_error(prefix) from error
@@ -253,11 +254,11 @@ def _send_new_tasks(peer: LocalPeer, added: Sequence[Task]) -> list[Task]:
     if get_batching(peer.share).is_rate_limited:
         record_announcements(peer)  # The heartbeat shares the push of the submissions.
     flush_outbox(peer, [*submissions.send_submissions(peer), *checkpoints.update_standbys(peer)])
-    current = [peer.home.tasks.get_by_row_id(task.row_id) for task in added]
+    current = [peer.home[TaskStore].get_by_row_id(task.row_id) for task in added]
     # A draft is accepted only once, so its tasks must stay for a retry.
     if all(map(is_unaccepted, current)) and not added[0].origin.is_planned:
         with peer.home.transaction():
-            peer.home.tasks.delete(current)
+            peer.home[TaskStore].delete(current)
         for task in current if peer.folder is not None else ():
             shutil.rmtree(get_task_dir(peer, task.id), ignore_errors=True)
         raise UsageError(current[0].reason)
@@ -349,7 +350,7 @@ def _insert_task(
     # A recurring task requests approval for each occurrence when that starts.
     needs_approval = task.decision.verdict == "approve" and not options.every
     now_ms = peer.clock.wall_ms()
-    added = peer.home.tasks.insert_task(
+    added = peer.home[TaskStore].insert_task(
         task.id,
         task.text,
         task.method,
@@ -374,18 +375,18 @@ def _insert_task(
     if task.coordinator:
         if task.queue is not None:
             submissions.store_own_queue(peer, task.coordinator, task.queue, options.repo)
-            peer.home.tasks.set_code(added, TaskCode(queue=task.queue.id))
+            peer.home[TaskStore].set_code(added, TaskCode(queue=task.queue.id))
         submissions.mark_submitted(peer, added, task.coordinator)
-        return peer.home.tasks.get_by_row_id(added.row_id)
+        return peer.home[TaskStore].get_by_row_id(added.row_id)
     if task.queue is not None:
         merge_state.accept_submission(peer, "", task.queue, options.repo)
-        peer.home.tasks.set_code(added, TaskCode(queue=task.queue.id))
-        merge_state.admit_task(peer, peer.home.tasks.get_by_row_id(added.row_id))
-        added = peer.home.tasks.get_by_row_id(added.row_id)
+        peer.home[TaskStore].set_code(added, TaskCode(queue=task.queue.id))
+        merge_state.admit_task(peer, peer.home[TaskStore].get_by_row_id(added.row_id))
+        added = peer.home[TaskStore].get_by_row_id(added.row_id)
     if not needs_approval:
         return added
     permissions.request_run_approval(peer, added, task.decision)
-    return peer.home.tasks.get_by_row_id(added.row_id)
+    return peer.home[TaskStore].get_by_row_id(added.row_id)
 
 
 def _validate_task(peer: LocalPeer, task: NewTask, options: TaskOptions, origin: TaskOrigin) -> str:
@@ -479,7 +480,7 @@ def stage_input_files(
                 file.write(text.encode(errors="replace"))
         yield (*names, *texts)
     finally:
-        if (files or texts) and not peer.home.tasks.exists(task_id):
+        if (files or texts) and not peer.home[TaskStore].exists(task_id):
             shutil.rmtree(get_task_dir(peer, task_id), ignore_errors=True)
 
 
@@ -487,15 +488,15 @@ def enqueue_due_tasks(peer: LocalPeer) -> None:
     """Open the delayed tasks that are due, and add the due occurrences of recurring tasks."""
     now_ms = peer.clock.wall_ms()
     with peer.home.transaction():
-        peer.home.tasks.promote_due(now_ms)
-    for template in peer.home.tasks.list_recurring():
+        peer.home[TaskStore].promote_due(now_ms)
+    for template in peer.home[TaskStore].list_recurring():
         if template.not_before_ms <= now_ms or template.since_ms > now_ms:
             _add_occurrence(peer, template, now_ms)
 
 
 def _add_occurrence(peer: LocalPeer, template: Task, now_ms: int) -> None:
     """Reschedule a recurring task, and add its occurrence unless the last one is still queued."""
-    tasks = peer.home.tasks
+    tasks = peer.home[TaskStore]
     key = f"{template.id}:{template.not_before_ms}"
     is_due = (
         template.not_before_ms <= now_ms

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 
 from peer.extensions.engines.catalog import get_program
+from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
 from peer.kernel.base.local_peer import LocalPeer
 
 PANE_SOCKET = "pane.sock"  # The viewer in the task's tmux session listens here.
@@ -16,7 +17,7 @@ PENDING_PROMPT = "pending-prompt.md"  # The prompt that the agent has not fetche
 
 def has_interface(peer: LocalPeer, engine: str) -> bool:
     """Return whether an engine has an interactive interface. A configured command has none."""
-    is_configured = engine in peer.settings.engines or engine in peer.settings.acp
+    is_configured = engine in peer.settings[CUSTOM_ENGINES] or engine in peer.settings[ACP_AGENTS]
     return bool(get_program(engine).terminal) and not is_configured
 
 

@@ -14,7 +14,9 @@ from typing import Any
 
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.lifecycle.methods import uses_agent
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol import canonical
@@ -31,7 +33,7 @@ def list_needed_keys(peer: LocalPeer, task: Task, *, as_agent: bool = False) -> 
 
     With `as_agent`, they are those that it would need if an agent had created it.
     """
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     if queue is None or not queue.state.config.tools:
         return []
     if task.origin.forge:  # A server may act with its owner's credentials (FORGE-52).
@@ -55,7 +57,7 @@ def is_from_agent(peer: LocalPeer, task: Task) -> bool:
     """Return whether an agent created a task. A subtask has the rights of its parent."""
     return all(
         other.origin.by_agent
-        for other in peer.home.tasks.list_ancestry(task)
+        for other in peer.home[TaskStore].list_ancestry(task)
         if other.code.queue == task.code.queue
     )
 

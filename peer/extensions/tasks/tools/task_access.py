@@ -12,10 +12,12 @@ import os
 from pathlib import Path
 
 from peer.extensions.sessions.runtime.registry import find_successor, list_live_sessions
-from peer.extensions.sessions.storage.agent_sessions import AgentSession
+from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.extensions.tasks.dispatch.claims import find_most_urgent
 from peer.extensions.tasks.git.user_repository import UserRepository
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.local_peer import LocalPeer
@@ -46,7 +48,7 @@ class TaskAccess:
         """Return whether the session may also see a task's diff and log, and build on it."""
         if not self.may_read(peer, task):
             return False
-        queue = peer.home.merge_queues.find(task.code.queue)
+        queue = peer.home[MergeQueueStore].find(task.code.queue)
         if queue is None or self._has_submitted(peer, task):
             return True
         return Path(os.path.realpath(queue.path)).is_relative_to(self._get_root(peer))
@@ -61,7 +63,7 @@ class TaskAccess:
         """
         if not prefix:
             raise UsageError("`id` is missing; read_tasks with the view list shows the IDs")
-        task = peer.home.tasks.get(prefix.lower())
+        task = peer.home[TaskStore].get(prefix.lower())
         if task.is_foreign:
             problem = "belongs to another peer"
         elif not self.may_read(peer, task):
@@ -84,7 +86,7 @@ class TaskAccess:
             return find_most_urgent(
                 peer, lambda task: task.is_foreign or self.may_read_code(peer, task)
             )
-        task = peer.home.tasks.get(prefix.lower())
+        task = peer.home[TaskStore].get(prefix.lower())
         return task if task.is_foreign else self.get_task(peer, task.id, with_code=True)
 
     def resolve_repository(self, peer: LocalPeer, path: str = os.curdir) -> str:
@@ -112,7 +114,7 @@ class TaskAccess:
         """Return whether this session or its predecessor submitted a task."""
         if task.id in self.added_ids:
             return True
-        sessions = peer.home.agent_sessions
+        sessions = peer.home[AgentSessionStore]
         submitter = sessions.get(sessions.get_submitter_id(task.id) or UNREGISTERED)
         successor = find_successor(submitter, list_live_sessions(peer.home)) if submitter else None
         return successor is not None and successor.id == peer.caller.session_id
@@ -125,4 +127,4 @@ def is_woken(peer: LocalPeer) -> bool:
 
 
 def _get_session(peer: LocalPeer) -> AgentSession | None:
-    return peer.home.agent_sessions.get(peer.caller.session_id or UNREGISTERED)
+    return peer.home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED)

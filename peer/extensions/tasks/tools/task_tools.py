@@ -17,6 +17,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from peer.extensions.memory.embedding.postgres import open_shared_index
+from peer.extensions.memory.settings import MEMORY
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.tools import server
 from peer.extensions.sessions.tools.mail_tools import format_sent, send_message
 from peer.extensions.tasks.equipment.selection import load_task_equipment
@@ -37,6 +39,7 @@ from peer.extensions.tasks.policy.readers import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.prepare import prepare_tasks
@@ -122,9 +125,9 @@ def _locate_skills(peer: LocalPeer, task: Task) -> str:
 
 
 def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
-    ancestry = peer.home.tasks.list_ancestry(task)
+    ancestry = peer.home[TaskStore].list_ancestry(task)
     depth = max(
-        peer.home.agent_sessions.get_task_depth(relative.id)
+        peer.home[AgentSessionStore].get_task_depth(relative.id)
         or find_task_depth(peer, relative.origin.turn_agent, relative.id)
         for relative in ancestry
     )
@@ -143,7 +146,7 @@ class AttemptTools:
     @property
     def task(self) -> Task:
         """The current state of the attempt's task."""
-        return self._get_owner().home.tasks.get(self._id)
+        return self._get_owner().home[TaskStore].get(self._id)
 
     def check_running(self) -> None:
         """Raise `UsageError` if this attempt is no longer the running one."""
@@ -188,7 +191,7 @@ class AttemptTools:
         )
         with peer.home.transaction():
             unknown_ids = feedback.store_verdicts(peer.local, task, helped, wrong)
-            accepted = peer.home.tasks.submit_result(task.id, task.attempt, text, metadata)
+            accepted = peer.home[TaskStore].submit_result(task.id, task.attempt, text, metadata)
         if not accepted:
             self.check_running()
         if unknown_ids:
@@ -206,12 +209,12 @@ class AttemptTools:
             )
         with peer.home.transaction():
             self.check_running()
-            peer.home.tasks.submit_question(self.task, question)
+            peer.home[TaskStore].submit_question(self.task, question)
         yield "Question submitted; end your turn without calling `finish`"
 
     def read_notes(self, peer: Peer) -> Iterator[str]:
         """Show your task's notes, earlier results, check output and the tasks that you added."""
-        tasks = peer.home.tasks
+        tasks = peer.home[TaskStore]
         task = self.task
         notes = tasks.list_notes(task)
         subtasks = tasks.list_subtasks(task)
@@ -270,10 +273,10 @@ class AttemptTools:
             peer.local.clock.wall_ms(),
             lambda nodes: filter_for_agent(peer.local, visible(nodes)),
             trustworthy=trustworthy,
-            shared=open_shared_index(peer.local.settings.memory.postgres, peer.local.identity),
+            shared=open_shared_index(peer.local.settings[MEMORY].postgres, peer.local.identity),
             history=open_task_history(peer.local, self.task),
         )
-        semantic = None if peer.local.settings.memory.semantic == "auto" else False
+        semantic = None if peer.local.settings[MEMORY].semantic == "auto" else False
         request = Query(text=query, limit=MAX_HITS, semantic=semantic)
         hits = search.run(request, ignore_progress).hits
         feedback.record_shown_insights(peer.local, self.task, _list_quoted_ids(hits))
@@ -318,10 +321,10 @@ class AttemptTools:
     def tell_task(self, peer: Peer, id: str, text: str) -> Iterator[str]:
         """Send a note to the agent of a task that you added, or of the task that added yours."""
         own_task = self.task
-        other = peer.home.tasks.get(id)
-        if own_task not in peer.home.tasks.list_ancestry(
-            other
-        ) and other not in peer.home.tasks.list_ancestry(own_task):
+        other = peer.home[TaskStore].get(id)
+        if own_task not in peer.home[TaskStore].list_ancestry(other) and other not in peer.home[
+            TaskStore
+        ].list_ancestry(own_task):
             raise UsageError(f"{id} is neither a parent nor a subtask of your task")
         is_answer = other.state == "needs_input" and other.cause == own_task.id
         submit_command(peer.local, other, "answer" if is_answer else "tell", text)

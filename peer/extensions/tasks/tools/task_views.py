@@ -21,6 +21,7 @@ from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS, format_syn
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tools.task_access import TaskAccess, is_woken
 from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay, request_output
@@ -125,7 +126,7 @@ class TaskViewer:
         yield "The commands are for your user. You have read_result and the other views."
 
     def _list_readable(self, peer: Peer) -> list[Task]:
-        tasks = peer.home.tasks.list_by_state(get_args(State))
+        tasks = peer.home[TaskStore].list_by_state(get_args(State))
         return list(filter(partial(self._access.may_read, peer.local), tasks))
 
     def _format_list(self, peer: Peer, start: int) -> Iterator[str]:
@@ -179,7 +180,7 @@ class TaskViewer:
                 f"Left out: {format_count(count, 'task')} of other directories or sessions, which "
                 "`peer task diff` shows to your user."
             )
-        stopped = peer.home.tasks.list_by_state(("review", "reviewing", "merging"))
+        stopped = peer.home[TaskStore].list_by_state(("review", "reviewing", "merging"))
         if pending := [
             task
             for task in (*blocked, *stopped)

@@ -22,6 +22,7 @@ from peer.extensions.code.submission.checkout_warnings import (
     list_config_warnings,
     list_missing_file_warnings,
 )
+from peer.extensions.engines.settings import WORK
 from peer.extensions.handoff.prepare import prepare_handoff
 from peer.extensions.tasks.formatting.tasks import describe_task_state, format_task_details
 from peer.extensions.tasks.policy import confinement
@@ -270,7 +271,7 @@ def _format_state(task: TaskSummary) -> str:
 
 def _require_sandboxed_shell(peer: LocalPeer, options: TaskOptions) -> None:
     """Raise HumanNeededError unless a local task's agent could run any command, in a sandbox."""
-    if "Bash" not in peer.settings.work.tools.split():
+    if "Bash" not in peer.settings[WORK].tools.split():
         raise HumanNeededError(
             "a check is a shell command, and the setting work.tools does not allow every shell "
             "command in tasks; omit `check`"

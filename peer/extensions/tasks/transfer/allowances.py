@@ -20,7 +20,10 @@ from peer.extensions.tasks.budgets.limits import (
     list_squad_peers,
 )
 from peer.extensions.tasks.lifecycle import updates
+from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import limits
 from soma_protocol.task_messages import Allowance, TaskEvent
@@ -28,7 +31,7 @@ from soma_protocol.task_messages import Allowance, TaskEvent
 
 def is_open(peer: LocalPeer, coordinator: str) -> bool:
     """Return whether a coordinator has been sent a task on which it can still spend."""
-    unsent = {row_id for row_id, _ in peer.home.task_sync.list_unsent_submissions()}
+    unsent = {row_id for row_id, _ in peer.home[TaskSyncStore].list_unsent_submissions()}
     return any(task.row_id not in unsent for task in list_spending_tasks(peer, coordinator))
 
 
@@ -40,7 +43,7 @@ def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> All
         coordinator: The coordinator's full address.
         was_open: The result of `is_open` before the caller stored its tasks or its command.
     """
-    store = peer.home.allowances
+    store = peer.home[AllowanceStore]
     stored = store.find("", coordinator)
     revision = max(peer.clock.wall_ms(), stored.terms.revision + 1 if stored else 0)
     if stored is None or not was_open:
@@ -79,11 +82,11 @@ def _list_funded_tasks(peer: LocalPeer, coordinator: str) -> list[Task]:
     """Return the tasks that can spend, and those that a pending command may restart with them."""
     tasks = {task.id: task for task in list_spending_tasks(peer, coordinator)}
     queue_ids = {task.code.queue for task in tasks.values() if task.pending_commands} - {None}
-    for task in peer.home.tasks.list_own_replicas():
+    for task in peer.home[TaskStore].list_own_replicas():
         if task.allowance_holder != coordinator or task.is_merged or task.state == "cancelled":
             continue
         is_dependent = task.state == "failed" and any(
-            other.id in tasks for other in peer.home.tasks.list_dependencies(task)
+            other.id in tasks for other in peer.home[TaskStore].list_dependencies(task)
         )
         if is_dependent or (task.code.landed and task.code.queue in queue_ids):
             tasks[task.id] = task
@@ -106,7 +109,7 @@ def _compute_amount(peer: LocalPeer, tasks: Sequence[Task], budget: Budget) -> i
 
 def _sum_own_budgets(peer: LocalPeer, tasks: Sequence[Task]) -> int | None:
     """Return the money that the tasks' and their plans' budgets leave, or None if unlimited."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     remainders = {}
     for task in tasks:
         # A review spends from the budget of the reviewed task.
@@ -125,7 +128,7 @@ def _sum_own_budgets(peer: LocalPeer, tasks: Sequence[Task]) -> int | None:
 
 def top_up_empty_allowances(peer: LocalPeer) -> None:
     """Send an allowance to each coordinator that got none because the charter had nothing left."""
-    for stored in peer.home.allowances.list_all():
+    for stored in peer.home[AllowanceStore].list_all():
         coordinator = stored.coordinator
         if stored.submitter or 0 not in stored.terms.limits:
             continue
@@ -138,7 +141,7 @@ def top_up_empty_allowances(peer: LocalPeer) -> None:
                 task = accepted[0]
                 event = TaskEvent(task=task.id, term=task.term, action="sync", allowance=terms)
                 updates.send_update(peer, task.coordinator, event)
-                peer.home.task_sync.set_standbys(task.row_id, task.standbys)
+                peer.home[TaskSyncStore].set_standbys(task.row_id, task.standbys)
 
 
 def receive_allowance(
@@ -148,6 +151,6 @@ def receive_allowance(
 
     `holder` is the `allowance_holder` of its tasks. Must be called inside a transaction.
     """
-    stored = peer.home.allowances.find(submitter, holder)
+    stored = peer.home[AllowanceStore].find(submitter, holder)
     if terms is not None and (stored is None or terms.revision > stored.terms.revision):
-        peer.home.allowances.put(submitter, holder, terms)
+        peer.home[AllowanceStore].put(submitter, holder, terms)

@@ -39,14 +39,17 @@ from peer.extensions.tasks.lifecycle.merge_records import recall_landing
 from peer.extensions.tasks.lifecycle.review_records import find_reviewed_task
 from peer.extensions.tasks.repository import copies
 from peer.extensions.tasks.repository.repositories import open_mirror
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.standby import StandbyStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import (
     Channel,
     CommitClaim,
     CommitRole,
     PendingTransfer,
     TransferError,
+    TransferStore,
     name_queue_subject,
 )
 from peer.extensions.tasks.task_paths import FILES, RESULT_DIR, get_task_dir
@@ -118,7 +121,7 @@ def needs_packing(peer: LocalPeer, task: Task, purpose: Purpose) -> bool:
     """Return whether a message about a task may have attachments, which a tick must not pack."""
     if peer.folder is None:
         return False
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     if purpose in ("submission", "assignment"):
         return queue is not None or bool(task.options.files) or task.options.send_copies
     return task.attempt > 0 or (queue is not None and queue.state.tip != queue.state.root)
@@ -148,11 +151,11 @@ def pack_artifacts(
         purpose = "replica"
     is_input = purpose in ("submission", "assignment")
     task = unpack_received(peer, task) if is_input else unpack_pending(peer, task)
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     if queue is not None and purpose == "submission":
         queue = queue._replace(
             coordinator=recipient,  # It may be a standby.
-            state=peer.home.merge_queues.find_submitted_state(queue.id) or queue.state,
+            state=peer.home[MergeQueueStore].find_submitted_state(queue.id) or queue.state,
         )
     sources = _list_file_sources(peer, task, is_input=is_input)
     if is_input and task.options.send_copies and not task.origin.review_of:
@@ -188,13 +191,13 @@ def pack_checkpoint(peer: LocalPeer, task: Task, standby: str) -> tuple[Attachme
     if len(sources) + 1 < limits.attachments_max:
         sources += _pack_transcripts(peer, task, "replica")
     attachments = store_attachments(peer, sources, standby)
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     if queue is None or task.succession is None or task.code.merged:
         return attachments
     mirror = open_mirror(peer, queue)
     root = task.succession.root or queue.state.root
     # A commit that was merely named here could belong to another of the user's branches.
-    task = unpack_received(peer, task) if peer.home.transfers.list_claims(task.id) else task
+    task = unpack_received(peer, task) if peer.home[TransferStore].list_claims(task.id) else task
     named = {root, *(commit for commit, _ in _list_task_commits(task, "replica"))}
     stored = commit_transfer.filter_stored_commits(mirror, named)
     if not stored - {root}:
@@ -215,11 +218,13 @@ def record_checkpoint(peer: LocalPeer, task: Task, item: Item, submitted: TaskCo
     """
     if peer.folder is None:
         return
-    transfers = peer.home.transfers
+    transfers = peer.home[TransferStore]
     channel = None
-    if queue := peer.home.merge_queues.find(task.code.queue):
+    if queue := peer.home[MergeQueueStore].find(task.code.queue):
         channel = commit_transfer.name_channel(peer, queue, item.head.author)
-        entries = [entry for entry in peer.home.standby.list_all() if entry.queue_id == queue.id]
+        entries = [
+            entry for entry in peer.home[StandbyStore].list_all() if entry.queue_id == queue.id
+        ]
         roots = {root for entry in entries for root in entry.roots.split()}
         transfers.flag_commits(channel, roots, "sent")
         trusted = {submitted.base, submitted.saved, submitted.parent, *submitted.landed}
@@ -248,7 +253,7 @@ def pack_rebase(peer: LocalPeer, task: Task, state: MergeQueueState) -> tuple[At
     """
     if peer.folder is None:
         return ()
-    queue = peer.home.merge_queues.get(state.id)._replace(state=state)
+    queue = peer.home[MergeQueueStore].get(state.id)._replace(state=state)
     sources = [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue)]
     disclosures.record_repository(peer, task, queue, task.coordinator)
     attachments = store_attachments(peer, sources, task.coordinator)
@@ -267,9 +272,9 @@ def forget_sent_commits(peer: LocalPeer, task: Task) -> None:
 
     A peer that refuses a message, or has been reset, has acknowledged commits that it lacks.
     """
-    if (queue := peer.home.merge_queues.find(task.code.queue)) is not None:
+    if (queue := peer.home[MergeQueueStore].find(task.code.queue)) is not None:
         channel = commit_transfer.name_channel(peer, queue, queue.coordinator)
-        peer.home.transfers.forget_confirmations(channel)
+        peer.home[TransferStore].forget_confirmations(channel)
 
 
 def _list_task_commits(task: Task, purpose: Purpose) -> _Commits:
@@ -334,7 +339,7 @@ def _pack_result(
     saved = task.code.saved
     mirror = open_mirror(peer, queue)
     # A commit that the coordinator merely named could be any commit of this peer's user.
-    unverified = {claim.commit for claim in peer.home.transfers.list_claims(task.id)}
+    unverified = {claim.commit for claim in peer.home[TransferStore].list_claims(task.id)}
     if saved is None or saved in unverified or not mirror.exists:
         return ()
     base = mirror.git.resolve_commit(f"{saved}^")
@@ -344,7 +349,7 @@ def _pack_result(
     parts = commit_transfer.store_bundle(peer, task.coordinator, bundle, max_parts)
     channel = commit_transfer.name_channel(peer, queue, task.coordinator)
     with peer.home.transaction():
-        peer.home.transfers.flag_commits(channel, [saved], "sent")
+        peer.home[TransferStore].flag_commits(channel, [saved], "sent")
     return parts
 
 
@@ -366,12 +371,12 @@ def record_received(
     if peer.folder is None:
         peer.home.attachments.release([item.id])
         return
-    transfers = peer.home.transfers
-    task = peer.home.tasks.get_by_row_id(task.row_id)
+    transfers = peer.home[TransferStore]
+    task = peer.home[TaskStore].get_by_row_id(task.row_id)
     if purpose != "result" and task.is_replica:
         purpose = "assignment" if task.is_foreign else "replica"
     sender = item.head.author
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     if purpose == "result" and task.discards_changes:
         queue = None  # A reviewer's or planner's commits are never imported.
     channel = None if queue is None else commit_transfer.name_channel(peer, queue, sender)
@@ -398,7 +403,7 @@ def record_received(
 
 def _record_claims(peer: LocalPeer, subject: str, commits: _Commits, channel: Channel) -> None:
     claims = [CommitClaim(commit, role, channel) for commit, role in commits]
-    peer.home.transfers.replace_claims(subject, claims)
+    peer.home[TransferStore].replace_claims(subject, claims)
 
 
 def _list_queue_commits(queue: MergeQueue) -> _Commits:
@@ -419,13 +424,13 @@ def unpack_received(peer: LocalPeer, task: Task) -> Task:
         ChangeRefusedError: The task is `merging`, and its result changes a read-only path.
         SomaError: A commit or an attachment is refused.
     """
-    transfers = peer.home.transfers
+    transfers = peer.home[TransferStore]
     task = unpack_pending(peer, task)
-    if (queue := peer.home.merge_queues.find(task.code.queue)) is not None:
+    if (queue := peer.home[MergeQueueStore].find(task.code.queue)) is not None:
         if task.state != "submitted":  # A submission starts from the user's commit.
             queue = unpack_queue(peer, queue)
         with peer.home.transaction(durable=False):
-            task = peer.home.tasks.get_by_row_id(task.row_id)
+            task = peer.home[TaskStore].get_by_row_id(task.row_id)
             claims = transfers.list_claims(task.id)
         purpose: Purpose = "assignment" if task.is_foreign else "replica"
         commits = _list_task_commits(task, purpose) if task.is_replica else []
@@ -479,9 +484,9 @@ def unpack_queue(peer: LocalPeer, queue: MergeQueue) -> MergeQueue:
     """
     _unpack_matching(peer, "", queue)
     with peer.home.transaction(durable=False):
-        queue = peer.home.merge_queues.get(queue.id)
+        queue = peer.home[MergeQueueStore].get(queue.id)
         subject = name_queue_subject(queue.id)
-        claims = peer.home.transfers.list_claims(subject)
+        claims = peer.home[TransferStore].list_claims(subject)
     _verify_commits(peer, queue, subject, claims, _list_queue_commits(queue))
     return queue
 
@@ -510,7 +515,7 @@ def _require_commits(
         with commit_transfer.lock_transfers(peer):
             verify_claims(peer, queue, claims)
         with peer.home.transaction(durable=False):
-            peer.home.transfers.delete_claims(subject, claims)
+            peer.home[TransferStore].delete_claims(subject, claims)
     hashes = {commit for commit, _ in commits} - {claim.commit for claim in claims}
     if not hashes or peer.folder is None:
         return
@@ -524,14 +529,14 @@ def _discard_unverified_work(
 ) -> Task:
     """Let a task start again, because its former coordinator's commits cannot be used."""
     with peer.home.transaction():
-        task = peer.home.tasks.get_by_row_id(task.row_id)
+        task = peer.home[TaskStore].get_by_row_id(task.row_id)
         code = replace(task.code, saved=None, landed=(), parent=None, is_withdrawn=False)
         if code.base in {claim.commit for claim in claims}:
-            code = replace(code, base=peer.home.merge_queues.get(code.queue).state.tip)
-        peer.home.tasks.set_code(task, code)
-        peer.home.transfers.delete_claims(task.id, claims)
-        peer.home.transfers.set_error(task.id, TransferError(task.attempt, str(error)))
-        return peer.home.tasks.get_by_row_id(task.row_id)
+            code = replace(code, base=peer.home[MergeQueueStore].get(code.queue).state.tip)
+        peer.home[TaskStore].set_code(task, code)
+        peer.home[TransferStore].delete_claims(task.id, claims)
+        peer.home[TransferStore].set_error(task.id, TransferError(task.attempt, str(error)))
+        return peer.home[TaskStore].get_by_row_id(task.row_id)
 
 
 def unpack_pending(peer: LocalPeer, task: Task) -> Task:
@@ -539,16 +544,16 @@ def unpack_pending(peer: LocalPeer, task: Task) -> Task:
 
     This is enough for its files and logs. Its hashes need `unpack_received`.
     """
-    _unpack_matching(peer, task.id, peer.home.merge_queues.find(task.code.queue))
-    return peer.home.tasks.get_by_row_id(task.row_id)
+    _unpack_matching(peer, task.id, peer.home[MergeQueueStore].find(task.code.queue))
+    return peer.home[TaskStore].get_by_row_id(task.row_id)
 
 
 def unpack_all(peer: LocalPeer) -> None:
     """Unpack all received messages, and answer the requests of peers that lack commits."""
-    if peer.home.transfers.has_pending():
+    if peer.home[TransferStore].has_pending():
         # After a failure, such as a full disk or a busy lock, the messages stay queued.
         with suppress(OSError, SomaError), commit_transfer.lock_transfers(peer):
-            for transfer in peer.home.transfers.list_pending():
+            for transfer in peer.home[TransferStore].list_pending():
                 with suppress(OSError, MachineFaultError):
                     _unpack_transfer(peer, transfer)
 
@@ -557,7 +562,7 @@ def _unpack_matching(peer: LocalPeer, task_id: str, queue: MergeQueue | None) ->
     def list_matching() -> list[PendingTransfer]:
         return [
             transfer
-            for transfer in peer.home.transfers.list_pending()
+            for transfer in peer.home[TransferStore].list_pending()
             if (task_id and transfer.task == task_id)
             or commit_transfer.uses_mirror(peer, transfer.channel, queue)
         ]
@@ -570,9 +575,9 @@ def _unpack_matching(peer: LocalPeer, task_id: str, queue: MergeQueue | None) ->
 
 def _unpack_transfer(peer: LocalPeer, transfer: PendingTransfer) -> None:
     """Unpack or refuse one message, and release its attachments."""
-    tasks = peer.home.tasks
+    tasks = peer.home[TaskStore]
     task = tasks.get(transfer.task) if tasks.exists(transfer.task) else None
-    queue = peer.home.merge_queues.find(task.code.queue) if task else None
+    queue = peer.home[MergeQueueStore].find(task.code.queue) if task else None
     if not commit_transfer.uses_mirror(peer, transfer.channel, queue):
         queue = commit_transfer.find_channel_queue(peer, transfer.channel)
     saved = None
@@ -597,17 +602,17 @@ def _unpack_transfer(peer: LocalPeer, transfer: PendingTransfer) -> None:
             if saved is not None and task.is_coordinated_here and task.term == transfer.term:
                 tasks.set_code(task, replace(task.code, saved=saved))
             if transfer.purpose != "rebase":  # That says nothing about the task's own attachments.
-                peer.home.transfers.set_error(task.id, refusal)
-        if peer.home.transfers.delete_pending(transfer):
+                peer.home[TransferStore].set_error(task.id, refusal)
+        if peer.home[TransferStore].delete_pending(transfer):
             if queue is not None and queue.path and queue.coordinator:
                 # The commits may have arrived later than the record that moved the tip.
-                peer.home.merge_queues.mark_changed(queue.id)
+                peer.home[MergeQueueStore].mark_changed(queue.id)
             release_items(peer, transfer.item)
 
 
 def release_items(peer: LocalPeer, *item_ids: str) -> None:
     """Release the attachments of those messages that are no longer needed, in a transaction."""
-    is_needed = peer.home.standby.is_item_needed
+    is_needed = peer.home[StandbyStore].is_item_needed
     peer.home.attachments.release([item_id for item_id in item_ids if not is_needed(item_id)])
 
 
@@ -663,7 +668,7 @@ def _unpack_repository(peer: LocalPeer, queue: MergeQueue, transfer: PendingTran
         refusal = TransferError(_EVERY_ATTEMPT, one_line(str(error), _MAX_REASON_CHARS))
     with peer.home.transaction():
         if commit_transfer.list_bundle_parts(transfer.attachments):
-            peer.home.transfers.set_error(channel.key, refusal)
+            peer.home[TransferStore].set_error(channel.key, refusal)
         if transfer.purpose == "response" and refusal is None:
             commit_transfer.close_request(peer, channel)
     if transfer.purpose == "standby" and not commit_transfer.filter_stored_commits(
@@ -683,7 +688,7 @@ def _unpack_result(peer: LocalPeer, queue: MergeQueue, transfer: PendingTransfer
     mirror.keep_commits(transfer.task, commit)
     shared = {transfer.base, commit} if commit == bundle.heads[0] else {transfer.base}
     with peer.home.transaction():
-        peer.home.transfers.flag_commits(transfer.channel, shared, "confirmed")
+        peer.home[TransferStore].flag_commits(transfer.channel, shared, "confirmed")
     return commit
 
 

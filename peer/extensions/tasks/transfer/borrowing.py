@@ -7,6 +7,8 @@ from math import ceil
 from peer.extensions.tasks.budgets import escrow, limits
 from peer.extensions.tasks.lifecycle import leases, updates
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.standby import StandbyStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import replace
 from soma_protocol.task_messages import TaskEvent
@@ -17,7 +19,7 @@ _MAX_NAME_CHARS = 32
 def request_budgets(peer: LocalPeer) -> list[str]:
     """Ask the standbys for more of each budget that holds a task back; return their addresses."""
     recipients = []
-    for task in peer.home.tasks.list_awaiting_dispatch():
+    for task in peer.home[TaskStore].list_awaiting_dispatch():
         for pool, missing in limits.list_depleted_pools(peer, task) if task.is_foreign else ():
             # One quarter from every standby is an eighth of the pool.
             quarters = min(ceil(2 * escrow.QUARTERS * missing / pool.amount), escrow.QUARTERS)
@@ -59,7 +61,7 @@ def receive_budget_event(peer: LocalPeer, author: str, event: TaskEvent) -> None
             escrow.store_account(peer, submitter, name, author, account)
         return
     free = 0
-    entry = peer.home.standby.find(submitter, event.task)
+    entry = peer.home[StandbyStore].find(submitter, event.task)
     has_ended = entry is not None and entry.term > event.term  # Its part may have been returned.
     if not has_ended and _may_cede(peer, submitter, author, name, str(event.data.get("epoch"))):
         free = escrow.QUARTERS - sum(other.given for other in accounts.values())
@@ -79,7 +81,7 @@ def _may_cede(peer: LocalPeer, submitter: str, author: str, name: str, epoch: st
         return False
     return any(
         entry.submitter == submitter and entry.succession.find_owner(entry.term) == author
-        for entry in peer.home.standby.list_all()
+        for entry in peer.home[StandbyStore].list_all()
     )
 
 

@@ -15,6 +15,8 @@ from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.lifecycle.review_records import sum_review_cost
 from peer.extensions.tasks.repository.repositories import name_queue
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import artifacts, publish, records, submissions
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -28,12 +30,12 @@ from soma_protocol.task_messages import MAX_STANDBY_COMMANDS, TaskState, TaskSub
 
 def list_due_updates(peer: LocalPeer) -> list[tuple[Task, str]]:
     """Return each task about which a standby should be told now, with that standby's address."""
-    sync = peer.home.task_sync
+    sync = peer.home[TaskSyncStore]
     unsent = sync.list_outdated_standbys()
     if not unsent or not get_authorization(peer).may_act:
         return []
     unsubmitted = {row_id for row_id, _ in sync.list_unsent_submissions()}
-    rows = [(peer.home.tasks.get_by_row_id(row_id), address) for row_id, address in unsent]
+    rows = [(peer.home[TaskStore].get_by_row_id(row_id), address) for row_id, address in unsent]
     return [
         (task, address)
         for task, address in rows
@@ -79,12 +81,14 @@ def _send_update(peer: LocalPeer, task: Task, address: str, *, has_files: bool) 
                 files = artifacts.pack_checkpoint(peer, task, address)
             message = records.fit_message(peer, _build_checkpoint(peer, task, address), address)
     with peer.home.db.atomic(durable=True):
-        is_unsent = (task.row_id, address) in peer.home.task_sync.list_outdated_standbys()
-        if is_unsent and peer.home.tasks.get_by_row_id(task.row_id) == task:
+        is_unsent = (task.row_id, address) in peer.home[TaskSyncStore].list_outdated_standbys()
+        if is_unsent and peer.home[TaskStore].get_by_row_id(task.row_id) == task:
             if message is not None:
                 updates.send_update(peer, address, message, files=files, may_wait=not task.is_own)
                 peer.home.state.put(state_keys.RECORDS_SENT_AT[address], peer.clock.wall_ms())
-            peer.home.task_sync.record_standby_update(task.row_id, address, max(task.revision, 0))
+            peer.home[TaskSyncStore].record_standby_update(
+                task.row_id, address, max(task.revision, 0)
+            )
 
 
 def _build_submission(peer: LocalPeer, task: Task, standby: str) -> TaskSubmission:
@@ -107,7 +111,7 @@ def _build_submission(peer: LocalPeer, task: Task, standby: str) -> TaskSubmissi
         allowance=get_terms(peer, task.allowance_holder),
         requires=tuple(
             other.id
-            for other in peer.home.tasks.list_dependencies(task)
+            for other in peer.home[TaskStore].list_dependencies(task)
             if other.state != "done" or has_unmerged_commits(other)
         ),
     )

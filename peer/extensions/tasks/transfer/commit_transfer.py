@@ -25,8 +25,13 @@ from peer.extensions.tasks.git.mirror import StagingRepository, TaskMirror, open
 from peer.extensions.tasks.git.rules import GitRules
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.repository.repositories import open_mirror
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
-from peer.extensions.tasks.storage.transfers import Channel, PendingTransfer, SentBundle
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
+from peer.extensions.tasks.storage.transfers import (
+    Channel,
+    PendingTransfer,
+    SentBundle,
+    TransferStore,
+)
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.attachments import (
@@ -72,7 +77,7 @@ def uses_mirror(peer: LocalPeer, channel: Channel | None, queue: MergeQueue | No
 
 def find_channel_queue(peer: LocalPeer, channel: Channel | None) -> MergeQueue | None:
     """Return a merge queue whose mirror holds a channel's commits, or None if none is left."""
-    queues = peer.home.merge_queues.list_all()
+    queues = peer.home[MergeQueueStore].list_all()
     return next((queue for queue in queues if uses_mirror(peer, channel, queue)), None)
 
 
@@ -121,7 +126,7 @@ def pack_commits(
     Raises:
         UsageError: The commits do not fit into a message, or their history is incomplete.
     """
-    transfers = peer.home.transfers
+    transfers = peer.home[TransferStore]
     with peer.home.transaction():
         unconfirmed = _confirm_bundles(peer, channel)
         transfers.flag_commits(channel, commits, "sent")
@@ -158,7 +163,7 @@ def pack_commits(
 
 def _confirm_bundles(peer: LocalPeer, channel: Channel) -> list[SentBundle]:
     """Confirm the commits of acknowledged bundles, and return the other bundles."""
-    transfers = peer.home.transfers
+    transfers = peer.home[TransferStore]
     unconfirmed = []
     for sent in transfers.list_bundles(channel):
         if transfers.is_acknowledged(channel.address, sent.parts[0]):
@@ -226,7 +231,7 @@ def import_bundles(
             continue
         # The first part suffices to recognise a bundle that an earlier message has listed too.
         bundle = bundles.parse_bundle(first_part)
-        shared = filter_stored_commits(mirror, peer.home.transfers.list_commits(channel))
+        shared = filter_stored_commits(mirror, peer.home[TransferStore].list_commits(channel))
         if not shared.issuperset(bundle.heads):
             mirror.create(bundle.object_format)
             if not bundles.has_history(mirror.git, shared, bundle.prerequisites):
@@ -244,9 +249,9 @@ def record_shared_commits(
 ) -> None:
     """Record that another peer has commits of a mirror, and keep them from garbage collection."""
     with peer.home.transaction():
-        peer.home.transfers.flag_commits(channel, commits, "confirmed")
+        peer.home[TransferStore].flag_commits(channel, commits, "confirmed")
     prefix = f"{_REFS}{sha256(channel.key.encode()).hexdigest()[:16]}/"
-    shared = peer.home.transfers.list_commits(channel)
+    shared = peer.home[TransferStore].list_commits(channel)
     referenced = set(mirror.git.run("for-each-ref", "--format=%(objectname)", prefix).split())
     added = {prefix + commit: commit for commit in set(commits) - referenced}
     deleted = [prefix + commit for commit in referenced - shared - set(commits)]
@@ -266,7 +271,7 @@ def request_commits(peer: LocalPeer, channel: Channel) -> SomaError:
     if is_due:
         updates.flush_outbox(peer, [channel.address])
     name = peer.short_name(channel.address)
-    if refusal := peer.home.transfers.find_error(channel.key):
+    if refusal := peer.home[TransferStore].find_error(channel.key):
         return SomaError(f"the commits from {name} were refused: {refusal.reason}")
     return CommitsMissingError(
         f"commits from {name} are missing here and have been requested; try again after both peers"
@@ -291,7 +296,7 @@ def handle_commits_message(peer: LocalPeer, item: Item) -> str | None:
     elif body.is_response or not _count_response(peer, channel):
         peer.home.attachments.release([item.id])
         return "no exchange of these commits is expected"
-    peer.home.transfers.add_pending(transfer)
+    peer.home[TransferStore].add_pending(transfer)
     return None
 
 
@@ -301,7 +306,7 @@ def _count_response(peer: LocalPeer, channel: Channel) -> bool:
     key = state_keys.COMMIT_RESENDS[channel.key]
     day, count = map(int, (state.get(key) or "0 0").split())
     count = count + 1 if day == state.age_days else 1
-    if count > _MAX_DAILY_RESPONSES or not peer.home.transfers.list_commits(channel):
+    if count > _MAX_DAILY_RESPONSES or not peer.home[TransferStore].list_commits(channel):
         return False
     state.put(key, f"{state.age_days} {count}")
     return True
@@ -325,14 +330,14 @@ def resend_commits(
     """
     mirror = open_mirror(peer, queue)
     with peer.home.transaction():
-        peer.home.transfers.forget_confirmations(channel)
-    if commits := filter_stored_commits(mirror, peer.home.transfers.list_commits(channel)):
+        peer.home[TransferStore].forget_confirmations(channel)
+    if commits := filter_stored_commits(mirror, peer.home[TransferStore].list_commits(channel)):
         bundle = bundles.build_bundle(mirror.git, commits, ())
         parts = store_bundle(
             peer, channel.address, bundle, limits.attachments_max - len(attributes)
         )
         with peer.home.transaction():
-            peer.home.transfers.add_bundle(channel, SentBundle(bundle.heads, parts, True))
+            peer.home[TransferStore].add_bundle(channel, SentBundle(bundle.heads, parts, True))
             body = _build_body(channel, is_response=True)
             updates.send_update(peer, channel.address, body, files=(*attributes, *parts))
         updates.flush_outbox(peer, [channel.address])

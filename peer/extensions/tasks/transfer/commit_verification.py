@@ -18,7 +18,7 @@ from peer.extensions.tasks.git.mirror import StagingRepository, TaskMirror
 from peer.extensions.tasks.git.read_only import check_read_only_paths
 from peer.extensions.tasks.repository.repositories import find_user_repository, open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
-from peer.extensions.tasks.storage.transfers import MAX_SHARED_COMMITS, CommitClaim
+from peer.extensions.tasks.storage.transfers import MAX_SHARED_COMMITS, CommitClaim, TransferStore
 from peer.extensions.tasks.transfer import commit_transfer
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
@@ -67,7 +67,7 @@ def verify_claims(peer: LocalPeer, queue: MergeQueue, claims: Sequence[CommitCla
         CommitsMissingError: A commit has not been received from the peer that named it.
         SomaError: A commit is refused.
     """
-    transfers = peer.home.transfers
+    transfers = peer.home[TransferStore]
     mirror = open_mirror(peer, queue)
     # Claims usually share a channel, and verifying one adds no commit to the mirror.
     stored = {
@@ -102,7 +102,7 @@ def _verify_for_submitter(
     peer: LocalPeer, queue: MergeQueue, mirror: TaskMirror, claim: CommitClaim
 ) -> None:
     """Verify that a commit is a chain of permitted changes to a commit that this peer has sent."""
-    transfers = peer.home.transfers
+    transfers = peer.home[TransferStore]
     sent = transfers.list_commits(claim.channel, "sent")
     verified = transfers.list_commits(claim.channel, "verified")
     if claim.role != "change" and claim.commit in sent:

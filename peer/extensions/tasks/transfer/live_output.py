@@ -19,6 +19,7 @@ from peer.extensions.tasks.archives import pack_archive, unpack_archive
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.policy.notifiers import may_watch
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer import attempt_logs
 from peer.extensions.tasks.transfer.publish import THROTTLE_PAGES
@@ -117,9 +118,9 @@ def _renew_request(peer: LocalPeer, task: Task, worker: str) -> None:
 def receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     """Store a `watch` or an `output` inside a transaction, or return the reason to refuse it."""
     try:
-        if peer.folder is None or not peer.home.tasks.exists(event.task):
+        if peer.folder is None or not peer.home[TaskStore].exists(event.task):
             return None
-        task = peer.home.tasks.get(event.task)
+        task = peer.home[TaskStore].get(event.task)
         if type(event.data.get("at")) is not int or not _are_offsets(event.data.get("start")):
             return f"task {task.id[:8]}: the action {event.action} has invalid data"
         if event.action == "watch":

@@ -19,7 +19,10 @@ from peer.extensions.tasks.lifecycle.context_files import (
     format_charter,
 )
 from peer.extensions.tasks.lifecycle.methods import uses_agent
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import artifacts, records
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.kernel.base.local_peer import LocalPeer
@@ -64,11 +67,11 @@ def publish_records(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
 
 def list_due_records(peer: LocalPeer) -> list[tuple[Task, str]]:
     """Return each task whose record should be sent now, with the recipient's address."""
-    unsent = peer.home.task_sync.list_unsent_records()
+    unsent = peer.home[TaskSyncStore].list_unsent_records()
     if not unsent or not get_authorization(peer).may_act:
         return []
     is_open = {address: may_send_to(peer, address) for address in {row.address for row in unsent}}
-    rows = [(peer.home.tasks.get_by_row_id(row_id), address) for row_id, address in unsent]
+    rows = [(peer.home[TaskStore].get_by_row_id(row_id), address) for row_id, address in unsent]
     return [
         (task, address) for task, address in rows if is_open[address] or _is_assigned(task, address)
     ]
@@ -84,7 +87,7 @@ def may_send_to(peer: LocalPeer, address: str) -> bool:
     if open_pages >= limits.stream_pages_unreceipted_max:
         return False
     elapsed_ms = peer.clock.wall_ms() - peer.home.state.get(state_keys.RECORDS_SENT_AT[address])
-    return abs(elapsed_ms) >= THROTTLED_INTERVAL_MS or not peer.home.tasks.has_active_task()
+    return abs(elapsed_ms) >= THROTTLED_INTERVAL_MS or not peer.home[TaskStore].has_active_task()
 
 
 def _is_assigned(task: Task, address: str) -> bool:
@@ -109,7 +112,7 @@ def _needs_packing(peer: LocalPeer, task: Task, address: str) -> bool:
 def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -> bool:
     """Queue one record, and return False if it has to wait or the task changed meanwhile."""
     files: tuple[Attachment, ...] = ()
-    merge_queue = peer.home.merge_queues.find(task.code.queue)
+    merge_queue = peer.home[MergeQueueStore].find(task.code.queue)
     try:
         if _needs_packing(peer, task, address):
             if not may_pack:
@@ -127,21 +130,23 @@ def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -
             transitions.fail_attempt(peer, task, one_line(reason, 300), is_permanent=is_permanent)
         return False
     with peer.home.db.atomic(durable=True):
-        current = peer.home.tasks.get_by_row_id(task.row_id)
-        is_unsent = (task.row_id, address) in peer.home.task_sync.list_unsent_records()
+        current = peer.home[TaskStore].get_by_row_id(task.row_id)
+        is_unsent = (task.row_id, address) in peer.home[TaskSyncStore].list_unsent_records()
         if not is_unsent or (current.term, current.revision) != (task.term, task.revision):
             return False
         # A submitter is told only of a tip that the attachments contain.
         if (
             address == task.submitter
-            and peer.home.merge_queues.find(task.code.queue) != merge_queue
+            and peer.home[MergeQueueStore].find(task.code.queue) != merge_queue
         ):
             return False
         updates.send_update(peer, address, message, files=files, may_wait=True)
-        peer.home.task_sync.subscribe(task.row_id, address, task.revision)
+        peer.home[TaskSyncStore].subscribe(task.row_id, address, task.revision)
         peer.home.state.put(state_keys.RECORDS_SENT_AT[address], peer.clock.wall_ms())
         if message.assignment is not None:
-            peer.home.tasks.mark_notes_delivered(peer.home.tasks.list_notes(task, undelivered=True))
+            peer.home[TaskStore].mark_notes_delivered(
+                peer.home[TaskStore].list_notes(task, undelivered=True)
+            )
     return True
 
 

@@ -13,6 +13,7 @@ from peer.extensions.tasks.lifecycle.incidents import add_incidents
 from peer.extensions.tasks.lifecycle.updates import truncate_for_message
 from peer.extensions.tasks.policy.forge_rights import restrict_task
 from peer.extensions.tasks.repository.repositories import name_queue
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import (
     UNASSIGNED,
@@ -21,6 +22,7 @@ from peer.extensions.tasks.storage.rows import (
     TaskAttempt,
     TaskChanges,
 )
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import WORKSPACE, get_task_dir
 from peer.extensions.tasks.transfer import disclosures, usage
 from peer.kernel.base.local_peer import LocalPeer
@@ -55,8 +57,8 @@ RecordMessage = TypeVar("RecordMessage", TaskState, TaskSubmission)
 
 def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
     """Return a task's whole record. Pass the message that carries it to `fit_message`."""
-    store = peer.home.tasks
-    queue = peer.home.merge_queues.find(task.code.queue)
+    store = peer.home[TaskStore]
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     metadata = project(SharedMetadata, task.result_metadata)
     if task.result is not None and metadata.by is None:
         metadata = replace(metadata, by=peer.address)
@@ -105,9 +107,9 @@ def _get_progress(source: Task | TaskRecord) -> dict[str, Any]:
 
 
 def _list_attempt_records(peer: LocalPeer, task: Task) -> tuple[AttemptRecord, ...]:
-    attempts = peer.home.tasks.list_attempts(task)[-MAX_RECORD_ATTEMPTS:]
-    choices = peer.home.tasks.get_choices(task)
-    times = peer.home.tasks.get_attempt_times(task)
+    attempts = peer.home[TaskStore].list_attempts(task)[-MAX_RECORD_ATTEMPTS:]
+    choices = peer.home[TaskStore].get_choices(task)
+    times = peer.home[TaskStore].get_attempt_times(task)
     return tuple(
         AttemptRecord(
             attempt=number,
@@ -225,7 +227,7 @@ def add_foreign_task(peer: LocalPeer, record: TaskRecord, coordinator: str) -> T
         record: The task's record. No task with its id may exist.
         coordinator: The coordinator's full address, or "" for the local peer.
     """
-    task = peer.home.tasks.insert_task(
+    task = peer.home[TaskStore].insert_task(
         record.id,
         record.text,
         record.method,
@@ -236,7 +238,7 @@ def add_foreign_task(peer: LocalPeer, record: TaskRecord, coordinator: str) -> T
         name=record.name,
         plan=derive_plan_id(record, coordinator or record.submitter),
     )
-    peer.home.tasks.update(
+    peer.home[TaskStore].update(
         task.row_id,
         submitter=record.submitter,
         coordinator=coordinator,
@@ -245,7 +247,7 @@ def add_foreign_task(peer: LocalPeer, record: TaskRecord, coordinator: str) -> T
         term=record.term,
         revision=-1,
     )
-    return peer.home.tasks.get_by_row_id(task.row_id)
+    return peer.home[TaskStore].get_by_row_id(task.row_id)
 
 
 def adopt_definition(peer: LocalPeer, task: Task, record: TaskRecord, sender: str) -> None:
@@ -261,7 +263,7 @@ def adopt_definition(peer: LocalPeer, task: Task, record: TaskRecord, sender: st
         sender: The full address of its author.
     """
     restrict_task(peer, task, record.origin.forge)
-    peer.home.tasks.update(
+    peer.home[TaskStore].update(
         task.row_id,
         options=_load_options(peer, record),
         origin=project(TaskOrigin, record.origin),
@@ -269,7 +271,7 @@ def adopt_definition(peer: LocalPeer, task: Task, record: TaskRecord, sender: st
         lease_ms=0,
     )
     set_local_portion(peer, task, (0, 0))
-    peer.home.tasks.delete_undelivered_notes(task)
+    peer.home[TaskStore].delete_undelivered_notes(task)
 
 
 def derive_plan_id(record: Task | TaskRecord, sender: str) -> str | None:
@@ -334,7 +336,7 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
 
     The submitter and the coordinator also record what other peers have spent on it.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     if task.is_foreign:  # The notes may come from a forge.
         restrict_task(peer, task, record.origin.forge)
     earliest_ms = task.added_at if task.is_own else 0
@@ -350,7 +352,7 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
             store.set_choice(task, attempt.attempt, attempt.choice)
     if not (task.is_foreign and task.is_replica):
         usage.import_usage(peer, task, record.usage)
-        queue = peer.home.merge_queues.find(task.code.queue)
+        queue = peer.home[MergeQueueStore].find(task.code.queue)
         workers = {record.assignee, *(attempt.worker for attempt in record.attempts)}
         workers.update(entry.worker for entry in record.usage)
         for address in sorted(filter(None, workers)):

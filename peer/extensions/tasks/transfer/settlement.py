@@ -16,7 +16,10 @@ from peer.extensions.tasks.budgets.funding import get_terms
 from peer.extensions.tasks.budgets.portions import list_reservations
 from peer.extensions.tasks.budgets.unsettled import EndedTerm, Grant
 from peer.extensions.tasks.lifecycle import leases, updates
+from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import allowances, records, usage
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -38,7 +41,9 @@ _MAX_REQUESTS = 1_000  # Per submitter.
 def list_grants(peer: LocalPeer, task: Task) -> dict[str, Grant]:
     """Return the budgets from which other coordinators can spend on one of the user's tasks."""
     grants: dict[str, Grant] = {}
-    is_unsent = (task.row_id, task.coordinator) in peer.home.task_sync.list_unsent_submissions()
+    is_unsent = (task.row_id, task.coordinator) in peer.home[
+        TaskSyncStore
+    ].list_unsent_submissions()
     if task.is_coordinated_here or is_unsent or not limits.may_spend(task):
         return grants
     epoch = peer.home.state.get(state_keys.COORDINATOR_EPOCH[task.coordinator])
@@ -55,14 +60,14 @@ def list_grants(peer: LocalPeer, task: Task) -> dict[str, Grant]:
             earlier = limits.get_carryover(task, kind)
             total, unspent = amount - earlier.cost - earlier.held, amount - cost
             add(kind, pool.subject, pool.ranks, [0, total], [0, unspent])
-    allowance = peer.home.allowances.find("", task.allowance_holder)
+    allowance = peer.home[AllowanceStore].find("", task.allowance_holder)
     if (
         allowance
         and any(allowance.terms.limits)
         and allowances.is_open(peer, task.allowance_holder)
     ):
         totals = [limit or 0 for limit in allowance.terms.limits]
-        spent = peer.home.allowances.sum_spent(allowance)
+        spent = peer.home[AllowanceStore].sum_spent(allowance)
         rest = [limit - used for limit, used in zip(totals, spent, strict=True)]
         add("allowance", limits.name_allowance(allowance), allowance.terms.ranks, totals, rest)
     return grants
@@ -73,11 +78,13 @@ def _is_member(peer: LocalPeer, address: str) -> bool:
 
 
 def _list_members(peer: LocalPeer, task: Task, kind: str) -> list[Task]:
-    return peer.home.tasks.list_by_plan(task.plan) if kind == "plan" and task.plan else [task]
+    return peer.home[TaskStore].list_by_plan(task.plan) if kind == "plan" and task.plan else [task]
 
 
 def _sum_cost(peer: LocalPeer, task: Task, kind: str) -> int:
-    return sum(peer.home.tasks.sum_task_usage(each)[1] for each in _list_members(peer, task, kind))
+    return sum(
+        peer.home[TaskStore].sum_task_usage(each)[1] for each in _list_members(peer, task, kind)
+    )
 
 
 def end_term(
@@ -117,7 +124,7 @@ def _take_portions(peer: LocalPeer, task: Task, next_term: int) -> list[UsageRec
     """Remove and return the unreported portions of earlier terms, which the submitter now holds."""
     rows = [row for row in list_reservations(peer, task) if row.term < next_term]
     for row in rows:
-        peer.home.allowances.release(row)
+        peer.home[AllowanceStore].release(row)
     return [_describe_portion(row.worker, row.attempt, row.amounts) for row in rows]
 
 
@@ -150,7 +157,7 @@ def set_carryovers(peer: LocalPeer, task: Task) -> None:
         task_carryover=_compute_carryover(peer, task, "task") if options.budget else None,
         plan_carryover=_compute_carryover(peer, task, "plan") if options.plan_budget else None,
     )
-    peer.home.tasks.update(task.row_id, origin=origin)
+    peer.home[TaskStore].update(task.row_id, origin=origin)
 
 
 def store_request(peer: LocalPeer, task: Task | None, author: str, event: TaskEvent) -> None:
@@ -185,16 +192,16 @@ def answer_requests(peer: LocalPeer) -> list[str]:
     if state.get(state_keys.SETTLED_TASKS):
         with peer.home.transaction():
             task_ids = filter(
-                peer.home.tasks.exists, (state.get(state_keys.SETTLED_TASKS) or "").split()
+                peer.home[TaskStore].exists, (state.get(state_keys.SETTLED_TASKS) or "").split()
             )
-            recipients += _release_budgets(peer, [*map(peer.home.tasks.get, task_ids)])
+            recipients += _release_budgets(peer, [*map(peer.home[TaskStore].get, task_ids)])
             state.delete(state_keys.SETTLED_TASKS)
     return recipients
 
 
 def _answer(peer: LocalPeer, submitter: str, request: TaskEvent) -> TaskEvent | None:
     """Answer a request if possible, and return it unless the answer was final."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     task = store.get(request.task) if store.exists(request.task) else None
     if task is not None and (task.submitter or peer.address) != submitter:
         return None
@@ -217,7 +224,7 @@ def _answer(peer: LocalPeer, submitter: str, request: TaskEvent) -> TaskEvent | 
         entries = [replace(entry, reserved_tokens=0, reserved_micro_usd=0) for entry in totals]
         entries += _take_portions(peer, task, request.term)
         if is_running:
-            limit = peer.home.allowances.get_local_limit(task.row_id)
+            limit = peer.home[AllowanceStore].get_local_limit(task.row_id)
             pairs = zip(limit, store.sum_local_usage(task), strict=True)
             rest = [max(allowed - used, 0) for allowed, used in pairs]
             entries.append(_describe_portion(peer.address, task.attempt, rest))
@@ -268,7 +275,7 @@ def _reduce_carryover(
 def _release_budgets(peer: LocalPeer, settled: Sequence[Task]) -> list[str]:
     """Tell the coordinators of some tasks what is no longer held, and return their addresses."""
     tasks = {member.id: member for task in settled for member in _list_members(peer, task, "plan")}
-    unsent = peer.home.task_sync.list_unsent_submissions()
+    unsent = peer.home[TaskSyncStore].list_unsent_submissions()
     recipients = []
     for task in tasks.values():
         origin = replace(
@@ -276,7 +283,7 @@ def _release_budgets(peer: LocalPeer, settled: Sequence[Task]) -> list[str]:
             task_carryover=_reduce_carryover(peer, task, "task", task.origin.task_carryover),
             plan_carryover=_reduce_carryover(peer, task, "plan", task.origin.plan_carryover),
         )
-        peer.home.tasks.update(task.row_id, origin=origin)
+        peer.home[TaskStore].update(task.row_id, origin=origin)
         if task.is_coordinated_here or (task.row_id, task.coordinator) in unsent:
             continue
         terms = earlier = get_terms(peer, task.allowance_holder)
@@ -301,7 +308,7 @@ def send_release(peer: LocalPeer, task: Task) -> list[str]:
         plan_carryover=task.origin.plan_carryover,
     )
     updates.send_update(peer, task.coordinator, event)
-    peer.home.task_sync.set_standbys(task.row_id, task.standbys)
+    peer.home[TaskSyncStore].set_standbys(task.row_id, task.standbys)
     return [task.coordinator]
 
 
@@ -315,4 +322,4 @@ def receive_release(peer: LocalPeer, task: Task | None, author: str, event: Task
     origin = replace(
         task.origin, task_carryover=event.task_carryover, plan_carryover=event.plan_carryover
     )
-    peer.home.tasks.update(task.row_id, origin=origin)
+    peer.home[TaskStore].update(task.row_id, origin=origin)

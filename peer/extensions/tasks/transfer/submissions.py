@@ -17,8 +17,10 @@ from peer.extensions.tasks.lifecycle import faults, leases, updates
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy.notifiers import choose_notifiers
 from peer.extensions.tasks.policy.succession import sign_succession
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import UNASSIGNED, PendingCommand, Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import allowances, artifacts, records
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -44,8 +46,8 @@ def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State =
         coordinator: The coordinator's full address.
         state: The state in which the coordinator should continue.
     """
-    origin = peer.home.tasks.get_by_row_id(task.row_id).origin
-    peer.home.tasks.update(
+    origin = peer.home[TaskStore].get_by_row_id(task.row_id).origin
+    peer.home[TaskStore].update(
         task.row_id,
         origin=replace(origin, notifiers=choose_notifiers(peer, coordinator)),
         coordinator=coordinator,
@@ -57,12 +59,12 @@ def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State =
         revision=-1,
         finished_day=None,
     )
-    peer.home.task_sync.subscribe(task.row_id, coordinator)
-    task = peer.home.tasks.get_by_row_id(task.row_id)
+    peer.home[TaskSyncStore].subscribe(task.row_id, coordinator)
+    task = peer.home[TaskStore].get_by_row_id(task.row_id)
     # A term is signed only once, so that it never has two owners.
     origin = replace(task.origin, succession=task.succession or sign_succession(peer, task))
-    peer.home.tasks.update(task.row_id, origin=origin)
-    peer.home.task_sync.set_standbys(task.row_id, task._replace(origin=origin).standbys)
+    peer.home[TaskStore].update(task.row_id, origin=origin)
+    peer.home[TaskSyncStore].set_standbys(task.row_id, task._replace(origin=origin).standbys)
 
 
 def store_own_queue(peer: LocalPeer, coordinator: str, state: MergeQueueState, path: str) -> None:
@@ -76,18 +78,18 @@ def store_own_queue(peer: LocalPeer, coordinator: str, state: MergeQueueState, p
         state: The queue as `prepare_submission` describes it.
         path: The user's repository.
     """
-    known = peer.home.merge_queues.find(state.id)
+    known = peer.home[MergeQueueStore].find(state.id)
     replica = state if known is None else replace(known.state, config=state.config)
-    peer.home.merge_queues.put(MergeQueue("", coordinator, path, replica))
-    peer.home.merge_queues.set_submitted_state(state)
+    peer.home[MergeQueueStore].put(MergeQueue("", coordinator, path, replica))
+    peer.home[MergeQueueStore].set_submitted_state(state)
 
 
 def list_unsent_batches(peer: LocalPeer) -> dict[str, list[Task]]:
     """Return the tasks that wait to be sent, by coordinator, each after its predecessors."""
-    unsent = peer.home.task_sync.list_unsent_submissions()
+    unsent = peer.home[TaskSyncStore].list_unsent_submissions()
     batches: dict[str, list[Task]] = {}
     for row_id, coordinator in unsent if unsent and get_authorization(peer).may_act else ():
-        batches.setdefault(coordinator, []).append(peer.home.tasks.get_by_row_id(row_id))
+        batches.setdefault(coordinator, []).append(peer.home[TaskStore].get_by_row_id(row_id))
     return batches
 
 
@@ -122,9 +124,9 @@ def build_submission(peer: LocalPeer, task: Task, recipient: str) -> TaskSubmiss
     """Return the message that gives a task to its coordinator or a standby, as a batch of one."""
     state = task.state
     if state == "submitted":
-        state = peer.home.task_sync.get_resume_state(task.row_id)
-    origin = peer.home.merge_queues.find_submitted_state(task.code.queue)
-    predecessors = peer.home.tasks.list_dependencies(task)
+        state = peer.home[TaskSyncStore].get_resume_state(task.row_id)
+    origin = peer.home[MergeQueueStore].find_submitted_state(task.code.queue)
+    predecessors = peer.home[TaskStore].list_dependencies(task)
     return TaskSubmission(
         task=replace(records.build_record(peer, task), state=state, revision=0, queue=origin),
         batch=task.id,
@@ -157,7 +159,7 @@ def _send_batch(peer: LocalPeer, coordinator: str, tasks: Sequence[Task]) -> boo
             funded = replace(submission, allowance=terms)
             updates.send_update(peer, coordinator, funded, files=files)
         for task in tasks:
-            peer.home.task_sync.subscribe(task.row_id, coordinator, 0)
+            peer.home[TaskSyncStore].subscribe(task.row_id, coordinator, 0)
             send_pending_commands(peer, unsent[task.id])
         _record_epoch(peer, coordinator, epoch, unsent.keys())
     return True
@@ -170,7 +172,7 @@ def _record_epoch(
     key = state_keys.COORDINATOR_EPOCH[coordinator]
     has_earlier_tasks = any(
         task.coordinator == coordinator and task.id not in new_ids
-        for task in peer.home.tasks.list_own_replicas()
+        for task in peer.home[TaskStore].list_own_replicas()
     )
     if epoch is not None and not (has_earlier_tasks and peer.home.state.get(key)):
         peer.home.state.put(key, epoch)
@@ -181,14 +183,14 @@ def fail_submission(peer: LocalPeer, task: Task, reason: str) -> None:
 
     A task that was done before it moved stays done. Must be called inside a transaction.
     """
-    current = peer.home.tasks.get_by_row_id(task.row_id)
+    current = peer.home[TaskStore].get_by_row_id(task.row_id)
     if (current.state, current.term) == ("submitted", task.term):
         artifacts.forget_sent_commits(peer, current)
-        was_done = peer.home.task_sync.get_resume_state(task.row_id) == "done"
-        peer.home.tasks.update(task.row_id, reason=one_line(reason, 300), pending_commands=())
+        was_done = peer.home[TaskSyncStore].get_resume_state(task.row_id) == "done"
+        peer.home[TaskStore].update(task.row_id, reason=one_line(reason, 300), pending_commands=())
         state: State = "done" if was_done and not current.code.queue else "failed"
-        peer.home.tasks.set_replica_state(current, state, peer.clock.wall_ms())
-        peer.home.task_sync.set_standbys(task.row_id, current.standbys)
+        peer.home[TaskStore].set_replica_state(current, state, peer.clock.wall_ms())
+        peer.home[TaskSyncStore].set_standbys(task.row_id, current.standbys)
 
 
 def resubmit_task(peer: LocalPeer, task: Task) -> None:
@@ -197,14 +199,14 @@ def resubmit_task(peer: LocalPeer, task: Task) -> None:
     Must be called inside a transaction.
     """
     retried_ids = {task.id}
-    for other in peer.home.tasks.list_own_replicas():
-        predecessor_ids = {earlier.id for earlier in peer.home.tasks.list_dependencies(other)}
+    for other in peer.home[TaskStore].list_own_replicas():
+        predecessor_ids = {earlier.id for earlier in peer.home[TaskStore].list_dependencies(other)}
         is_related = other.id in retried_ids or predecessor_ids & retried_ids
         if is_related and is_unaccepted(other) and other.state != "done":
             retried_ids.add(other.id)
-            state = peer.home.task_sync.get_resume_state(other.row_id)
+            state = peer.home[TaskSyncStore].get_resume_state(other.row_id)
             mark_submitted(peer, other, other.coordinator, state)
-            peer.home.tasks.update(other.row_id, reason="")
+            peer.home[TaskStore].update(other.row_id, reason="")
 
 
 def queue_command(
@@ -226,9 +228,9 @@ def queue_command(
         at=peer.clock.wall_ms(),
     )
     was_open = allowances.is_open(peer, task.allowance_holder)
-    peer.home.task_sync.set_standbys(task.row_id, task.standbys)
-    peer.home.tasks.update(task.row_id, pending_commands=(*pending, command))
-    if (task.row_id, task.coordinator) not in peer.home.task_sync.list_unsent_submissions():
+    peer.home[TaskSyncStore].set_standbys(task.row_id, task.standbys)
+    peer.home[TaskStore].update(task.row_id, pending_commands=(*pending, command))
+    if (task.row_id, task.coordinator) not in peer.home[TaskSyncStore].list_unsent_submissions():
         if limits.can_restart(task, action):
             allowances.grant_allowance(peer, task.allowance_holder, was_open=was_open)
         _send_command(peer, task, command, files)

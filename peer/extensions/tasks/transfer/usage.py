@@ -18,8 +18,10 @@ from peer.extensions.tasks.budgets.portions import (
     reserve_portion,
 )
 from peer.extensions.tasks.lifecycle import updates
-from peer.extensions.tasks.storage.allowances import Amounts
+from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts
 from peer.extensions.tasks.storage.rows import MAX_USAGE, AgentRun, Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord
@@ -27,7 +29,7 @@ from soma_protocol.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord
 
 def list_usage_records(peer: LocalPeer, task: Task) -> tuple[UsageRecord, ...]:
     """Return each worker's total after each of its attempts, with any unreported portion."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     totals: dict[str, Amounts] = {}
     by_attempt: dict[tuple[str, int], Amounts] = {}
     engines: dict[tuple[str, int], tuple[str | None, str | None]] = {}
@@ -67,7 +69,7 @@ def may_report_work(peer: LocalPeer, task: Task, worker: str) -> bool:
     become a pool worker, which therefore needs a recorded attempt (POOL-52).
     """
     return not is_pool_worker(worker) or any(
-        attempt.worker == worker for attempt in peer.home.tasks.list_attempts(task)
+        attempt.worker == worker for attempt in peer.home[TaskStore].list_attempts(task)
     )
 
 
@@ -83,7 +85,7 @@ def charge_worker(
         attempt: The attempt to charge. If that peer has no run in it, its latest is charged.
         total: That peer's reported total.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     all_runs = store.list_runs(task)
     runs = [run for run in all_runs if run.engine == worker]
     # The cap on the whole task keeps every sum encodable, however many workers are claimed.
@@ -116,10 +118,10 @@ def record_engine(
     if report.engine is None:
         return
     reported = str(Candidate(report.engine, report.model or ""))
-    for run in reversed(peer.home.tasks.list_runs(task)):
+    for run in reversed(peer.home[TaskStore].list_runs(task)):
         if (run.engine, run.attempt) == (worker, report.attempt):
             if run.model != reported:
-                peer.home.tasks.set_run_model(run.row_id, reported)
+                peer.home[TaskStore].set_run_model(run.row_id, reported)
             return
 
 
@@ -144,8 +146,8 @@ def release_portions(peer: LocalPeer, task: Task, worker: str, term: int, attemp
     for reservation in list_reservations(peer, task):
         position = (reservation.term, reservation.attempt)
         if reservation.worker == worker and position <= (term, attempt):
-            peer.home.allowances.release(reservation)
-            peer.home.tasks.republish_usage(task.row_id)
+            peer.home[AllowanceStore].release(reservation)
+            peer.home[TaskStore].republish_usage(task.row_id)
             if position == (term, attempt):
                 portion = reservation.amounts
     return portion
@@ -156,7 +158,7 @@ def import_usage(peer: LocalPeer, task: Task, entries: Sequence[UsageRecord]) ->
 
     The submitter also reserves the portions that the coordinator has not had reports for.
     """
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     known = {(run.engine, run.attempt) for run in store.list_runs(task)}
     others = [entry for entry in entries if entry.worker != peer.address]
@@ -166,7 +168,7 @@ def import_usage(peer: LocalPeer, task: Task, entries: Sequence[UsageRecord]) ->
             numbered = task._replace(attempt=entry.attempt)
             run_id = store.start_run(numbered, entry.worker, "", None, now_ms)
             if task.is_coordinated_here:  # An earlier allowance has paid for it.
-                peer.home.allowances.exclude_run(run_id)
+                peer.home[AllowanceStore].exclude_run(run_id)
         charge_worker(peer, task, entry.worker, entry.attempt, (entry.tokens, entry.micro_usd))
         record_engine(peer, task, entry.worker, entry)
     decided = {attempt.attempt for attempt in store.list_attempts(task) if attempt.outcome}
@@ -178,7 +180,7 @@ def import_usage(peer: LocalPeer, task: Task, entries: Sequence[UsageRecord]) ->
     reserved = {entry.attempt for entry in others if any(entry.reserved)}
     for reservation in list_reservations(peer, task):
         if reservation.term == task.term and reservation.attempt not in reserved:
-            peer.home.allowances.release(reservation)
+            peer.home[AllowanceStore].release(reservation)
     for entry in others:
         reserve_portion(peer, task, entry.worker, entry.attempt, entry.reserved)
 
@@ -195,7 +197,7 @@ def send_late_usage(peer: LocalPeer, task: Task, term: int) -> None:
 
 def charge_late_entry(peer: LocalPeer, task: Task, entry: UsageRecord) -> None:
     """Charge another worker's total from an ended term."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     total = (entry.tokens, entry.micro_usd)
     if entry.worker == peer.address or not any(total):
         return
@@ -204,7 +206,7 @@ def charge_late_entry(peer: LocalPeer, task: Task, entry: UsageRecord) -> None:
         now_ms = peer.clock.wall_ms()
         run_id = store.start_run(task._replace(attempt=0), entry.worker, "", None, now_ms)
         store.end_run(run_id, "", now_ms)
-        peer.home.allowances.exclude_run(run_id)
+        peer.home[AllowanceStore].exclude_run(run_id)
     charge_worker(peer, task, entry.worker, entry.attempt, total)
 
 
@@ -214,8 +216,8 @@ def receive_late_usage(peer: LocalPeer, task: Task, author: str, event: TaskEven
     Returns:
         The reason if the report was refused, otherwise None.
     """
-    store = peer.home.tasks
-    is_subscriber = author in peer.home.task_sync.list_subscribers(task.row_id)
+    store = peer.home[TaskStore]
+    is_subscriber = author in peer.home[TaskSyncStore].list_subscribers(task.row_id)
     is_member = bool(task.options.squad) and author in limits.list_squad_peers(peer)
     is_worker = is_member or any(each.worker == author for each in store.list_attempts(task))
     if is_pool_worker(author):  # It has never coordinated, so it reports only its own usage.

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 from contextlib import closing, suppress
 
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.agent_config import find_host_folder, list_agent_folders
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import Home, open_home_in
@@ -37,7 +38,7 @@ def list_ended_tasks(agent: LocalPeer) -> list[Cause]:
 def _describe_end(host_home: Home, task_id: str, *, is_being_added: bool) -> str:
     """Return how a task has ended, as a predicate, or "" if it has not."""
     with suppress(NotFoundError):
-        state = host_home.tasks.get(task_id).state
+        state = host_home[TaskStore].get(task_id).state
         return {"done": "is done", "failed": "has failed", "cancelled": "was cancelled"}.get(
             state, ""
         )
@@ -60,4 +61,4 @@ def compute_task_cost(agent: LocalPeer, since_ms: int) -> int:
     if host_folder is None:
         return 0
     with closing(open_home_in(host_folder)) as host_home:
-        return host_home.tasks.sum_agent_cost(agent.name, since_ms)
+        return host_home[TaskStore].sum_agent_cost(agent.name, since_ms)

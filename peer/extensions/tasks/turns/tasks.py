@@ -25,6 +25,7 @@ from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.policy.provenance import list_involved_peers
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
@@ -161,7 +162,7 @@ def _adopt_task(
 def _list_recent_tasks(agent: LocalPeer, host: LocalPeer) -> list[Task]:
     """Return the agent's open tasks and those that have ended recently, newest first."""
     since_ms = agent.clock.wall_ms() - RECENT_DAYS * DAY_MS
-    tasks = host.home.tasks.list_by_agent(agent.name)
+    tasks = host.home[TaskStore].list_by_agent(agent.name)
     return [task for task in tasks if not task.is_finished or task.since_ms > since_ms]
 
 
@@ -213,7 +214,7 @@ def _explain_staleness(agent: LocalPeer, turn: TurnRecord, cause: Cause) -> str:
             return "no goal is left"
     elif cause.kind == "task":
         with open_host(agent) as host:
-            tasks = host.home.tasks
+            tasks = host.home[TaskStore]
             if tasks.exists(cause.subject) and not tasks.get(cause.subject).is_finished:
                 return f"task {cause.subject[:8]} was restarted"
     return ""
@@ -232,7 +233,7 @@ def _refuse_duplicate(
         cause.kind == "message" and not cause.depth for cause in _list_turn_causes(agent, turn)
     )
     recent = [] if is_requested else _list_recent_tasks(agent, host)
-    for task in (*host.home.tasks.list_by_state(OPEN_STATES), *recent):
+    for task in (*host.home[TaskStore].list_by_state(OPEN_STATES), *recent):
         is_similar = not task.is_finished and measure_overlap(text, task.text)
         is_same = _extract_words(text) == _extract_words(task.text)
         if task.is_own and task.options.repo == path and (is_same or is_similar):
@@ -343,7 +344,7 @@ def list_task_rows(agent: LocalPeer, given: Sequence[Cause]) -> list[Row]:
     given_ids = {cause.subject for cause in given}
     entries = []
     with open_host(agent) as host:
-        store = host.home.tasks
+        store = host.home[TaskStore]
         tasks = {task.id: task for task in _list_recent_tasks(agent, host) if not task.depth}
         tasks |= {task_id: store.get(task_id) for task_id in given_ids if store.exists(task_id)}
         for task in tasks.values():
@@ -380,7 +381,7 @@ def _describe_result(agent: LocalPeer, host: LocalPeer, task: Task) -> str:
 
 def _list_contributors(host: LocalPeer, task: Task) -> set[str]:
     """Return the addresses of the other peers that were involved in a task or its subtasks."""
-    subtasks = host.home.tasks.list_subtasks(task)
+    subtasks = host.home[TaskStore].list_subtasks(task)
     return list_involved_peers(host, task).union(
         *(_list_contributors(host, subtask) for subtask in subtasks)
     )

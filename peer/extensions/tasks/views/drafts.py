@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.budgets.limits import format_dollars
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import drafts
 from peer.extensions.tasks.submission.request import NewTask
 from peer.kernel.base.local_peer import LocalPeer
@@ -18,7 +20,7 @@ def get_draft_details(peer: LocalPeer, task: Task) -> Row:
     The draft has its `text` and `hash`, whether it `was_shown`, and either the `error` that makes
     it invalid, or its `tasks` in the order of their dependencies and their common `terms`.
     """
-    planned = [other.id for other in peer.home.tasks.list_by_plan(task.id)]
+    planned = [other.id for other in peer.home[TaskStore].list_by_plan(task.id)]
     if planned or not drafts.is_open_draft(task):
         return {"draft": None, "planned_tasks": planned}
     draft = drafts.load_draft(peer, task)
@@ -61,7 +63,7 @@ def _describe_task(name: str, task: NewTask) -> Row:
 
 def _describe_terms(peer: LocalPeer, task: Task, budget_micro_usd: int) -> dict[str, str]:
     options = task.options
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     check = queue.state.config.check if queue else ""
     budgets = [f"{format_dollars(budget_micro_usd)} in total"] if budget_micro_usd else []
     start = ", with your uncommitted changes when you accept" if options.uncommitted else ""

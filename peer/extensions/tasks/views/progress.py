@@ -16,6 +16,7 @@ from peer.extensions.tasks.progress.assess import (
 from peer.extensions.tasks.progress.model import Progress
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyEntry
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.views.models import ActionItem, ActionKind, make_action_item
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp, one_line
@@ -48,7 +49,7 @@ _INTENDED_CODES = ("halted", "daily_budget")
 
 def list_pending_tasks(peer: LocalPeer) -> list[Task]:
     """Return the tasks that this peer has submitted or coordinates, and that could be stalled."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     active = store.list_by_state(
         ("submitted", "waiting", "open", "running", "merging", "reviewing")
     )
@@ -67,7 +68,7 @@ def count_troubled_tasks(peer: LocalPeer) -> dict[str, dict[str, int]]:
     results = assess_tasks(peer, tasks)
     return {
         label: Counter(
-            "waiting" if peer.home.tasks.is_held_by_assignee(task) else task.state
+            "waiting" if peer.home[TaskStore].is_held_by_assignee(task) else task.state
             for task in tasks
             if results[task.id].state == label
         )

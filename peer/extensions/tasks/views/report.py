@@ -38,6 +38,7 @@ from peer.extensions.tasks.lifecycle.merge_records import (
 from peer.extensions.tasks.lifecycle.review_records import find_reviewed_task, list_reviews
 from peer.extensions.tasks.progress.assess import assess_tasks, lacks_commits
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.progress import summarize_incidents
 from peer.extensions.tasks.views.task_details import get_check_result
 from peer.extensions.tasks.views.tasks import describe_agent, get_displayed_state, is_hidden_task
@@ -288,7 +289,7 @@ def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
         micro_usd = sum(
             run.micro_usd
             for part in (task, *list_reviews(peer, task))
-            for run in peer.home.tasks.list_runs(part)
+            for run in peer.home[TaskStore].list_runs(part)
         )
         review = task.result_metadata.review
         is_accepted = review is not None and review.verdict == "accept"
@@ -352,29 +353,33 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
     unmerged = [*_list_unmerged_rows(peer, with_changes)]  # The action items use its findings.
     action_items = list_action_items(peer)
     tasks = [*_list_task_rows(peer, since_ms)]
-    tokens, micro_usd = peer.home.tasks.sum_usage(since_ms)
+    tokens, micro_usd = peer.home[TaskStore].sum_usage(since_ms)
     for other in _open_other_peers(peer):
         for task in {
-            *other.home.tasks.list_recent(since_ms),
-            *other.home.tasks.list_by_state(("failed", "cancelled")),
+            *other.home[TaskStore].list_recent(since_ms),
+            *other.home[TaskStore].list_by_state(("failed", "cancelled")),
         }:
             if _is_unknown_submission(peer, task):
                 runs = [
-                    run for run in other.home.tasks.list_runs(task) if run.started_at >= since_ms
+                    run
+                    for run in other.home[TaskStore].list_runs(task)
+                    if run.started_at >= since_ms
                 ]
                 tokens += sum(run.tokens for run in runs)
                 micro_usd += sum(run.micro_usd for run in runs)
         tasks += [
             row
             for row in _list_task_rows(other, since_ms)
-            if _is_unknown_submission(peer, other.home.tasks.get(row["id"]))
+            if _is_unknown_submission(peer, other.home[TaskStore].get(row["id"]))
         ]
 
     # Sort before formatting, which drops the milliseconds.
     tasks.sort(key=lambda row: row["since"])
     tasks = [row | {"since": format_timestamp(row["since"])} for row in tasks]
     affected = [
-        task for task in peer.home.tasks.list_with_incidents() if not is_hidden_task(peer, task)
+        task
+        for task in peer.home[TaskStore].list_with_incidents()
+        if not is_hidden_task(peer, task)
     ]
     agents = tuple(summarize_turns(peer, since_ms)) if has_agents(peer) else ()
     return WorkReport(
@@ -406,7 +411,7 @@ def _open_other_peers(peer: LocalPeer) -> Iterator[LocalPeer]:
 
 def _is_unknown_submission(peer: LocalPeer, task: Task) -> bool:
     """Return whether another peer in this home has submitted a task that is unknown to this one."""
-    return task.is_own and not peer.home.tasks.exists(task.id)
+    return task.is_own and not peer.home[TaskStore].exists(task.id)
 
 
 def _describe_budget(budget: Row) -> str:
@@ -416,9 +421,9 @@ def _describe_budget(budget: Row) -> str:
 def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
     # A task that failed with its dependency has no action item of its own.
     blocked = [
-        task for task in peer.home.tasks.list_by_state(("failed",)) if task.open_dependencies
+        task for task in peer.home[TaskStore].list_by_state(("failed",)) if task.open_dependencies
     ]
-    tasks = [*peer.home.tasks.list_recent(since_ms), *blocked]
+    tasks = [*peer.home[TaskStore].list_recent(since_ms), *blocked]
     progress = assess_tasks(peer, tasks)
     for task in reversed(tasks):
         if (

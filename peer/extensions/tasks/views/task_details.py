@@ -7,7 +7,9 @@ from peer.extensions.engines.selection.candidate import get_run_engine
 from peer.extensions.tasks.git.user_repository import name_integration_branch
 from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.context_files import expand_note
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import AgentRun, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.views.progress import summarize_incidents
 from peer.extensions.tasks.views.tasks import name_peer
@@ -22,7 +24,7 @@ from soma_protocol.task_messages import SharedMetadata
 
 def get_task_details(peer: LocalPeer, task: Task) -> Row:
     """Return a task's non-default options, attempts, check, notes and result metadata."""
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     # Only the submitter has the branch, and the field `commit` replaces the one in the metadata.
     shared = project(
         SharedMetadata,
@@ -57,7 +59,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
                 "text": expand_note(note),
                 "delivered": bool(note.delivered) or (None if _is_delegated(task) else False),
             }
-            for note in peer.home.tasks.list_notes(task)
+            for note in peer.home[TaskStore].list_notes(task)
         ],
         "result_metadata": metadata,
         "folder": get_task_dir(peer, task.id),
@@ -76,10 +78,10 @@ def _is_delegated(task: Task) -> bool:
 
 
 def _summarize_attempts(peer: LocalPeer, task: Task) -> list[Row]:
-    runs = peer.home.tasks.list_runs(task)
-    attempts = {attempt.attempt: attempt for attempt in peer.home.tasks.list_attempts(task)}
-    choices = peer.home.tasks.get_choices(task)
-    times = peer.home.tasks.get_attempt_times(task)
+    runs = peer.home[TaskStore].list_runs(task)
+    attempts = {attempt.attempt: attempt for attempt in peer.home[TaskStore].list_attempts(task)}
+    choices = peer.home[TaskStore].get_choices(task)
+    times = peer.home[TaskStore].get_attempt_times(task)
     return [
         {"attempt": number, "worker": name_peer(peer, worker), "outcome": outcome}
         | {"choice": choices.get(number), "remote": worker not in ("", peer.address)}

@@ -11,6 +11,7 @@ from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, is_stranded
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.tasks import (
     MAX_LISTED_TASKS,
     describe_agent,
@@ -31,12 +32,12 @@ from soma_protocol.tasks import PLAN
 def summarize_last_day(peer: LocalPeer) -> Row:
     """Return the task outcomes and usage of the last day, assignments and the user's work."""
     since_ms = peer.clock.wall_ms() - DAY_MS
-    finished = peer.home.tasks.count_finished_since(since_ms)
-    tokens, micro_usd = peer.home.tasks.sum_usage(since_ms)
+    finished = peer.home[TaskStore].count_finished_since(since_ms)
+    tokens, micro_usd = peer.home[TaskStore].sum_usage(since_ms)
     counts_by_assignee = Counter(
-        peer.short_name(task.assignee or "") for task in peer.home.tasks.list_dispatched()
+        peer.short_name(task.assignee or "") for task in peer.home[TaskStore].list_dispatched()
     )
-    stopped = peer.home.tasks.list_by_state(("needs_input", "review"))
+    stopped = peer.home[TaskStore].list_by_state(("needs_input", "review"))
     states = Counter(task.state for task in stopped if is_awaiting_user(task))
     results = [task for task in list_open_results(peer) if not is_stranded(peer, task)]
     accepted = [task for task in results if not needs_acceptance(peer, task)]
@@ -66,9 +67,9 @@ def list_task_items(
     """
     items = list[ActionItem]()
     since_ms = 0
-    for task in peer.home.tasks.list_by_state(("failed",)) + peer.home.tasks.list_by_state(
-        ("review",)
-    ):
+    for task in peer.home[TaskStore].list_by_state(("failed",)) + peer.home[
+        TaskStore
+    ].list_by_state(("review",)):
         if not select(task):
             continue
         short_id = task.id[:8]
@@ -121,7 +122,7 @@ def list_task_items(
 def _list_failed_baselines(peer: LocalPeer, select: Callable[[Task], bool]) -> Iterator[ActionItem]:
     """Yield one item for each merge queue whose tasks wait because its baseline failed."""
     tasks_by_queue: dict[str | None, list[Task]] = {}
-    for task in reversed(peer.home.tasks.list_by_state(("needs_input",))):
+    for task in reversed(peer.home[TaskStore].list_by_state(("needs_input",))):
         if is_paused_by_baseline(task) and select(task):
             tasks_by_queue.setdefault(task.code.queue, []).append(task)
     for first, *others in tasks_by_queue.values():
@@ -139,10 +140,10 @@ def _list_expired_leases(peer: LocalPeer) -> Iterator[ActionItem]:
     since_ms = peer.clock.wall_ms() - DAY_MS
     progress = {"done": "has finished it", "running": "is running it"}
     for row_id, address, expired_ms in statistics.list_expired_leases(peer.home.db, since_ms):
-        task = peer.home.tasks.get_by_row_id(row_id)
+        task = peer.home[TaskStore].get_by_row_id(row_id)
         if task.is_foreign or is_pool_worker(address):  # Pool workers come and go.
             continue
-        if task.state in progress and not peer.home.tasks.is_held_by_assignee(task):
+        if task.state in progress and not peer.home[TaskStore].is_held_by_assignee(task):
             runner = describe_runner(peer, task)
             status = f"{runner} {progress[task.state]}"
         elif task.state in ("open", "waiting"):

@@ -8,6 +8,7 @@ from __future__ import annotations
 from peer.extensions.tasks.lifecycle.context_files import expand_note
 from peer.extensions.tasks.policy.permissions import is_sandbox_disabled
 from peer.extensions.tasks.storage.rows import Task, TaskNote
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
 
@@ -20,7 +21,7 @@ def is_from_submitter(peer: LocalPeer, task: Task, note: TaskNote) -> bool:
     """Return whether a note comes from the user, or from a peer or task that ordered the work."""
     if note.author in ("", task.submitter, task.coordinator, peer.address):
         return True
-    ancestors = peer.home.tasks.list_ancestry(task)[1:]
+    ancestors = peer.home[TaskStore].list_ancestry(task)[1:]
     return any(ancestor.id.startswith(note.sender) for ancestor in ancestors)
 
 

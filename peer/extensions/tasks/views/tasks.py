@@ -20,7 +20,9 @@ from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.policy.provenance import is_approved
 from peer.extensions.tasks.progress.assess import assess_progress
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.workspace.hints import list_task_hints
 from peer.interfaces.views import models
 from peer.kernel.base.caller import format_author
@@ -52,9 +54,9 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
             f"task {task.id[:8]} is from an untrusted peer; only your user can see it, with `peer "
             f"task show {task.id[:8]}` in a terminal"
         )
-    runs = peer.home.tasks.list_runs(task)
-    attempts = peer.home.tasks.list_attempts(task)
-    dependencies = peer.home.tasks.list_dependencies(task)
+    runs = peer.home[TaskStore].list_runs(task)
+    attempts = peer.home[TaskStore].list_attempts(task)
+    dependencies = peer.home[TaskStore].list_dependencies(task)
     is_waiting = task.state == "waiting"
     is_asking = task.state == "needs_input" and not is_paused_by_baseline(task)
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
@@ -104,7 +106,8 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
         since=format_timestamp(task.since_ms),
         starts_at=format_timestamp(task.not_before_ms) if has_start_time else None,
         waits_for=tuple(other.id for other in _select_awaited(task, dependencies)),
-        awaiting_approval=bool(task.awaiting_approval) or peer.home.tasks.is_held_by_assignee(task),
+        awaiting_approval=bool(task.awaiting_approval)
+        or peer.home[TaskStore].is_held_by_assignee(task),
         terminal=task.options.terminal,
         tokens=sum(run.tokens for run in runs),
         cost=sum(run.micro_usd for run in runs) / 1_000_000,
@@ -129,7 +132,7 @@ def _find_last_engine(runs: list[AgentRun]) -> Candidate | None:
 
 def describe_agent(peer: LocalPeer, task: Task) -> str | None:
     """Return the engine and model that last ran a task, and their peer if it is another one."""
-    runs = peer.home.tasks.list_runs(task)
+    runs = peer.home[TaskStore].list_runs(task)
     if (ran := _find_last_engine(runs)) is None:
         return None
     worker = runs[-1].engine
@@ -146,10 +149,10 @@ def list_tasks(peer: LocalPeer, everything: bool, label: str, limit: int) -> lis
         limit: The maximum number of tasks.
     """
     states = [state for state in get_args(State) if everything or state not in HIDDEN_STATES]
-    tasks = peer.home.tasks.list_by_state(states, parse_label(label), limit)
+    tasks = peer.home[TaskStore].list_by_state(states, parse_label(label), limit)
     if not everything:
         tasks += list_open_results(peer, label)
-        handoffs = [] if label else peer.home.tasks.list_handoffs()
+        handoffs = [] if label else peer.home[TaskStore].list_handoffs()
         tasks += [task for task in handoffs if task.is_open_handoff and task not in tasks]
     tasks = [task for task in tasks if not is_hidden_task(peer, task)]
     return sorted(tasks, key=lambda task: -task.row_id)[:limit]
@@ -168,14 +171,14 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
     An assigned task is stored as running, but it waits while its worker holds it for approval.
     An open task waits while the cluster's budget lets no agent start, or no peer offers its engine.
     """
-    if peer.home.tasks.is_held_by_assignee(task):
+    if peer.home[TaskStore].is_held_by_assignee(task):
         name = peer.short_name(task.assignee or "")
         return "waiting", task.reason or f"has not started: {name} held it for an approval"
     if task.state == "open" and task.reason_code == "engine_missing":
         return "waiting", task.reason
     causes = (task.reason, task.not_before_ms, task.open_dependencies, task.awaiting_approval)
     if task.state == "waiting" and not any(causes) and task.code.needs_baseline:
-        queue = peer.home.merge_queues.find(task.code.queue)
+        queue = peer.home[MergeQueueStore].find(task.code.queue)
         if queue is not None and queue.state.baseline == "repairing":
             return "waiting", "waits for the repair of the failing check"
         return "waiting", "waits for the baseline check"
@@ -232,13 +235,13 @@ def describe_runner(peer: LocalPeer, task: Task) -> str:
         return "you"
     if _is_claimable(task):
         return "none"
-    attempts = peer.home.tasks.list_attempts(task)
+    attempts = peer.home[TaskStore].list_attempts(task)
     is_pending = not attempts or task.state in ("submitted", "waiting", "open")
     if is_pending and not task.runs_here and (options.on or options.squad):
         return peer.short_name(options.on) or describe_squad(peer, options.squad)
     if attempts and attempts[-1].worker not in ("", peer.address):
         return peer.short_name(attempts[-1].worker)
-    runs = peer.home.tasks.list_runs(task)
+    runs = peer.home[TaskStore].list_runs(task)
     engine = runs[-1].engine if runs else task.method
     if runs and "@" not in engine:
         return str(get_run_engine(runs[-1]))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from peer.extensions.tasks.progress.start import assess_start
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.drafts import edit_draft
 from peer.extensions.tasks.web.task_list import build_task_row
 from peer.extensions.tasks.web.tasks import build_task_page
@@ -20,7 +21,7 @@ from soma_protocol.tasks import PLAN
 
 def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page that shows a plan's tasks, each below the tasks that it depends on."""
-    rows = peer.home.tasks.list_by_plan(request.path["id"])
+    rows = peer.home[TaskStore].list_by_plan(request.path["id"])
     if not rows:
         return _build_draft_page(peer, request)
     task_rows = [build_task_row(peer, row) for row in rows]
@@ -39,7 +40,7 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     edges = [
         Edge(other.id, row.id)
         for row in rows
-        for other in peer.home.tasks.list_dependencies(row)
+        for other in peer.home[TaskStore].list_dependencies(row)
         if other.id in task_ids
     ]
     counts = Counter(filters.describe_state(task) for task in tasks)

@@ -11,6 +11,7 @@ from typing import NamedTuple, get_args
 from peer.extensions.code.web import merging
 from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence, describe_evidence
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.tasks import list_tasks, summarize_task
 from peer.extensions.tasks.web.tasks import list_targets
 from peer.interfaces.api.peer import Peer
@@ -139,7 +140,7 @@ def _filter_tasks(peer: Peer, tasks: Sequence[Task], query: TaskFilter) -> Itera
 
 def _summarize_tasks(peer: Peer, tasks: Sequence[TaskSummary]) -> str:
     """Count the active tasks, and those of the listed tasks that need the user."""
-    states = Counter(peer.home.tasks.count_by_state())
+    states = Counter(peer.home[TaskStore].count_by_state())
     states -= Counter(task.state for task in tasks if task.progress.is_troubled)
     phases = Counter(map(_classify_row, tasks))
     running = states["running"] + states["merging"] + states["reviewing"]

@@ -8,11 +8,13 @@ from typing import cast
 
 from peer.extensions.code.web import decisions, merging
 from peer.extensions.code.web.changes import build_changes
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.dispatch.assignee import holds_attempt
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.overlap import find_overlaps_before_submission
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
@@ -96,7 +98,7 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
         buttons = tuple(action for action in buttons if action not in ("accept", "merge"))
     elif "merge" in buttons and result["needs_acceptance"]:
         buttons = ("accept", *buttons)
-    plan = peer.home.tasks.list_by_plan(task.plan) if task.plan else []
+    plan = peer.home[TaskStore].list_by_plan(task.plan) if task.plan else []
     is_under_way = task.is_own and task.state in ("waiting", "open", "running")
     values = {
         "task": task,
@@ -108,7 +110,7 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
         "plan_ids": [member.id for member in plan],
         "transcript": review.build_transcript(task),
         "log": read_log_tail(task.details["folder"], MAX_LOG_BYTES),
-        "output_delay": describe_delay(peer.local, peer.home.tasks.get(task.id)),
+        "output_delay": describe_delay(peer.local, peer.home[TaskStore].get(task.id)),
         "buttons": buttons,
         "start": assess_start(peer.local, [task.id]) if is_under_way else None,
         "is_being_merged": is_being_merged,
@@ -119,7 +121,7 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
 
 def _list_buttons(peer: Peer, task: TaskSummary) -> tuple[str, ...]:
     """Return the actions that the user can take on a task now."""
-    stored = peer.home.tasks.get(task.id)
+    stored = peer.home[TaskStore].get(task.id)
     if task.is_own:
         phase = filters.classify_task(task)
         if phase == "needs_input" and stored.is_stopped_short:
@@ -187,7 +189,7 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
     text = require_form_text(form)
     repo = form.get("repo", "")
     local = peer.local
-    if form.get("check") and local.settings.work.shell != "yes":
+    if form.get("check") and local.settings[WORK].shell != "yes":
         raise HumanNeededError(
             "a check is a shell command, and shell commands from the dashboard are disabled; use"
             " `peer do --check COMMAND`, or enable them with `peer config set work.shell yes`"
@@ -254,7 +256,7 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
         raise NotFoundError(
             f"unknown task action {action[:20]!r}; choose from {', '.join(_ACTION_MESSAGES)}"
         )
-    if merging.is_being_merged(peer, peer.home.tasks.get(id).id):
+    if merging.is_being_merged(peer, peer.home[TaskStore].get(id).id):
         raise UsageError(f"task {id[:8]} is being merged; wait until that has ended")
     verb = {"reject": "reject", "stop": "cancel"}.get(action, action)
     command = f"peer task {verb} {id[:8]}"
@@ -277,7 +279,7 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
             task = peer.retry_task(id, baseline=False)
             command = f"peer task retry {id[:8]} --no-baseline"
         case _:
-            command = decisions.accept_result(peer, peer.home.tasks.get(id).id, form)
+            command = decisions.accept_result(peer, peer.home[TaskStore].get(id).id, form)
             task = peer.task(id)
     message = _ACTION_MESSAGES[action]
     if task.pending_action:

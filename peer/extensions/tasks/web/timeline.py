@@ -7,6 +7,7 @@ from typing import Literal, NamedTuple
 
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, describe_evidence
 from peer.extensions.tasks.storage.rows import Task, TaskAttempt
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.tasks import Outcome
 
@@ -72,8 +73,8 @@ def build_timeline(peer: LocalPeer, tasks: Sequence[Task]) -> Timeline | None:
 
 
 def _list_bars(peer: LocalPeer, task: Task) -> Iterator[Bar]:
-    attempts = peer.home.tasks.list_attempts(task)
-    times = peer.home.tasks.get_attempt_times(task)
+    attempts = peer.home[TaskStore].list_attempts(task)
+    times = peer.home[TaskStore].get_attempt_times(task)
     for attempt in attempts:
         started_at, ended_at = times[attempt.attempt]
         if started_at is None:

@@ -6,7 +6,9 @@ from peer.extensions.tasks.git.saved_work import merge_saved_work
 from peer.extensions.tasks.lifecycle import kept_work
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.repository.repositories import open_mirror, require_mirror
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer import attempt_logs
 from peer.extensions.tasks.transfer.commit_transfer import filter_stored_commits
 from peer.extensions.tasks.worker.attempt import Attempt
@@ -50,13 +52,13 @@ def deliver_adopted_work(attempt: Attempt) -> AttemptOutcome | None:
         return outcome
     saved = _rebase_work(attempt, work)
     with peer.home.transaction():
-        current = peer.home.tasks.get_by_row_id(task.row_id)
+        current = peer.home[TaskStore].get_by_row_id(task.row_id)
         if (current.state, current.lease_id) != ("running", task.lease_id):
             return AttemptOutcome(error="stopped", is_permanent=True)
         if saved is None:
             kept_work.discard_work(peer, task)
             return None
-        peer.home.tasks.set_code(current, replace(current.code, saved=saved))
+        peer.home[TaskStore].set_code(current, replace(current.code, saved=saved))
     metadata = replace(outcome.metadata, saved_queue=task.code.queue, saved_commit=saved)
     return replace(outcome, metadata=metadata)
 
@@ -66,13 +68,13 @@ def _rebase_work(attempt: Attempt, work: kept_work.KeptWork) -> str | None:
     peer = attempt.peer
     task = attempt.task
     commit = work.metadata.saved_commit
-    former_queue = peer.home.merge_queues.find(work.metadata.saved_queue)
+    former_queue = peer.home[MergeQueueStore].find(work.metadata.saved_queue)
     if commit is None or former_queue is None:
         return None
     former_mirror = open_mirror(peer, former_queue)
     if not filter_stored_commits(former_mirror, [commit]):
         return None
-    queue = peer.home.merge_queues.get(task.code.queue)
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
     mirror = require_mirror(peer, queue)
     if mirror.name != former_mirror.name:
         mirror.fetch_from_mirror(former_mirror, commit)

@@ -35,6 +35,7 @@ from peer.extensions.engines.selection.engines import pause_engine, select_engin
 from peer.extensions.engines.selection.ranking import is_model_name
 from peer.extensions.engines.selection.status import ALL_PAUSED_REASON
 from peer.extensions.engines.selection.usage_windows import get_reserve_pause
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.budgets import daily, limits
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.dispatch.select_engine import EngineChoice, check_login, select_engine
@@ -44,6 +45,7 @@ from peer.extensions.tasks.learning import feedback
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy.permissions import get_access_level
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task, TaskNote
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import AGENT_STATE
 from peer.extensions.tasks.views.task_notes import format_note, is_from_submitter
 from peer.extensions.tasks.worker.attempt import Attempt, follow_output
@@ -157,10 +159,10 @@ class _RunSupervisor:
         # A daily budget must also bound an engine that reports no cost, or reports it only late.
         self._is_cost_estimated = any(
             task.origin.has_daily_budget
-            for task in self._peer.home.tasks.list_ancestry(attempt.task)
+            for task in self._peer.home[TaskStore].list_ancestry(attempt.task)
         )
         previous = choice.previous_run
-        self._task_runs = runs = attempt.peer.home.tasks.list_runs(attempt.task)
+        self._task_runs = runs = attempt.peer.home[TaskStore].list_runs(attempt.task)
         self._session = (previous and previous.session_id) or str(
             UUID(bytes=attempt.peer.entropy.random_bytes(16))
         )
@@ -178,7 +180,7 @@ class _RunSupervisor:
         self._earlier_runs = [run for run in runs if run.session_id == self._session]
         with self._peer.home.transaction():
             now_ms = self._peer.clock.wall_ms()
-            self._run_id = self._peer.home.tasks.start_run(
+            self._run_id = self._peer.home[TaskStore].start_run(
                 attempt.task, choice.name, choice.model, previous and previous.session_id, now_ms
             )
             self._set_state("warm")
@@ -186,7 +188,7 @@ class _RunSupervisor:
     def run(self) -> AttemptOutcome:
         """Run turns until one ends without new notes, and record the end of the run."""
         has_tools = self._choice.engine.has_task_tools
-        new_notes = self._peer.home.tasks.list_notes(self._attempt.task, undelivered=True)
+        new_notes = self._peer.home[TaskStore].list_notes(self._attempt.task, undelivered=True)
         prompt = build_opening_prompt(
             self._attempt, self._task_runs, self._choice.previous_run, has_tools=has_tools
         )
@@ -218,7 +220,7 @@ class _RunSupervisor:
         with self._peer.home.transaction():
             # A postponed run stays open, so that it can be resumed.
             ended_ms = self._peer.clock.wall_ms() if outcome.retry_at_ms is None else None
-            self._peer.home.tasks.end_run(self._run_id, outcome.error, ended_ms)
+            self._peer.home[TaskStore].end_run(self._run_id, outcome.error, ended_ms)
             if ended_ms is None:
                 self._set_state("paused")
             else:
@@ -261,7 +263,7 @@ class _RunSupervisor:
         if state != self._state:
             self._state = state
             with self._peer.home.db.atomic():
-                self._peer.home.tasks.set_run_state(self._run_id, state)
+                self._peer.home[TaskStore].set_run_state(self._run_id, state)
             if state in ("stuck", "compacted"):
                 self._attempt.write_log(f"--- {state}")
 
@@ -393,7 +395,7 @@ class _RunSupervisor:
 
     def _read_submission(self) -> tuple[str | None, str | None]:
         """Return the result and the question that the agent has submitted with a tool."""
-        task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+        task = self._peer.home[TaskStore].get_by_row_id(self._attempt.task.row_id)
         return task.result, task.question
 
     def _pause_for_reserve(self, process: TaskProcess) -> None:
@@ -418,7 +420,7 @@ class _RunSupervisor:
 
         The agent's MCP server cannot do this, because a worker would inherit its environment.
         """
-        subtasks = self._peer.home.tasks.list_subtasks(self._attempt.task)
+        subtasks = self._peer.home[TaskStore].list_subtasks(self._attempt.task)
         # An answered task is open again, with a higher attempt number than before.
         starts = {(task.id, task.attempt if task.state == "open" else 0) for task in subtasks}
         if not starts <= self._subtask_starts:
@@ -444,7 +446,7 @@ class _RunSupervisor:
             session=self._session,
             resumed=self._resumed,
             model=self._choice.model,
-            tools=peer.settings.work.tools.split(),
+            tools=peer.settings[WORK].tools.split(),
             server=[*PEER_COMMAND, "mcp"],
             server_environment=attempt.identity_variables(address, self._choice.name)
             | {GATEWAY_VARIABLE: self._gateway},
@@ -469,7 +471,7 @@ class _RunSupervisor:
 
     def _take_new_notes(self) -> list[str]:
         """Return the task's undelivered notes as prompt text, and mark them as delivered."""
-        tasks = self._peer.home.tasks
+        tasks = self._peer.home[TaskStore]
         notes = tasks.list_notes(self._attempt.task, undelivered=True)
         if notes:
             with self._peer.home.transaction():
@@ -513,10 +515,10 @@ class _RunSupervisor:
             rate_limits.record_usage_windows(self._peer, self._choice.name, event.usage_windows)
         if event.is_free:
             with self._peer.home.transaction(durable=False):
-                self._peer.home.tasks.mark_run_free(self._run_id)
+                self._peer.home[TaskStore].mark_run_free(self._run_id)
         if is_model_name(event.model):
             with self._peer.home.transaction(durable=False):
-                self._peer.home.tasks.set_run_model(self._run_id, event.model)
+                self._peer.home[TaskStore].set_run_model(self._run_id, event.model)
         if event.session or event.tokens or event.micro_usd:
             self._session = event.session or self._session
             if event.tokens:
@@ -539,7 +541,7 @@ class _RunSupervisor:
 
     def _save_usage(self, session_id: str | None) -> None:
         with self._peer.home.transaction(durable=False):
-            self._peer.home.tasks.update_run(
+            self._peer.home[TaskStore].update_run(
                 self._run_id, session_id, self._tokens, self._micro_usd
             )
 
@@ -556,7 +558,7 @@ class _RunSupervisor:
 
     def _find_submission(self) -> AttemptOutcome | None:
         """Return the result or question that the agent has submitted with a tool, if any."""
-        task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+        task = self._peer.home[TaskStore].get_by_row_id(self._attempt.task.row_id)
         if task.question is not None:
             return AttemptOutcome(question=task.question)
         if task.result is not None:

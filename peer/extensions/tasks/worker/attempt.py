@@ -29,7 +29,9 @@ from peer.extensions.tasks.lifecycle.methods import Skill, UnusableSkillError, f
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy import confinement, permissions
 from peer.extensions.tasks.policy.blockers import find_work_blocker
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import FILES, INPUTS, LOG, get_task_dir
 from peer.extensions.tasks.transfer.live_output import OutputSender
 from peer.extensions.tasks.transfer.result_files import locate_working_directory
@@ -210,13 +212,13 @@ class Attempt:
             An outcome if the agent must not start. It starts despite a failed setup if its own work
             may be the cause, or if the user has skipped the baseline.
         """
-        queue = self.peer.home.merge_queues.find(self.task.code.queue)
+        queue = self.peer.home[MergeQueueStore].find(self.task.code.queue)
         if queue is None or self.task.method == PLAN:  # A broken setup must not prevent planning.
             return None
         # Another peer can replace the queue's commands after the attempt was authorized.
         if self.task.is_foreign and (
             permissions.find_missing_approval(self.peer, self.task)
-            or self.peer.home.merge_queues.get(queue.id).state.config != queue.state.config
+            or self.peer.home[MergeQueueStore].get(queue.id).state.config != queue.state.config
         ):
             error = "the repository's setup or check has changed since the attempt was approved"
             return AttemptOutcome(error=error, retry_at_ms=0)
@@ -271,7 +273,7 @@ class Attempt:
         It must stop if the task was cancelled, the peer was halted, or the lease (the time-limited
         right to run another peer's task) is expiring. It also stops at the limits of this machine.
         """
-        current = self.peer.home.tasks.get_by_row_id(self.task.row_id)
+        current = self.peer.home[TaskStore].get_by_row_id(self.task.row_id)
         if current.state != "running" or not current.continues(self.task) or not current.runs_here:
             return AttemptOutcome(error="stopped", is_permanent=True)
         if current.is_stopping:
@@ -325,7 +327,7 @@ class Attempt:
     def unconfined_environment(self) -> dict[str, str]:
         """Return the environment for a program that runs outside the sandbox."""
         environment = build_unconfined_environment(self.peer, is_trusted=self.is_trusted)
-        queue = self.peer.home.merge_queues.find(self.task.code.queue)
+        queue = self.peer.home[MergeQueueStore].find(self.task.code.queue)
         if queue is not None and self.sandbox_mode in ("off", "unavailable"):
             environment |= redirect_variables(environment, queue.path, self.workdir)
         return environment
@@ -346,7 +348,7 @@ class Attempt:
         additions = NO_ADDITIONS
         if self.task.options.repo:
             workspace = setup.locate_workspace(self.folder)
-            queue = self.peer.home.merge_queues.get(self.task.code.queue)
+            queue = self.peer.home[MergeQueueStore].get(self.task.code.queue)
             additions = prepare_additions(self.peer, queue, workspace)
         with open_sandbox(
             self.peer,

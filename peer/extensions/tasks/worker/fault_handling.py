@@ -15,6 +15,7 @@ from peer.extensions.tasks.lifecycle import faults, merge_state
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.departure import is_departing
@@ -71,7 +72,7 @@ def _wait_for_repair(peer: LocalPeer, task: Task, polls: int) -> bool:
     """Wait for a while or until a fault ends, and return whether the attempt is still wanted."""
     was_faulty = faults.get_fault(peer)
     for poll in range(1, polls + 1):
-        current = peer.home.tasks.get_by_row_id(task.row_id)
+        current = peer.home[TaskStore].get_by_row_id(task.row_id)
         if current.state != "running" or not current.continues(task) or is_departing(peer.folder):
             return False
         sleep_ms(_POLL_INTERVAL_MS)
@@ -134,7 +135,7 @@ def attribute_outcome(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutco
         return AttemptOutcome(error=error, reason_code="limit_exceeded", metadata=metadata)
     if monitor.fault:  # No tick may have been able to record it.
         faults.record_fault_incident(peer, task, monitor.fault)
-    if not has_failed or peer.home.tasks.get_by_row_id(task.row_id).state != "running":
+    if not has_failed or peer.home[TaskStore].get_by_row_id(task.row_id).state != "running":
         return outcome
     if monitor.has_disk_filled:
         with suppress(HomeError), peer.home.transaction():
@@ -151,7 +152,7 @@ def _has_filled_disks_before(peer: LocalPeer, task: Task) -> bool:
 
 def _has_used_free_runs(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task's agent has run in this attempt, and in several that had faults."""
-    paid = {run.attempt for run in peer.home.tasks.list_runs(task)}
+    paid = {run.attempt for run in peer.home[TaskStore].list_runs(task)}
     faulty = {entry.attempt for entry in task.incidents if entry.kind == "fault"} - {task.attempt}
     return task.attempt in paid and len(paid & faulty) >= _MAX_FREE_RUNS
 

@@ -43,6 +43,7 @@ from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.repository.network_access import withdraw_obsolete_requests
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.transfer import artifacts
@@ -207,14 +208,14 @@ def _claim_task(peer: LocalPeer, slot: int) -> Task | None:
     task_id = ""
     with peer.home.transaction(durable=False):
         if faults.get_fault(peer):
-            peer.home.tasks.promote_due(peer.clock.wall_ms())
+            peer.home[TaskStore].promote_due(peer.clock.wall_ms())
             if not (task_id := find_builtin_task(peer)):
                 return None
-        task = peer.home.tasks.claim(slot, peer.clock.wall_ms(), task_id)
+        task = peer.home[TaskStore].claim(slot, peer.clock.wall_ms(), task_id)
         if task is not None and task.is_coordinated_here:
             task = merge_state.fix_base(peer, task)
             if list_needed_keys(peer, task):
-                peer.home.tasks.update(task.row_id, reason_code="start_unconfirmed")
+                peer.home[TaskStore].update(task.row_id, reason_code="start_unconfirmed")
     return task
 
 
@@ -269,16 +270,16 @@ def recover_orphaned_tasks(peer: LocalPeer) -> None:
     clean_up_attempts(peer)
     clean_up_checks(peer)
     withdraw_obsolete_requests(peer)
-    slots = {running.slot or 0 for running in peer.home.tasks.list_running()}
+    slots = {running.slot or 0 for running in peer.home[TaskStore].list_running()}
     if not find_work_blocker(peer):
         slots.discard(AWAITING_SLOT)  # Another worker may resume such a task at any moment.
     for slot in sorted(slots):
         with lock.try_acquire(peer.folder, slot_lock_name(slot)) as is_orphaned:
-            for task in peer.home.tasks.list_running(slot) if is_orphaned else ():
+            for task in peer.home[TaskStore].list_running(slot) if is_orphaned else ():
                 kill_leftover_processes(peer.folder, format_attempt_id(peer, task))
                 # Reload the task, because its agent may have submitted a result until it was
                 # killed.
-                recover_task(peer, peer.home.tasks.get_by_row_id(task.row_id))
+                recover_task(peer, peer.home[TaskStore].get_by_row_id(task.row_id))
                 updates.flush_outbox(peer, [task.coordinator])
 
 
@@ -312,7 +313,7 @@ def commit_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None
         _apply_outcome(peer, task, outcome)
         return
     with peer.home.transaction():
-        current = peer.home.tasks.get_by_row_id(task.row_id)
+        current = peer.home[TaskStore].get_by_row_id(task.row_id)
         is_carried = current.carried_term and current.continues(task)
         _apply_outcome(peer, current if is_carried else task, outcome)
 
@@ -352,7 +353,7 @@ def _wait_for_due_task(
     with lock.try_acquire(peer.folder, WAITING_LOCK) as is_locked:
         while is_locked:
             now_ms = peer.clock.wall_ms()
-            due_ms = peer.home.tasks.get_next_due_ms(now_ms)
+            due_ms = peer.home[TaskStore].get_next_due_ms(now_ms)
             is_due_soon = due_ms is not None and due_ms <= now_ms + MAX_IDLE_WAIT_MS
             if find_work_blocker(peer):
                 return False

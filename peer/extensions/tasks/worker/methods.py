@@ -20,7 +20,9 @@ from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.overlap import announce_start, describe_overlaps
 from peer.extensions.tasks.policy.confinement import describe_missing_sandbox
+from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import FILES
 from peer.extensions.tasks.worker.agent_run import run_agent
 from peer.extensions.tasks.worker.attempt import Attempt, follow_output, open_attempt
@@ -130,7 +132,7 @@ def _run_sleep(peer: LocalPeer, task: Task) -> AttemptOutcome:
         sleep_ms(min(remaining_ms, _SLEEP_STEP_MS))
         if is_departing(peer.folder):
             return AttemptOutcome(error="stopped", retry_at_ms=0)
-        if peer.home.tasks.get_by_row_id(task.row_id).state != "running":
+        if peer.home[TaskStore].get_by_row_id(task.row_id).state != "running":
             break
     return AttemptOutcome(result="slept")
 
@@ -138,7 +140,7 @@ def _run_sleep(peer: LocalPeer, task: Task) -> AttemptOutcome:
 def _run_aggregate(peer: LocalPeer, task: Task) -> AttemptOutcome:
     """Concatenate the results of the task's dependencies, noting those that are missing."""
     sections = [f"{task.text}\n"] if task.text else []
-    for dependency in peer.home.tasks.list_dependencies(task):
+    for dependency in peer.home[TaskStore].list_dependencies(task):
         body = (
             dependency.result
             if dependency.state == "done"
@@ -232,7 +234,7 @@ def _collect_output(
 def _get_method_command(attempt: Attempt) -> list[str]:
     return [
         os.path.expanduser(word)
-        for word in split_command(attempt.peer.settings.methods[attempt.task.method])
+        for word in split_command(attempt.peer.settings[CUSTOM_METHODS][attempt.task.method])
     ]
 
 

@@ -26,6 +26,8 @@ from peer.extensions.memory.selection.situation import (
     build_scope,
     identify_task_conversation,
 )
+from peer.extensions.memory.settings import MEMORY
+from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.tasks.learning.feedback import LESSON_PREFIX, record_shown_insights
 from peer.extensions.tasks.learning.file_history import open_task_history
 from peer.extensions.tasks.lifecycle.context_files import (
@@ -43,7 +45,10 @@ from peer.extensions.tasks.lifecycle.methods import Skill
 from peer.extensions.tasks.lifecycle.reviews import RESULT_FILE_PREFIX
 from peer.extensions.tasks.policy.readers import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import AgentRun
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.submission.agent_plan import MAX_AGENT_PLAN_TASKS, MAX_DRAFT_BYTES
 from peer.extensions.tasks.task_paths import CONVERSATION, FILES
 from peer.extensions.tasks.views.task_notes import LIMITS_REMINDER, format_note
@@ -218,7 +223,7 @@ def build_prompt(attempt: Attempt, run: AgentRun | None, *, has_tools: bool = Tr
     """
     peer = attempt.peer
     task = attempt.task
-    notes = peer.home.tasks.list_notes(task)
+    notes = peer.home[TaskStore].list_notes(task)
     was_interrupted = run is not None and run.ended_at is None
     if run is not None:
         notes = [
@@ -227,7 +232,7 @@ def build_prompt(attempt: Attempt, run: AgentRun | None, *, has_tools: bool = Tr
             if not note.delivered or (was_interrupted and note.at >= run.started_at)
         ]
     with peer.home.transaction():
-        peer.home.tasks.mark_notes_delivered(notes)
+        peer.home[TaskStore].mark_notes_delivered(notes)
     note_texts = [*(format_note(peer, task, note) for note in notes), *attempt.remarks]
 
     if run is not None:
@@ -305,7 +310,7 @@ def _describe_charter(attempt: Attempt) -> Iterator[str]:
     task = attempt.task
     text = format_charter(peer, task)
     if is_pool_worker(peer.name):
-        text = peer.home.task_sync.get_context(task.row_id).get(TEAM_CHARTER, text)
+        text = peer.home[TaskSyncStore].get_context(task.row_id).get(TEAM_CHARTER, text)
     if text:
         privacy = " They are private, so do not repeat them." if task.origin.is_public else ""
         yield f"{_CHARTER}{privacy}\n{quote_request(text)}"
@@ -343,7 +348,7 @@ def _describe_plan_request(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         yield _describe_skill(attempt, attempt.skill)
     yield from _describe_input_files(attempt)
     yield from _describe_context_files(attempt)
-    if queue := attempt.peer.home.merge_queues.find(task.code.queue):
+    if queue := attempt.peer.home[MergeQueueStore].find(task.code.queue):
         yield "Your working directory is a copy of the repository. Its setup has not been run."
         if check := queue.state.config.check:
             yield f"Every task must also pass the repository's check:\n{quote_untrusted(check)}"
@@ -364,7 +369,7 @@ def build_task_situation(attempt: Attempt) -> Situation | None:
     """Return where a task's agent works and who reads its result, or None to show no insight."""
     peer = attempt.peer
     task = attempt.task
-    if peer.settings.memory.inject != "yes" or task.origin.is_public:
+    if peer.settings[MEMORY].inject != "yes" or task.origin.is_public:
         return None
     readers = list_readers(peer, task)
     scope = build_scope(peer, identify_task_repository(peer, task))
@@ -389,7 +394,7 @@ def _describe_insights(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     if situation is None:
         return
     if is_pool_worker(peer.name):
-        received = peer.home.task_sync.get_context(task.row_id)
+        received = peer.home[TaskSyncStore].get_context(task.row_id)
         for name, heading in (
             (TEAM_CONVENTIONS, CONVENTIONS_HEADING),
             (TEAM_INSIGHTS, NOTES_HEADING),
@@ -402,11 +407,11 @@ def _describe_insights(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         situation,
         is_start=True,
         prompt=task.text,
-        closing=request if peer.settings.memory.feedback == "yes" else "",
+        closing=request if peer.settings[MEMORY].feedback == "yes" else "",
         max_bytes=_MAX_INSIGHT_BYTES,
     )
     with peer.home.transaction(durable=False):  # This prompt begins a new session.
-        peer.home.shown_insights.forget(situation.conversation)
+        peer.home[ShownInsightStore].forget(situation.conversation)
     selection = select_insights(peer, situation)
     if selection.text:
         record_shown_insights(peer, task, selection.ids)
@@ -425,7 +430,7 @@ def _describe_input_files(attempt: Attempt) -> Iterator[str]:
 
 def _describe_commands(attempt: Attempt) -> Iterator[str]:
     """Describe any uncommitted change, the setup, the approved hosts and ports, and the checks."""
-    queue = attempt.peer.home.merge_queues.find(attempt.task.code.queue)
+    queue = attempt.peer.home[MergeQueueStore].find(attempt.task.code.queue)
     config = queue.state.config if queue else RepositoryConfig()
     is_uncommitted = queue is not None and queue.state.snapshot
     if queue and is_uncommitted:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 
@@ -25,12 +26,12 @@ def resume_attempt(peer: LocalPeer, task: Task) -> bool:
         return True
     home = peer.home
     with home.transaction():
-        current = home.tasks.get_by_row_id(task.row_id)
+        current = home[TaskStore].get_by_row_id(task.row_id)
         is_current = current.state == "running" and current.continues(task)
         resumed = (home.state.get(state_keys.RESUMED_LEASES) or "").split()[-_MAX_REMEMBERED:]
         if not is_current or resumed.count(task.lease_id) >= MAX_RESUMPTIONS:
             return False
         home.state.put(state_keys.RESUMED_LEASES, " ".join([*resumed, task.lease_id]))
-        home.tasks.update(task.row_id, slot=AWAITING_SLOT)
+        home[TaskStore].update(task.row_id, slot=AWAITING_SLOT)
         record_incident(peer, current, "restart", "restarted and resumed its work")
     return True

@@ -23,6 +23,7 @@ from peer.extensions.engines.sandbox.spawn import resolve_launch
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.terminal.keyboard import REMINDER, Keyboard
 from peer.extensions.tasks.terminal.relay import Screen, connect_viewer
 from peer.extensions.tasks.terminal.state import (
@@ -277,12 +278,14 @@ class _InterfaceRun:
         # Events arrive late, so the current question may be the agent's reply to this prompt.
         if self._idle_question is not None:
             with self._peer.home.transaction():
-                self._peer.home.tasks.withdraw_question(self._attempt.task, self._idle_question)
+                self._peer.home[TaskStore].withdraw_question(
+                    self._attempt.task, self._idle_question
+                )
 
     def _log_new_notes(self) -> bool:
         """Log the notes that have arrived since the last call, and return whether there are any."""
         attempt = self._attempt
-        notes = self._peer.home.tasks.list_notes(attempt.task, undelivered=True)
+        notes = self._peer.home[TaskStore].list_notes(attempt.task, undelivered=True)
         notes = [note for note in notes if note.row_id > self._last_note_id]
         for note in notes:
             self._last_note_id = max(self._last_note_id, note.row_id)
@@ -377,7 +380,7 @@ class _InterfaceRun:
         return task.result is not None or task.question is not None
 
     def _reload_task(self) -> Task:
-        return self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+        return self._peer.home[TaskStore].get_by_row_id(self._attempt.task.row_id)
 
     def _now_ms(self) -> int:
         return self._peer.clock.monotonic_ms()

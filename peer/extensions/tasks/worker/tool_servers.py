@@ -24,7 +24,10 @@ from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.updates import report_to_coordinator
 from peer.extensions.tasks.repository.network_access import resume_tasks
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.submission.tool_notes import NO_TOOLS, build_server_lack
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.kernel.base.caller import require_user
@@ -105,9 +108,9 @@ def _confirm_start(peer: LocalPeer, task: Task) -> None:
     with peer.home.transaction():
         if not task.is_coordinated_here:
             report_to_coordinator(peer, task, "start")
-        elif peer.home.tasks.get_by_row_id(task.row_id).reason_code == "start_unconfirmed":
-            peer.home.tasks.update(task.row_id, reason_code="")
-            peer.home.task_sync.raise_revision(task.row_id)
+        elif peer.home[TaskStore].get_by_row_id(task.row_id).reason_code == "start_unconfirmed":
+            peer.home[TaskStore].update(task.row_id, reason_code="")
+            peer.home[TaskSyncStore].raise_revision(task.row_id)
     sync_tasks(peer, [task])
 
 
@@ -122,8 +125,8 @@ def _record_start(attempt: Attempt, request: ToolRequest, report: Json) -> Attem
             approvals.resolve_problems(peer, request.key)
         return None
     failure = f"the MCP server {request.server} cannot start"
-    task = peer.home.tasks.get_by_row_id(attempt.task.row_id)
-    queue = peer.home.merge_queues.get(task.code.queue)
+    task = peer.home[TaskStore].get_by_row_id(attempt.task.row_id)
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
     if request.definition.is_sandboxed:
         attempt.write_log(f"--- {failure}: {error}")
         if has_saved_changes(peer, queue, task):  # Only the agent can undo its own damage.

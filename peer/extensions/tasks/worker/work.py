@@ -35,7 +35,9 @@ from peer.extensions.tasks.repository.repositories import (
     lacks_merge_queue,
     open_mirror,
 )
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import NO_METADATA, ResultMetadata, TaskAttempt
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.agent_plan import extract_plan, parse_agent_plan
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.task_paths import RESULT_DIR
@@ -85,7 +87,7 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
             adopted = repeat_after_faults(
                 peer, attempt.task, partial(deliver_adopted_work, attempt)
             )
-        elif peer.home.tasks.get(task.id).is_stopping and worktree.load_state(attempt.folder):
+        elif peer.home[TaskStore].get(task.id).is_stopping and worktree.load_state(attempt.folder):
             # A worker that died may have left the files for which the user is waiting.
             _prepare_directory(attempt, "")
             adopted = _save_work(attempt, interruption, was_refused=False)
@@ -114,7 +116,7 @@ def _add_refusals(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     relevant = [refusal for refusal in attempt.refusals if has_failed or refusal.kind == "host"]
     refusals = tuple(dict.fromkeys(relevant))[: task_records.MAX_REFUSALS]
     if outcome.error:  # The metadata of such an outcome is not stored.
-        task = attempt.peer.home.tasks.get_by_row_id(attempt.task.row_id)
+        task = attempt.peer.home[TaskStore].get_by_row_id(attempt.task.row_id)
         if refusals != task.result_metadata.refusals:
             _store_result(attempt, task.result, replace(task.result_metadata, refusals=refusals))
     return replace(outcome, metadata=replace(outcome.metadata, refusals=refusals))
@@ -195,7 +197,7 @@ def _list_earlier_attempts(attempt: Attempt) -> list[TaskAttempt]:
         other._replace(outcome="rejected")
         if other.outcome == "landed" and task.code.landed
         else other
-        for other in attempt.peer.home.tasks.list_attempts(task)
+        for other in attempt.peer.home[TaskStore].list_attempts(task)
         if other.attempt < task.attempt
     ]
 
@@ -237,7 +239,7 @@ def _find_kept_submission(attempt: Attempt) -> AttemptOutcome | None:
     """Return the question or result that the agent submitted before its worker died."""
     if attempt.task.question is None and attempt.task.result is None:
         return None
-    task = attempt.peer.home.tasks.get_by_row_id(attempt.task.row_id)
+    task = attempt.peer.home[TaskStore].get_by_row_id(attempt.task.row_id)
     if task.question is None and task.result is None:
         return None
     return AttemptOutcome(
@@ -269,7 +271,7 @@ def _prepare_directory(attempt: Attempt, correction: str) -> AttemptOutcome | No
 def _write_diff(attempt: Attempt) -> None:
     """Add the change that a task is about to its inputs, for an agent that cannot run git."""
     task = attempt.task
-    queue = attempt.peer.home.merge_queues.find(task.code.queue)
+    queue = attempt.peer.home[MergeQueueStore].find(task.code.queue)
     if queue is None:
         return
     if task.origin.review_of and task.code.base:
@@ -299,13 +301,13 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome, *, was_refused: bool) 
         with attempt.confine_snapshot() as confine:
             saved, state = worktree.save_workspace(peer, task, confine)
         with peer.home.transaction():
-            current = peer.home.tasks.get_by_row_id(task.row_id)
+            current = peer.home[TaskStore].get_by_row_id(task.row_id)
             is_same_attempt = (current.term, current.attempt) == (task.term, task.attempt)
             if is_same_attempt and current.state == "running" and not current.carried_term:
-                peer.home.tasks.set_code(current, replace(current.code, saved=saved))
+                peer.home[TaskStore].set_code(current, replace(current.code, saved=saved))
         # After a crash in a further turn, the checkout must be recognised as the latest work.
         attempt.task = task._replace(code=replace(task.code, saved=saved))
-        mirror = open_mirror(peer, peer.home.merge_queues.get(task.code.queue))
+        mirror = open_mirror(peer, peer.home[MergeQueueStore].get(task.code.queue))
         if task.options.is_remote:
             metadata = replace(metadata, saved_queue=task.code.queue, saved_commit=saved)
         may_refuse = not (was_refused or outcome.error or outcome.question)
@@ -364,7 +366,7 @@ def _pack_result(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     result = None if outcome.error or outcome.question else outcome.result
     if not _store_result(attempt, result, metadata):
         return outcome
-    task = peer.home.tasks.get_by_row_id(attempt.task.row_id)
+    task = peer.home[TaskStore].get_by_row_id(attempt.task.row_id)
     if task.carried_term:  # It is packed once the new coordinator has chosen its base.
         return outcome
     packed = artifacts.pack_artifacts(peer, task, task.coordinator, "result")
@@ -376,4 +378,4 @@ def _pack_result(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
 def _store_result(attempt: Attempt, result: str | None, metadata: ResultMetadata) -> bool:
     task = attempt.task
     with attempt.peer.home.transaction():
-        return attempt.peer.home.tasks.submit_result(task.id, task.attempt, result, metadata)
+        return attempt.peer.home[TaskStore].submit_result(task.id, task.attempt, result, metadata)

@@ -21,7 +21,9 @@ from peer.extensions.code.workspace.worktree import (
     load_state,
     store_state,
 )
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import AGENT_STATE, INPUTS, OMITTED_DIR, get_task_dir
 from peer.extensions.tasks.workspace.in_use import (
     list_tasks_with_workspace,
@@ -56,7 +58,7 @@ def make_room_for_workspace(peer: LocalPeer, task: Task) -> None:
     release_workspaces(peer)
     if os.path.lexists(locate_workspace(get_task_dir(peer, task.id)).directory):
         return
-    if not peer.home.merge_queues.get(task.code.queue).state.config.setup:
+    if not peer.home[MergeQueueStore].get(task.code.queue).state.config.setup:
         return
     queued = [
         other
@@ -85,7 +87,7 @@ def _release_workspace(peer: LocalPeer, task: Task) -> None:
         # The agent of a dead worker runs until its attempt has been cleaned up.
         if not is_locked or task.id in list_open_attempts(peer):
             return
-        if peer.home.tasks.get(task.id).state != task.state:
+        if peer.home[TaskStore].get(task.id).state != task.state:
             return
         with suppress(OSError, SomaError):  # Retention tries again, and reports a failure.
             _delete_files(folder, task)

@@ -18,7 +18,9 @@ from peer.extensions.tasks.repository.config_rules import (
     find_host_problem,
     find_port_problem,
 )
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.shell import quote_argument
 from soma_protocol.task_records import Refusal, RepositoryConfig
@@ -68,10 +70,10 @@ def list_task_hints(peer: LocalPeer, task: Task) -> tuple[str, ...]:
     refusals = (*(metadata.check.refusals if metadata.check else ()), *metadata.refusals)
     if not refusals:
         return ()
-    if task.is_replica and all("@" in run.engine for run in peer.home.tasks.list_runs(task)):
+    if task.is_replica and all("@" in run.engine for run in peer.home[TaskStore].list_runs(task)):
         # A coordinator must not talk the user into opening a sandbox that never ran the task.
         refusals = tuple(refusal for refusal in refusals if refusal.machine != peer.address)
-    queue = peer.home.merge_queues.find(task.code.queue)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
     return describe_refusals(peer, refusals, queue.state.config if queue else None)
 
 

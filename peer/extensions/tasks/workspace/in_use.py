@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.task_environment import OPEN_WORKSPACES, list_open_workspaces
 from peer.kernel.storage.paths import make_private_folder
@@ -26,6 +27,6 @@ def unregister_workspace(peer: LocalPeer, task: Task) -> None:
 
 def list_tasks_with_workspace(peer: LocalPeer) -> list[Task]:
     """Return the tasks whose workspace is registered, oldest first."""
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     tasks = map(store.get, filter(store.exists, list_open_workspaces(peer)))
     return sorted(tasks, key=lambda task: task.row_id)

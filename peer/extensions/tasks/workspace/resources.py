@@ -8,8 +8,9 @@ and the run may continue, because it can often still finish.
 
 from __future__ import annotations
 
+from peer.extensions.engines.resource_limits import parse_limits
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.lifecycle import faults
-from peer.extensions.tasks.resource_limits import parse_limits
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.task_environment import TASK_VARIABLE
@@ -63,7 +64,7 @@ class ResourceMonitor:
         self.was_exhausted = self.has_disk_filled = False
         self._peer = peer
         self._name = name
-        self._limits = parse_limits(peer.settings.work.limits)
+        self._limits = parse_limits(peer.settings[WORK].limits)
         self._clock = SystemClock()
         self._started_at = self._clock.wall_ms() - _TIMESTAMP_SLACK_MS
         self._polled_ms = self._scanned_ms = self._clock.monotonic_ms()
@@ -154,7 +155,7 @@ class ResourceMonitor:
         """Return the default limit. A run may exceed its slot's share until memory is scarce."""
         total, available = processes.read_machine_memory()
         is_scarce = 100 * available < _SCARCE_MEMORY_PERCENT * total
-        shares = self._peer.settings.work.slots if is_scarce else 1
+        shares = self._peer.settings[WORK].slots if is_scarce else 1
         return (total * _MEMORY_PERCENT // 100 // shares) >> 20
 
     def _list_members(self) -> set[int]:

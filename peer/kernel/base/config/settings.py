@@ -1,4 +1,4 @@
-"""Definitions of all peer settings, and loading them from the file and the environment.
+"""Define the settings of the core, and load all settings from the file and the environment.
 
 Precedence, highest first: a command-line option, an environment variable such as
 `PEER_SCHEDULE_CRON`, `settings.toml` in the peer's directory, and the defaults below. Each field of
@@ -12,101 +12,35 @@ discovered a week later.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import field
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 
-from peer.extensions.engines.catalog import format_default_engines, list_built_in_engines
-from peer.extensions.tasks.resource_limits import check_limits
 from peer.kernel.base.caller import AGENT_MARKERS
 from peer.kernel.base.config.setting_checks import (
-    check_absolute_paths,
-    check_command,
     check_cron_expression,
-    check_engine_list,
-    check_host_names,
-    check_labels,
-    check_postgres_url,
-    check_price,
-    check_required_command,
     check_time_zone,
-    check_url,
-    check_variable_names,
     in_range,
-    is_custom_name,
     one_of,
 )
+from peer.kernel.base.config.setting_sections import Section, SettingValue, define_setting
 from peer.kernel.base.config.settings_file import describe_line, read_settings_text
+from peer.kernel.extension_points import ExtensionPoint
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
-from soma_protocol.records import declared_defaults, field_names, record
+from soma_protocol.records import record
 
 if TYPE_CHECKING:
     from peer.kernel.base.schedule import Timetable
 
-SettingValue = str | int
-
-
-def define_setting(
-    default: SettingValue, description: str, check: Callable[[Any], None] | None = None
-) -> Any:
-    """Declare one setting as a field of a settings section.
-
-    Args:
-        default: The default value, which also determines the type.
-        description: The help text that `peer config show` prints.
-        check: A function that raises ValueError for an invalid value.
-    """
-    return field(default=default, metadata={"description": description, "check": check})
-
-
-def _define_switch(default: str, description: str) -> Any:
-    return define_setting(default, description, one_of("yes", "no"))
-
-
-# In these sections the user chooses the keys.
-CUSTOM_SECTIONS = {
-    "methods": define_setting(
-        "",
-        "command that runs tasks of this method; it receives the task as JSON on stdin",
-        check_required_command,
-    ),
-    "engines": define_setting(
-        "",
-        "command that runs an agent; the prompt replaces {prompt} or is added as the last argument",
-        check_required_command,
-    ),
-    "acp": define_setting(
-        "",
-        "command that starts an agent which speaks the Agent Client Protocol on stdin and stdout",
-        check_required_command,
-    ),
-}
-_PROVIDERS = "providers"  # This section has a table for each name that the user chooses.
-_BUILT_IN_ENGINES = ("api", *list_built_in_engines())
-_KEY_DESCRIPTION = (
-    "environment variable or file that holds the API key; empty uses the usual variable for "
-    "Anthropic, OpenAI and OpenRouter, and no key elsewhere"
-)
-_PRICE_DESCRIPTION = (
-    "dollars per million input/output tokens; empty means 0/0 for a local server without a key, "
-    "else the cost that the server reports, else 3/15"
-)
 # A file of version 0.4 may have these sections. They are ignored.
 _REMOVED_SECTIONS = ("answer", "brain", "mentor")
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
-# Their values are never shown or passed to a task.
-SECRET_SETTINGS = ("notify.urls", "memory.postgres")
-_PRIVILEGED_PREFIXES = (
-    "PEER_WORK_",
-    "PEER_API_",
-    "PEER_MEMORY_",
-    "PEER_SESSIONS_",
-    "PEER_NOTIFY_",
-    "PEER_TELEGRAM_",
-)
 _SCHEDULE_CHECK_TIME_MS = 946_684_800_000  # The year 2000. Windows has no local time at 0.
+_EXTENSION_SECTIONS = ExtensionPoint[Section[Any]]("settings")
+T = TypeVar("T")
 Origin = Literal["default", "file", "environment"]
 
 
@@ -192,210 +126,55 @@ class CheckSettings:
 
 
 @record(kw_only=True)
-class WorkSettings:
-    """The `[work]` settings, which determine how workers run tasks."""
-
-    worker: str = define_setting(
-        "auto",
-        "whether this machine runs other machines' tasks; auto means yes, except for a steward",
-        one_of("auto", "yes", "no"),
-    )
-    slots: int = define_setting(2, "maximum number of tasks that run at a time", in_range(1, 64))
-    limits: str = define_setting(
-        "",
-        "changed limits of tasks: minutes=N,memory_mb=N,processes=N,free_disk_mb=N",
-        check_limits,
-    )
-    light: str = define_setting(
-        format_default_engines("light"), "agents for light tasks, cheapest first", check_engine_list
-    )
-    normal: str = define_setting(
-        format_default_engines("normal"),
-        "agents for normal tasks, cheapest first",
-        check_engine_list,
-    )
-    hard: str = define_setting(
-        format_default_engines("hard"), "agents for hard tasks, cheapest first", check_engine_list
-    )
-    reserve: int = define_setting(
-        10, "percentage of a subscription's usage window that tasks leave to you", in_range(0, 99)
-    )
-    tools: str = define_setting(
-        "Bash Edit Write WebFetch WebSearch",
-        "tools that Claude Code, ACP agents and model APIs may use without asking, besides reading",
-    )
-    shell: str = _define_switch("no", "yes enables shell tasks: `peer do --method shell COMMAND`")
-    labels: str = define_setting(
-        "",
-        "accept labelled squad tasks only if they have one of these labels; empty accepts all",
-        check_labels,
-    )
-    announce: str = _define_switch(
-        "yes", "no keeps the first line and labels of your agent tasks from other peers"
-    )
-    trusted_squads: str = define_setting(
-        "", "squads whose tasks may send messages and add tasks, like your own tasks"
-    )
-    sandbox: str = define_setting(
-        "on",
-        "off runs all tasks without a sandbox, including those from other peers",
-        one_of("on", "off"),
-    )
-    read: str = define_setting(
-        "", "additional paths that sandboxed tasks may read", check_absolute_paths
-    )
-    hosts: str = define_setting(
-        "", "additional hosts that sandboxed tasks may connect to", check_host_names
-    )
-    env: str = define_setting(
-        "", "additional environment variables that a task's commands may see", check_variable_names
-    )
-    secrets: str = define_setting(
-        "",
-        "additional environment variables that hold an agent's credentials",
-        check_variable_names,
-    )
-    expose_login: str = define_setting(
-        "",
-        "engines that may run other peers' tasks although those tasks can read the engine's login",
-        check_engine_list,
-    )
-    wrap: str = define_setting(
-        "",
-        "command that wraps every agent and command, such as your own sandbox",
-        check_command,
-    )
-    awake: str = _define_switch("yes", "no lets the machine sleep on idle while it has tasks")
-    keep_days: int = define_setting(
-        90, "days after which finished tasks and their files are deleted", in_range(1, 3650)
-    )
-
-
-@record(kw_only=True)
-class SessionSettings:
-    """The `[sessions]` settings for publishing and waking the open sessions of agent programs."""
-
-    publish: str = _define_switch(
-        "yes", "no keeps sessions, repositories and edited paths from other peers"
-    )
-    wake: str = _define_switch("yes", "no stops messages from starting or continuing a turn")
-    wake_unattended: str = _define_switch(
-        "no", "yes also wakes sessions that bypass permission prompts"
-    )
-    wakes_per_hour: int = define_setting(
-        60, "maximum number of wake-ups per hour, for all sessions", in_range(0, 10_000)
-    )
-    wakes_per_day: int = define_setting(
-        300, "maximum number of wake-ups per day, for all sessions", in_range(0, 100_000)
-    )
-    max_wake_depth: int = define_setting(
-        50,
-        "maximum number of times that agents wake each other without a user's prompt",
-        in_range(0, 10_000),
-    )
-
-
-@record(kw_only=True)
-class MemorySettings:
-    """The `[memory]` settings for the insights that agents are shown and leave behind."""
-
-    inject: str = _define_switch("yes", "yes adds relevant insights to the prompts of agents")
-    semantic: str = define_setting(
-        "auto",
-        "auto uses the embedding model for agents and answers if it is installed; no never does",
-        one_of("auto", "no"),
-    )
-    postgres: str = define_setting(
-        "",
-        "URL of a PostgreSQL database in which the cluster shares embeddings",
-        check_postgres_url,
-    )
-    feedback: str = _define_switch(
-        "yes", "yes publishes which insights helped an agent and which were wrong"
-    )
-    learn: str = _define_switch("no", "yes asks sessions for lessons, and publishes them")
-
-
-@record(kw_only=True)
-class NotifySettings:
-    """The `[notify]` settings, which determine where the user is notified."""
-
-    urls: str = define_setting(
-        "", "Apprise or webhook URLs, separated by spaces, that get notifications"
-    )
-
-
-@record(kw_only=True)
-class ApiSettings:
-    """The `[api]` settings for the built-in agent that calls a pay-per-token model API."""
-
-    paid: str = _define_switch("no", "yes allows tasks to use an API that charges per token")
-    format: str = define_setting(
-        "anthropic",
-        "API format: anthropic, or openai (also for Ollama, vLLM and OpenRouter)",
-        one_of("anthropic", "openai"),
-    )
-    url: str = define_setting("https://api.anthropic.com", "base URL of the model API", check_url)
-    key: str = define_setting("", _KEY_DESCRIPTION)
-    model: str = define_setting("claude-sonnet-5", "name of the model to call")
-    price: str = define_setting("", _PRICE_DESCRIPTION, check_price)
-
-
-@record(kw_only=True)
-class ProviderSettings:
-    """The `[providers.NAME]` settings for a further model API, which becomes the engine NAME."""
-
-    url: str = define_setting("", "base URL of the model API", check_url)
-    format: str = define_setting(
-        "",
-        "API format: anthropic or openai; empty means openai, except for Anthropic's own URL",
-        lambda value: one_of("anthropic", "openai")(value or "openai"),
-    )
-    key: str = define_setting("", _KEY_DESCRIPTION)
-    model: str = define_setting("", "name of the model to call; empty uses the server's only model")
-    price: str = define_setting("", _PRICE_DESCRIPTION, check_price)
-
-
-@record(kw_only=True)
-class TelegramSettings:
-    """The `[telegram]` settings for submitting tasks and receiving results in a Telegram chat."""
-
-    chat: str = define_setting(
-        "", "id of the only chat that the bot accepts; empty disables the bot"
-    )
-    token: str = define_setting(
-        "TELEGRAM_TOKEN", "environment variable or file that holds the bot's token"
-    )
-    url: str = define_setting("https://api.telegram.org", "base URL of the Telegram API", check_url)
-
-
-@record(kw_only=True)
 class Settings:
-    """All settings of one peer, grouped by section.
+    """All settings of one peer. An extension's section is `settings[SECTION]`.
 
     Attributes:
-        methods: The commands of user-defined task methods, by name.
-        engines: The commands of user-defined agent engines, by name.
-        providers: The model APIs besides `api`, by name.
-        acp: The commands of user-defined agents that speak the Agent Client Protocol, by name.
+        extension_values: The dotted name and the value of each configured setting of an extension.
+        is_hosted: Whether the peer is an agent that another peer hosts.
     """
 
     schedule: ScheduleSettings = ScheduleSettings()
     run: RunSettings = RunSettings()
     messages: MessageSettings = MessageSettings()
     checks: CheckSettings = CheckSettings()
-    work: WorkSettings = WorkSettings()
-    sessions: SessionSettings = SessionSettings()
-    api: ApiSettings = ApiSettings()
-    memory: MemorySettings = MemorySettings()
-    notify: NotifySettings = NotifySettings()
-    telegram: TelegramSettings = TelegramSettings()
-    methods: Mapping[str, str] = field(default_factory=dict)
-    engines: Mapping[str, str] = field(default_factory=dict)
-    providers: Mapping[str, ProviderSettings] = field(default_factory=dict)
-    acp: Mapping[str, str] = field(default_factory=dict)
+    extension_values: tuple[tuple[str, SettingValue], ...] = ()
+    is_hosted: bool = False
+
+    def __getitem__(self, section: Section[T]) -> T:
+        """Return the values of an extension's section."""
+        values: T = _build_section(section, self.extension_values, is_hosted=self.is_hosted)
+        return values
+
+    def override(self, values: Mapping[str, SettingValue]) -> Settings:
+        """Return a copy with other values, by dotted name. They are not validated."""
+        extension_values = dict(self.extension_values)
+        sections: dict[str, Any] = {}
+        for name, value in values.items():
+            section, _, key = name.partition(".")
+            if section in _CORE_SECTIONS:
+                current = sections.get(section, getattr(self, section))
+                sections[section] = replace(current, **{key: value})
+            else:
+                extension_values[name] = value
+        return replace(self, extension_values=tuple(sorted(extension_values.items())), **sections)
 
 
+@lru_cache(maxsize=256)
+def _build_section(
+    section: Section[Any], values: tuple[tuple[str, SettingValue], ...], *, is_hosted: bool
+) -> Any:
+    prefix = f"{section.name}."
+    own = {name.removeprefix(prefix): value for name, value in values if name.startswith(prefix)}
+    return section.build(own | section.hosted_values if is_hosted else own)
+
+
+_CORE_SECTIONS: dict[str, Section[Any]] = {
+    "schedule": Section("schedule", ScheduleSettings),
+    "run": Section("run", RunSettings),
+    "messages": Section("messages", MessageSettings),
+    "checks": Section("checks", CheckSettings),
+}
 _DEFAULTS = Settings()
 _DEFAULT_PERIOD_MS = 6 * HOUR_MS
 _DEFAULT_ORIGIN: Origin = "default"
@@ -425,12 +204,9 @@ def environment_name(name: str) -> str:
 
 
 def strip_privileged_variables(environment: Mapping[str, str]) -> dict[str, str]:
-    """Remove the variables for settings that control commands, costs and notifications."""
-    return {
-        name: value
-        for name, value in environment.items()
-        if not name.startswith(_PRIVILEGED_PREFIXES)
-    }
+    """Remove the variables for the settings of extensions, which control commands and costs."""
+    prefixes = tuple(environment_name(f"{name}.") for name in _EXTENSION_SECTIONS.list_names())
+    return {name: value for name, value in environment.items() if not name.startswith(prefixes)}
 
 
 def effective_environment(environment: Mapping[str, str]) -> Mapping[str, str]:
@@ -448,10 +224,16 @@ def list_setting_names() -> list[str]:
     return [name for name, _ in _iter_definitions()]
 
 
+def list_secret_settings() -> list[str]:
+    """Return the dotted names of the settings whose values must not reach another program."""
+    return [name for name, definition in _iter_definitions() if definition.metadata["is_secret"]]
+
+
 def load_settings(folder: str | None, environment: Mapping[str, str]) -> Settings:
     """Load a peer's settings from `settings.toml` and the environment.
 
-    A schedule that never runs is not an error here, because most commands do not need one.
+    A schedule that never runs is not an error here, because most commands do not need one. An
+    extension's section is imported only if the file or the environment has a value for it.
 
     Args:
         folder: The peer's directory. None uses only the defaults and the environment.
@@ -460,33 +242,13 @@ def load_settings(folder: str | None, environment: Mapping[str, str]) -> Setting
     Raises:
         UsageError: The file or a variable is invalid.
     """
-    return build_settings(
-        {setting.name: setting.value for setting in resolve_settings(folder, environment)}
-    )
+    file_values, environment_values = _read_values(folder, environment)
+    return build_settings(file_values | environment_values)
 
 
 def build_settings(values: Mapping[str, SettingValue]) -> Settings:
     """Build `Settings` from values by dotted name, using the defaults for all others."""
-    sections: dict[str, dict[str, SettingValue]] = {name: {} for name in field_names(Settings)}
-    for name, value in values.items():
-        section, _, key = name.partition(".")
-        sections[section][key] = value
-    arguments: dict[str, Any] = dict(sections)
-    for section, section_values in sections.items():
-        if section == _PROVIDERS:
-            arguments[section] = _build_providers(section_values)
-        elif section not in CUSTOM_SECTIONS:
-            arguments[section] = type(getattr(_DEFAULTS, section))(**section_values)
-    return Settings(**arguments)
-
-
-def _build_providers(values: Mapping[str, SettingValue]) -> dict[str, ProviderSettings]:
-    """Group values with names such as `ollama.url` by provider."""
-    tables: dict[str, dict[str, str]] = {}
-    for name, value in values.items():
-        provider, _, key = name.partition(".")
-        tables.setdefault(provider, {})[key] = str(value)
-    return {provider: ProviderSettings(**table) for provider, table in tables.items()}
+    return _DEFAULTS.override(values)
 
 
 def resolve_settings(folder: str | None, environment: Mapping[str, str]) -> list[ResolvedSetting]:
@@ -495,34 +257,39 @@ def resolve_settings(folder: str | None, environment: Mapping[str, str]) -> list
     Raises:
         UsageError: The file or an environment variable is invalid.
     """
+    file_values, environment_values = _read_values(folder, environment)
+    resolved = []
+    for name in dict.fromkeys([*list_setting_names(), *file_values]):
+        definition = get_definition(name)
+        value, origin = definition.default, _DEFAULT_ORIGIN
+        if name in environment_values:
+            value, origin = environment_values[name], "environment"
+        elif name in file_values:
+            value, origin = file_values[name], "file"
+        description = definition.metadata["description"]
+        resolved.append(ResolvedSetting(name, value, origin, definition.default, description))
+    return resolved
+
+
+def _read_values(
+    folder: str | None, environment: Mapping[str, str]
+) -> tuple[dict[str, SettingValue], dict[str, SettingValue]]:
+    """Return the validated values from the file and from the environment, by dotted name."""
     path = None if folder is None else os.path.join(folder, SETTINGS_FILE)
     file_values = {} if path is None else parse_settings_text(path, read_settings_text(path))
-    resolved = []
     environment = effective_environment(environment)
-    for name, definition in _iter_definitions():
+    variables = [variable for variable in environment if variable.startswith("PEER_")]
+    sections = [
+        section
+        for section in _list_section_names()
+        if any(variable.startswith(environment_name(f"{section}.")) for variable in variables)
+    ]
+    environment_values = {}
+    for name, _ in _iter_definitions(sections):
         variable = environment_name(name)
-        value = definition.default
-        origin = _DEFAULT_ORIGIN
-        if name in file_values:
-            value = validate_setting(name, file_values[name], f"{path}: {name}")
-            origin = "file"
         if environment.get(variable):
-            value = parse_setting(name, environment[variable], variable)
-            origin = "environment"
-        resolved.append(
-            ResolvedSetting(
-                name, value, origin, definition.default, definition.metadata["description"]
-            )
-        )
-    custom = [
-        (name, get_definition(name), value)
-        for name, value in file_values.items()
-        if _is_custom_setting(name)
-    ]
-    return resolved + [
-        ResolvedSetting(name, value, "file", "", definition.metadata["description"])
-        for name, definition, value in custom
-    ]
+            environment_values[name] = parse_setting(name, environment[variable], variable)
+    return file_values, environment_values
 
 
 def parse_setting(name: str, text: str, source: str | None = None) -> SettingValue:
@@ -546,21 +313,26 @@ def parse_setting(name: str, text: str, source: str | None = None) -> SettingVal
     return validate_setting(name, value, source or name)
 
 
-def _iter_definitions() -> Iterator[tuple[str, Any]]:
-    for section, defaults in declared_defaults(Settings).items():
-        if section not in (*CUSTOM_SECTIONS, _PROVIDERS):
-            for name, definition in declared_defaults(defaults).items():
-                yield f"{section}.{name}", definition
+def _list_section_names() -> list[str]:
+    return [*_CORE_SECTIONS, *_EXTENSION_SECTIONS.list_names()]
 
 
-def _is_custom_setting(name: str) -> bool:
-    """Return whether a name is a valid key in a section whose keys the user chooses."""
-    section, _, key = name.partition(".")
-    if section == _PROVIDERS:
-        provider, _, key = key.partition(".")
-        is_free_name = bool(is_custom_name(provider)) and provider not in _BUILT_IN_ENGINES
-        return is_free_name and key in field_names(ProviderSettings)
-    return section in CUSTOM_SECTIONS and bool(is_custom_name(key))
+def _find_section(name: str) -> Section[Any] | None:
+    return _CORE_SECTIONS.get(name) or _EXTENSION_SECTIONS.load(name)
+
+
+def _iter_definitions(sections: Sequence[str] | None = None) -> Iterator[tuple[str, Any]]:
+    """Yield the dotted name and the definition of each setting with a fixed name."""
+    names = _list_section_names() if sections is None else sections
+    for section in filter(None, map(_find_section, names)):
+        for key, definition in section.definitions.items():
+            yield f"{section.name}.{key}", definition
+
+
+def _find_definition(name: str) -> Any | None:
+    section_name, _, key = name.partition(".")
+    section = _find_section(section_name)
+    return None if section is None else section.find_definition(key)
 
 
 def get_definition(name: str) -> Any:
@@ -569,11 +341,7 @@ def get_definition(name: str) -> Any:
     Raises:
         UsageError: There is no such setting.
     """
-    if _is_custom_setting(name):
-        if name.startswith(f"{_PROVIDERS}."):
-            return declared_defaults(ProviderSettings)[name.rpartition(".")[2]]
-        return CUSTOM_SECTIONS[name.partition(".")[0]]
-    definition = dict(_iter_definitions()).get(name)
+    definition = _find_definition(name)
     if definition is None:
         raise UsageError(f"unknown setting {name}", _suggest_setting(name))
     return definition
@@ -594,7 +362,6 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
         sections = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         raise UsageError(f"{path} is not valid TOML: {error}", "fix or remove that file") from error
-    definitions = dict(_iter_definitions())
     parsed = dict[str, SettingValue]()
     for section, values in sections.items():
         if section in _REMOVED_SECTIONS:
@@ -607,7 +374,7 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
         for table, key, value in _list_table_values(section, values):
             name = f"{table}.{key}"
             location = f"{path}{describe_line(text, table, key)}"
-            if name not in definitions and not _is_custom_setting(name):
+            if _find_definition(name) is None:
                 raise UsageError(f"{location}: unknown setting {name}", _suggest_setting(name))
             parsed[name] = validate_setting(name, value, f"{location}: {name}")
     return parsed
@@ -615,8 +382,9 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
 
 def _list_table_values(section: str, values: Mapping[str, Any]) -> Iterator[tuple[str, str, Any]]:
     """Yield the table's dotted name, the key and the value for each value in a section."""
+    definition = _find_section(section)
     for key, value in values.items():
-        if section == _PROVIDERS and isinstance(value, dict):
+        if isinstance(value, dict) and definition is not None and definition.has_subtables:
             yield from _list_table_values(f"{section}.{key}", value)
         else:
             yield section, key, value
@@ -638,13 +406,13 @@ def validate_setting(name: str, value: Any, source: str) -> SettingValue:
         expected = (
             "a whole number" if isinstance(definition.default, int) else 'a string in "quotes"'
         )
-        actual = "" if name in SECRET_SETTINGS else f", not {value!r}"
+        actual = "" if definition.metadata["is_secret"] else f", not {value!r}"
         raise UsageError(f"{source} must be {expected}{actual}")
     try:
         if definition.metadata["check"] is not None:
             definition.metadata["check"](value)
     except ValueError as error:
-        is_secret = name in SECRET_SETTINGS or "@" in str(value).partition("://")[2]
+        is_secret = definition.metadata["is_secret"] or "@" in str(value).partition("://")[2]
         problem = "is invalid" if is_secret else f"has the invalid value {value!r}"
         raise UsageError(f"{source} {problem}: {error}") from error
     validated: SettingValue = value
@@ -655,12 +423,10 @@ def _suggest_setting(name: str) -> str:
     """Return the remedy for an unknown setting, which names a similar setting if there is one."""
     from difflib import get_close_matches
 
-    section, _, key = name.partition(".")
-    if section == _PROVIDERS:
-        if (provider := key.partition(".")[0]) in _BUILT_IN_ENGINES:
-            return f"{provider} is a built-in engine; choose another name, such as my-{provider}"
-        keys = ", ".join(field_names(ProviderSettings))
-        return f"use providers.NAME.KEY with a lower-case NAME and one of the keys {keys}"
+    section_name, _, key = name.partition(".")
+    section = _find_section(section_name)
+    if section is not None and (remedy := section.suggest_key(key)):
+        return remedy
     by_key = {known_name.partition(".")[2]: known_name for known_name in list_setting_names()}
     # Fall back to comparing keys, because a long section name makes all its settings look similar.
     similar = get_close_matches(name, list_setting_names(), 1, 0.85) or [

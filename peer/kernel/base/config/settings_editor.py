@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from peer.kernel.base.config import settings
-from peer.kernel.base.config.settings import SettingValue
+from peer.kernel.base.config.setting_sections import SettingValue
 from peer.kernel.base.config.settings_file import read_settings_text
 from peer.kernel.base.lock import wait_for_lock
 from peer.kernel.platform.shell import split_command

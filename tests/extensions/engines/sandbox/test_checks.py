@@ -75,7 +75,7 @@ def test_check_gets_a_forge_token_from_neither_a_file_nor_an_allowed_variable(
     store_token(StoredToken("gitea", "https://forge.example", False, token), peer.folder or "")
     monkeypatch.setenv("BUILD_URL", f"https://{token}@forge.example")
     monkeypatch.setenv("BUILD_MODE", "fast")
-    peer.settings = replace(peer.settings, work=replace(peer.settings.work, env="BUILD_*"))
+    peer.settings = peer.settings.override({"work.env": "BUILD_*"})
     project.submit(check=f"echo $BUILD_MODE $BUILD_URL; ! cat {peer.folder}/key-* 2>&-")
     assert project.check().output == "fast"
 

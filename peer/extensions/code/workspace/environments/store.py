@@ -18,6 +18,7 @@ from peer.extensions.code.workspace.home import prepare_home
 from peer.extensions.code.workspace.private_copy import CopyError, restore_files, save_files
 from peer.extensions.engines.ecosystems.table import CACHE_DIRECTORIES, is_dependency_file
 from peer.extensions.engines.git.command import split_paths
+from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.repository.copies import CopiedFile
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.repository.repository_data import (
@@ -49,7 +50,7 @@ def hash_setup_inputs(
         config.setup,
         [entry for entry in entries if is_dependency_file(entry.partition("\t")[2])],
         [(copy.name, copy.mode, hashlib.sha256(copy.content).hexdigest()) for copy in copies],
-        (runner.sandbox_mode, runner.is_trusted, runner.peer.settings.work.read),
+        (runner.sandbox_mode, runner.is_trusted, runner.peer.settings[WORK].read),
         [*config.hosts, *config.ports],
         # A pull request must not disclose anything about unpushed commits.
         bool(queue.state.pull_request),

@@ -32,6 +32,8 @@ from peer.extensions.tasks.formatting.tasks import (
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.policy.acceptance import record_shown
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.submission.current_repository import describe_uncommitted_files
 from peer.extensions.tasks.transfer.live_output import is_output_current
@@ -154,7 +156,7 @@ def merge_tasks(
     except MergeError as error:
         _print_check_output(error)
         raise
-    tasks = [peer.home.tasks.get(task_id) for task_id in outcome.delivered]
+    tasks = [peer.home[TaskStore].get(task_id) for task_id in outcome.delivered]
     findings = [
         finding
         for failure in outcome.failures
@@ -175,7 +177,7 @@ def merge_tasks(
 
 def _mention_other_repositories(peer: Peer) -> None:
     counts = Counter(
-        peer.home.merge_queues.get(task.code.queue).path
+        peer.home[MergeQueueStore].get(task.code.queue).path
         for task in list_tasks_elsewhere(peer.local)
         if is_ready(task) and task.code.landed and not task.origin.is_handoff
     )
@@ -185,7 +187,7 @@ def _mention_other_repositories(peer: Peer) -> None:
 
 
 def _mention_handoffs(peer: Peer) -> None:
-    for task in peer.home.tasks.list_handoffs():
+    for task in peer.home[TaskStore].list_handoffs():
         if task.is_open_handoff and task.state == "done":
             command = f"peer handoff back {task.id[:8]}"
             output.print_line(f"a handoff was left out: run `{command}`", err=True)
@@ -193,7 +195,7 @@ def _mention_handoffs(peer: Peer) -> None:
 
 def _mention_pending_checks(peer: Peer) -> None:
     """Name the results that are being checked, as ready ones are again after a cancellation."""
-    for task in peer.home.tasks.list_by_state(("merging",)):
+    for task in peer.home[TaskStore].list_by_state(("merging",)):
         if task.is_own and task.code.queue:
             output.print_line(f"{task.id[:8]} was left out: it is still being checked", err=True)
 
@@ -230,9 +232,9 @@ def rebase_tasks(invocation: Invocation, id: str, into: str) -> None:
     tasks = peer.rebase_tasks(id.lower(), into=into, failures=failures, log=notes.append)
     for note in notes:
         output.print_note(note)
-    rows = [peer.home.tasks.get(task.id) for task in tasks]
+    rows = [peer.home[TaskStore].get(task.id) for task in tasks]
     base = "working tree" if any(row.options.uncommitted for row in rows) else "latest commit"
-    queues = [peer.home.merge_queues.get(row.code.queue) for row in rows]
+    queues = [peer.home[MergeQueueStore].get(row.code.queue) for row in rows]
     for repository in sorted({queue.path for queue in queues if not queue.state.partition}):
         with suppress(SomaError):
             if warning := describe_uncommitted_files(UserRepository(repository)):
@@ -249,7 +251,7 @@ def rebase_tasks(invocation: Invocation, id: str, into: str) -> None:
     rebuilt = [
         peer.task(row.id)
         for queue in queues
-        for row in peer.home.tasks.list_by_queue(queue.id)
+        for row in peer.home[TaskStore].list_by_queue(queue.id)
         if row.state not in ("failed", "cancelled", "running") and not row.is_merged
     ]
     waiting = WaitOptions(for_start=False if failures else None)
@@ -298,7 +300,7 @@ def show_task_log(invocation: Invocation, id: str, lines: int | None, follow: bo
     peer = invocation.open_peer()
     task = peer.task(id)
     log_lines = read_last_lines(task.details["folder"], lines or 20)
-    if not is_output_current(peer.local, peer.home.tasks.get(task.id)):
+    if not is_output_current(peer.local, peer.home[TaskStore].get(task.id)):
         output.print_note("the task is running on another peer; add --follow for its latest output")
     if invocation.json:
         output.print_json({"lines": log_lines})
@@ -352,7 +354,7 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
     else:
         tasks = [peer.cancel_task(id, reason)]
         _print_task_change(invocation, tasks[0], "is cancelled")
-        if peer.home.tasks.get(tasks[0].id).origin.is_handoff:
+        if peer.home[TaskStore].get(tasks[0].id).origin.is_handoff:
             command = f"peer handoff back {tasks[0].id[: output.ID_CHARS]}"
             output.print_note(f"`{command}` returns any work that it has saved")
     requests = filter(None, (task.pull_request for task in tasks))
@@ -464,7 +466,7 @@ def accept_results(invocation: Invocation, ids: tuple[str, ...], paths: tuple[st
     """
     peer = invocation.open_peer()
     prefixes = [prefix.lower() for prefix in ids]
-    if len(ids) == 1 and not paths and peer.home.tasks.get(prefixes[0]).method == PLAN:
+    if len(ids) == 1 and not paths and peer.home[TaskStore].get(prefixes[0]).method == PLAN:
         accept_plan(invocation, peer, prefixes[0])
         return
     findings = peer.accept_results(prefixes, paths)
@@ -561,7 +563,7 @@ def move_tasks(invocation: Invocation, source: str, destination: str) -> None:
     then runs on the new peer.
     """
     peer = invocation.open_peer()
-    ended_ids = {task.id for task in peer.home.tasks.list_by_state(("failed", "cancelled"))}
+    ended_ids = {task.id for task in peer.home[TaskStore].list_by_state(("failed", "cancelled"))}
     tasks = peer.move_tasks(source, destination)
     name = output.sanitize_line(destination)
     lines = [

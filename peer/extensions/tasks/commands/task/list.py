@@ -14,6 +14,7 @@ from peer.extensions.tasks.formatting.tasks import (
     format_weak_evidence,
 )
 from peer.extensions.tasks.labels import parse_label
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.tasks import HIDDEN_STATES
 from peer.interfaces.cli.arguments import number_option
 from peer.interfaces.cli.invocation import Invocation
@@ -58,7 +59,7 @@ def command(
         return
     peer.sync_tasks()
     output.print_warning(peer.warning)
-    counts = peer.home.tasks.count_by_state(parse_label(label))
+    counts = peer.home[TaskStore].count_by_state(parse_label(label))
     if count:
         count_lines = [f"{number:>7}  {state}" for state, number in sorted(counts.items())]
         output.print_result(invocation, counts, lambda: count_lines or ["no tasks"])

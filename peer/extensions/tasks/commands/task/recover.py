@@ -10,6 +10,7 @@ from peer.extensions.code.merging import recovery
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.replication.lost_tasks import LostTask, list_lost_tasks
 from peer.extensions.tasks.repository.locations import find_current_worktree
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes
@@ -52,7 +53,7 @@ def recover_tasks(invocation: Invocation, ids: tuple[str, ...], yes: bool) -> No
         raise NotFoundError("the lost tasks belong to another repository", hint)
     confirm_changes(_describe_tasks(peer, selected), [_WARNING], yes=yes, default=False)
     task_ids = [task.id for task in recovery.recover_tasks(local, selected, path)]
-    store = peer.home.tasks
+    store = peer.home[TaskStore]
     has_arrived = _wait_for_answer(
         peer, lambda: all(store.get(task_id).revision >= 0 for task_id in task_ids)
     )

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.storage import Home, state_keys
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
@@ -307,7 +308,7 @@ class BudgetChecker(Checker):
         if world.quiet or not budget:
             return
         costs = Counter[str]()
-        for task in world.instances[world.user_name].home.tasks.list_own_remote():
+        for task in world.instances[world.user_name].home[TaskStore].list_own_remote():
             subject = f"plan {task.plan}" if ledger.plan_budget else "the night"
             costs[f"task {task.id}" if ledger.task_budget else subject] += ledger.costs[task.id]
         for subject, cost in costs.items():

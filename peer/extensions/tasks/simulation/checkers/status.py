@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.simulation.checkers.night import TaskRow, read_task_rows
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.views.action_items import list_action_items
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
@@ -88,7 +89,7 @@ class StatusChecker(Checker):
             self.world.totals["stalls_checked"] += 1
             peer = user.get_local()
             with user.suspend_armed_actions():
-                progress = assess_progress(peer, peer.home.tasks.get(row.id))
+                progress = assess_progress(peer, peer.home[TaskStore].get(row.id))
                 if progress.state == "progressing" or not list_action_items(peer, offline=True):
                     self.fail(
                         user.name,

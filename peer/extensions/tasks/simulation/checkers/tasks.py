@@ -8,6 +8,7 @@ import orjson
 
 from peer.extensions.tasks.simulation.checkers.night import TaskRow, read_task_rows
 from peer.extensions.tasks.simulation.workers import format_result
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.storage import Home
 from peer.kernel.storage.statistics import LEASE_EXPIRED
 from peer.simulation.checkers import Checker
@@ -139,7 +140,9 @@ class TaskChecker(Checker):
                     f"task {short_id} finished with the wrong result {after.result!r}, which does "
                     f"not belong to its attempt {before.attempt} on {before.assignee}",
                 )
-            counted = instance.home.tasks.sum_task_usage(instance.home.tasks.get(before.id))[0]
+            counted = instance.home[TaskStore].sum_task_usage(
+                instance.home[TaskStore].get(before.id)
+            )[0]
             used = sum(agent.tokens for agent in self._agents.get(before.id, ()))
             if counted > used:
                 self.fail(

@@ -9,6 +9,7 @@ import click
 
 from peer.agents.turns.schedule import NEVER
 from peer.extensions.engines.base.accounts import record_user_environment
+from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.turns.engine_options import list_login_warnings
 from peer.interfaces.cli.arguments import parse_directory, parse_name, require_single_line
 from peer.interfaces.cli.commands.agent import group
@@ -223,7 +224,7 @@ def _describe_agent(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
         yield "let it write only in that directory, and not to its instructions"
         targets = [
             "package registries",
-            *host.settings.work.hosts.split(),
+            *host.settings[WORK].hosts.split(),
             *config.hosts,
             *(f"local port {port}" for port in config.ports),
         ]

@@ -1,0 +1,38 @@
+"""The settings of notifications and of the Telegram bot. Only a host uses them."""
+
+from __future__ import annotations
+
+from peer.kernel.base.config.setting_checks import (
+    check_url,
+)
+from peer.kernel.base.config.setting_sections import (
+    Section,
+    define_setting,
+)
+from soma_protocol.records import record
+
+
+@record(kw_only=True)
+class NotifySettings:
+    """The `[notify]` settings, which determine where the user is notified."""
+
+    urls: str = define_setting(
+        "", "Apprise or webhook URLs, separated by spaces, that get notifications", is_secret=True
+    )
+
+
+@record(kw_only=True)
+class TelegramSettings:
+    """The `[telegram]` settings for submitting tasks and receiving results in a Telegram chat."""
+
+    chat: str = define_setting(
+        "", "id of the only chat that the bot accepts; empty disables the bot"
+    )
+    token: str = define_setting(
+        "TELEGRAM_TOKEN", "environment variable or file that holds the bot's token"
+    )
+    url: str = define_setting("https://api.telegram.org", "base URL of the Telegram API", check_url)
+
+
+NOTIFY = Section("notify", NotifySettings, hosted_values={"urls": ""})
+TELEGRAM = Section("telegram", TelegramSettings, hosted_values={"chat": ""})

@@ -1,0 +1,52 @@
+"""The settings of memory."""
+
+from __future__ import annotations
+
+import re
+
+from peer.kernel.base.config.setting_checks import (
+    one_of,
+)
+from peer.kernel.base.config.setting_sections import (
+    Section,
+    define_setting,
+    define_switch,
+)
+from soma_protocol.records import record
+
+
+def check_postgres_url(value: str) -> None:
+    """Accept a PostgreSQL URL, or an empty value.
+
+    libpq takes part of a password with `@` or `/` for the host, and shows that in its errors.
+    """
+    if value and not re.fullmatch(r"postgres(ql)?://([^@/\s]*@)?[^@\s]*", value):
+        raise ValueError(
+            "use a URL such as postgresql://USER:PASSWORD@HOST/DATABASE, and percent-encode"
+            " special characters in the password"
+        )
+
+
+@record(kw_only=True)
+class MemorySettings:
+    """The `[memory]` settings for the insights that agents are shown and leave behind."""
+
+    inject: str = define_switch("yes", "yes adds relevant insights to the prompts of agents")
+    semantic: str = define_setting(
+        "auto",
+        "auto uses the embedding model for agents and answers if it is installed; no never does",
+        one_of("auto", "no"),
+    )
+    postgres: str = define_setting(
+        "",
+        "URL of a PostgreSQL database in which the cluster shares embeddings",
+        check_postgres_url,
+        is_secret=True,
+    )
+    feedback: str = define_switch(
+        "yes", "yes publishes which insights helped an agent and which were wrong"
+    )
+    learn: str = define_switch("no", "yes asks sessions for lessons, and publishes them")
+
+
+MEMORY = Section("memory", MemorySettings)
