@@ -24,11 +24,11 @@ PRODUCT := protocol/soma_protocol registry/soma_registry peer
 INPUTS  := $(CREATED) pyproject.toml constraints.txt
 
 LATEST      := build/latest
-EXTRA_TESTS := tests/knowledge/test_embedding.py tests/kernel/storage/test_vectors.py tests/contract \
-               tests/knowledge/test_recall.py \
+EXTRA_TESTS := tests/extensions/memory/test_embedding.py tests/extensions/memory/test_vectors.py tests/contract \
+               tests/extensions/memory/test_recall.py \
                tests/interfaces/cli/knowledge/test_recall.py tests/registry/test_nats.py tests/interfaces/web/test_dashboard.py \
-               tests/integrations/test_mcp_server.py tests/integrations/test_a2a.py \
-               tests/integrations/test_notifications.py
+               tests/extensions/sessions/test_mcp_server.py tests/extensions/a2a/test_a2a.py \
+               tests/extensions/chat/test_notifications.py
 
 LAB           := tests/windows/lab.sh
 WINDOWS_TESTS := tests/kernel/platform tests/protocol tests/kernel/storage tests/contract tests/windows
@@ -193,7 +193,7 @@ agents: model  ## Test with real agent programs and A2A clients (needs npm, tmux
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m tests.extensions.engines.programs
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m benchmarks wakeup
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
-	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integrations/test_a2a_proxy.py
+	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/extensions/a2a/test_a2a_proxy.py
 
 windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micromamba)
 	PATH="$(abspath $(BIN)):$$PATH" $(LAB) build

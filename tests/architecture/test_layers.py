@@ -297,7 +297,8 @@ ALLOWED_GLOBAL_STATE = {
     "peer/extensions/tasks/repository/detection.py": {
         "_detections"
     },  # By tree and installed programs.
-    "peer/kernel/extension_points.py": {"_manifests"},
+    "peer/kernel/extension_points.py": {"_hooks", "_manifests"},
+    "peer/kernel/base/config/settings.py": {"_build_section"},
     "peer/kernel/storage/tokenizer.py": {"_compute_stems"},
     "peer/kernel/base/git_remote/mirror.py": {"open_mirror"},
     "peer/extensions/engines/git/command.py": {"_read_version"},

@@ -23,6 +23,8 @@ from peer.kernel.base.config.setting_sections import (
     define_setting,
     define_switch,
 )
+from peer.kernel.base.validation import validate_topics
+from peer.kernel.platform.shell import split_command
 from soma_protocol.records import declared_defaults, field_names, record
 
 _KEY_DESCRIPTION = (
@@ -50,15 +52,11 @@ def check_engine_list(value: str) -> None:
 
 def check_labels(value: str) -> None:
     """Accept space-separated labels that are valid in a heartbeat."""
-    from peer.kernel.base.validation import validate_topics
-
     validate_topics(value.split())
 
 
 def check_absolute_paths(value: str) -> None:
     """Accept absolute paths without wildcards, quoted as in a shell."""
-    from peer.kernel.platform.shell import split_command
-
     for path in split_command(value):
         if not os.path.isabs(os.path.expanduser(path)) or re.search(r"[*?\[\]]", path):
             raise ValueError("use absolute paths without wildcards, such as ~/sdk '/srv/my data'")
@@ -194,7 +192,7 @@ class ProviderSettings:
 
 
 class _ProviderSection(Section[Mapping[str, ProviderSettings]]):
-    """The section with a table for each model API besides `api`, under a name that the user chooses."""
+    """The section with a table for each model API besides `api`, named by the user."""
 
     has_subtables = True
 

@@ -18,6 +18,7 @@ from peer.extensions.sessions.runtime.waking import (
     record_user_prompt,
 )
 from peer.extensions.sessions.runtime.withheld import take_user_notice
+from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.interfaces.views.briefing import build_briefing
 from peer.kernel.base.config.settings import load_settings
@@ -235,7 +236,7 @@ def test_session_that_may_bypass_permission_prompts_wakes_only_after_opting_in(
 def test_agent_cannot_opt_in_through_its_environment() -> None:
     """SESS-8."""
     environment = {"PEER_SESSIONS_WAKE_UNATTENDED": "yes", "PEER_AGENT": "core@lab"}
-    assert load_settings(None, environment).sessions.wake_unattended == "no"
+    assert load_settings(None, environment)[SESSIONS].wake_unattended == "no"
 
 
 @pytest.mark.integration

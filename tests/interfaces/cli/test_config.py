@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.engines.settings import WORK
 from peer.kernel.base import lock
 from peer.kernel.base.config import settings, settings_editor
 from tests.support.peer_cli import PeerCli, make_network
@@ -70,7 +71,7 @@ def test_concurrent_setting_changes_are_both_saved(peer: PeerCli) -> None:
         (peer.get_peer_dir("core") / "settings.toml").write_text("[run]\npoll_s = 9\n")
     other.join()
     loaded = settings.load_settings(folder, {})
-    assert (loaded.run.poll_s, loaded.work.slots) == (9, 7)
+    assert (loaded.run.poll_s, loaded[WORK].slots) == (9, 7)
 
 
 def test_settings_file_with_bom_and_crlf_is_read_and_preserved(peer: PeerCli) -> None:
@@ -81,9 +82,9 @@ def test_settings_file_with_bom_and_crlf_is_read_and_preserved(peer: PeerCli) ->
     peer("config", "set", "work.slots", "4", "--as", "core")
     assert b'worker = "no"\r\n' in file.read_bytes()
     loaded = settings.load_settings(str(peer.get_peer_dir("core")), {})
-    assert (loaded.work.worker, loaded.work.slots) == ("no", 4)
+    assert (loaded[WORK].worker, loaded[WORK].slots) == ("no", 4)
     file.write_text('[work]\nworker = "no"\n', encoding="utf-16")
-    assert settings.load_settings(str(peer.get_peer_dir("core")), {}).work.worker == "no"
+    assert settings.load_settings(str(peer.get_peer_dir("core")), {})[WORK].worker == "no"
     file.write_text("# café\n", encoding="cp1252")
     assert "UTF-8" in peer("tick", "--as", "core", code=2).stderr
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.engines.settings import MODEL_API, WORK
 from peer.kernel.base.config import settings, settings_editor
 from peer.kernel.base.config.settings_recovery import find_mistyped_variables
 from soma_protocol.errors import UsageError
@@ -67,7 +68,7 @@ def test_editing_a_setting_preserves_comment_with_quotes_and_hashes(folder: str)
     path.write_text('[api]\nkey = "/a#b"  # it is "c#d"\n')
     settings_editor.save_setting(folder, "api.key", 'q"\\#')
     assert read_settings_file(folder) == '[api]\nkey = "q\\"\\\\#"  # it is "c#d"\n'
-    assert settings.load_settings(folder, {}).api.key == 'q"\\#'
+    assert settings.load_settings(folder, {})[MODEL_API].key == 'q"\\#'
 
 
 def test_editing_a_setting_preserves_unicode_line_breaks_in_comments(folder: str) -> None:
@@ -176,7 +177,7 @@ def test_other_settings_can_be_saved_even_if_the_configured_schedule_never_runs(
 ) -> None:
     (Path(folder) / settings.SETTINGS_FILE).write_text('[schedule]\ncron = "0 9 30 2 *"\n')
     settings_editor.save_setting(folder, "work.slots", 2)
-    assert settings.load_settings(folder, {}).work.slots == 2
+    assert settings.load_settings(folder, {})[WORK].slots == 2
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.extensions.memory.settings import MEMORY
 from peer.interfaces.cli.commands.setup import format_summary
 from peer.kernel.base.config.settings import load_settings
 from peer.kernel.storage.paths import Identity, list_identities
@@ -83,7 +84,7 @@ def test_decision_on_learning_is_made_once(
         laptop("setup", "--no-passphrase", *options)
     laptop(*SETUP)
     [folder] = laptop.home.glob("peers/*")
-    assert load_settings(str(folder), {}).memory.learn == expected
+    assert load_settings(str(folder), {})[MEMORY].learn == expected
 
 
 def test_missing_prerequisites_are_not_reported_as_working(laptop: PeerCli) -> None:

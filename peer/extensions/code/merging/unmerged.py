@@ -353,7 +353,8 @@ def open_task_branch(
 
 def describe_target(peer: LocalPeer, task: Task, into: str = "") -> str:
     """Name a task's branch, or the branch `into` of its repository, as `NAME in DIRECTORY`."""
-    return f"{into or get_target(peer, task)} in {peer.home[MergeQueueStore].get(task.code.queue).path}"
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
+    return f"{into or get_target(peer, task)} in {queue.path}"
 
 
 def split_by_target(peer: LocalPeer, tasks: Sequence[Task], into: str = "") -> list[list[Task]]:

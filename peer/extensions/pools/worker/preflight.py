@@ -48,7 +48,8 @@ def check_engines(peer: LocalPeer) -> dict[str, str]:
                 if withheld
                 else f"run `{engine.login_command}`, or set an API key and PEER_API_PAID=yes"
             )
-    if set(offered) - remedies.keys() or peer.settings[CUSTOM_METHODS]:
+    methods = peer.settings[CUSTOM_METHODS]
+    if set(offered) - remedies.keys() or methods:
         return remedies
     if remedies:
         advice = "; ".join(f"for {name}, {remedy}" for name, remedy in remedies.items())

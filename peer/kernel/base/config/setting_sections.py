@@ -10,7 +10,7 @@ from peer.kernel.base.config.setting_checks import check_required_command, is_cu
 from soma_protocol.records import declared_defaults
 
 SettingValue = str | int
-T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
 
 
 def define_setting(
@@ -37,8 +37,8 @@ def define_switch(default: str, description: str) -> Any:
     return define_setting(default, description, one_of("yes", "no"))
 
 
-class Section(Generic[T]):
-    """A section of `settings.toml`, whose values are read as `T`.
+class Section(Generic[T_co]):
+    """A section of `settings.toml`, whose values are read as `T_co`.
 
     Attributes:
         name: The name in the section's header.
@@ -52,7 +52,7 @@ class Section(Generic[T]):
     def __init__(
         self,
         name: str,
-        values_type: Callable[..., T],
+        values_type: Callable[..., T_co],
         hosted_values: Mapping[str, SettingValue] | None = None,
     ) -> None:
         """Create a section from a record of `define_setting` fields, or `dict` for free keys."""
@@ -69,7 +69,7 @@ class Section(Generic[T]):
         """Return the remedy for an invalid key, or None to suggest the most similar setting."""
         return None
 
-    def build(self, values: Mapping[str, SettingValue]) -> T:
+    def build(self, values: Mapping[str, SettingValue]) -> T_co:
         """Return the section with the given values by key, and the defaults of all others."""
         return self._values_type(**values)
 

@@ -125,7 +125,7 @@ def print_settings_path(invocation: Invocation) -> None:
 
 
 def _setting_to_json(setting: ResolvedSetting) -> dict[str, Any]:
-    if setting.name in settings.SECRET_SETTINGS and setting.value:
+    if setting.name in settings.list_secret_settings() and setting.value:
         setting = setting._replace(value="(hidden)")
     return setting._asdict() | {"environment": settings.environment_name(setting.name)}
 

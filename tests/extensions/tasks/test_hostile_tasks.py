@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.engines.settings import WORK
 from peer.extensions.forge.clients.tokens import StoredToken, store_token
 from peer.extensions.tasks.dispatch import assign, claims, launcher
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
@@ -104,7 +105,7 @@ def test_agent_cannot_override_settings_with_environment_variables(
         patch.setattr(launcher, "start_background_process", start)
         launcher.start_worker(core)
     assert started
-    assert settings.load_settings(str(kay.get_peer_dir("core")), started).work.wrap == "bwrap"
+    assert settings.load_settings(str(kay.get_peer_dir("core")), started)[WORK].wrap == "bwrap"
 
 
 @pytest.mark.integration
