@@ -11,7 +11,7 @@ from peer.kernel.manifest import Manifest
 class Extension(Manifest):
     """The manifest of this extension."""
 
-    requires = ("engines", "memory")
+    requires = ("sessions",)
     tables = "schema.sql"
     settings = {"methods": "settings:CUSTOM_METHODS"}
     commands = {
