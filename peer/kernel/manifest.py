@@ -30,6 +30,7 @@ class Manifest:
     settings: Mapping[str, str] = {}  # A `Section` for each header in `settings.toml`.
     hooks: Mapping[str, str] = {}  # Subclasses of hook classes, by the name of the base class.
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
+    options: Mapping[str, str] = {}  # `ExtraOptions` for the commands of others, by their words.
 
     def __init__(self, package: str) -> None:
         self.package = package

@@ -16,3 +16,4 @@ class Extension(Manifest):
     """The manifest of this extension."""
 
     requires = ("tasks",)
+    options = {"web": "web_options:options"}

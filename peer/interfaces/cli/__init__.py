@@ -17,7 +17,7 @@ from collections.abc import Sequence
 import click
 
 from peer.interfaces.cli.errors import format_guesses, run_cli
-from peer.interfaces.cli.groups import EXTENSION_COMMANDS
+from peer.interfaces.cli.groups import EXTENSION_COMMANDS, add_extra_options
 from peer.interfaces.cli.options import make_common_options, make_help_option, make_version_option
 from peer.interfaces.formatting.output import format_examples
 from soma_protocol.errors import UsageError
@@ -119,10 +119,10 @@ class RootGroup(click.Group):
         if cmd_name not in self.list_commands(ctx):
             return None
         if extension_command := EXTENSION_COMMANDS.load(cmd_name):
-            return extension_command
+            return add_extra_options(extension_command, cmd_name)
         module = importlib.import_module(f"peer.interfaces.cli.commands.{cmd_name}")
         command: click.Command = module.group if hasattr(module, "__path__") else module.command
-        return command
+        return add_extra_options(command, cmd_name)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

@@ -8,10 +8,19 @@ from collections.abc import Sequence
 
 import click
 
-from peer.interfaces.cli.options import PeerCommand
+from peer.interfaces.cli.options import ExtraOptions, PeerCommand
 from peer.kernel.extension_points import ExtensionPoint
 
 EXTENSION_COMMANDS = ExtensionPoint[click.Command]("commands")
+_EXTRA_OPTIONS = ExtensionPoint[ExtraOptions]("options")
+
+
+def add_extra_options(command: click.Command | None, words: str) -> click.Command | None:
+    """Give the command with these words the options that extensions add to it, and return it."""
+    if isinstance(command, PeerCommand):
+        for extra in _EXTRA_OPTIONS.load_all(words):
+            command.extend(extra)
+    return command
 
 
 def find_command_words(args: Sequence[str]) -> list[int]:
@@ -30,6 +39,10 @@ class PeerGroup(PeerCommand, click.Group):
     """A group whose decorator `command` creates a `PeerCommand`."""
 
     command_class = PeerCommand
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Return a subcommand with its extra options, or None if it does not exist."""
+        return add_extra_options(self.commands.get(cmd_name), f"{self.name} {cmd_name}")
 
 
 class PackageGroup(PeerGroup):
@@ -94,10 +107,11 @@ class PackageGroup(PeerGroup):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import and return a subcommand, or return None if it does not exist."""
-        if command := EXTENSION_COMMANDS.load(f"{self.name} {cmd_name}"):
-            return command
+        words = f"{self.name} {cmd_name}"
+        if command := EXTENSION_COMMANDS.load(words):
+            return add_extra_options(command, words)
         self._import_until(cmd_name)
-        return self.commands.get(cmd_name)
+        return super().get_command(ctx, cmd_name)
 
     def _import_until(self, name: str | None) -> None:
         """Import modules until one has added the subcommand `name`, starting with its namesake."""

@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 from functools import partial
+from inspect import cleandoc
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -109,6 +110,19 @@ def _make_exit_option(
     )
 
 
+class ExtraOptions(click.Command):
+    """Options that an extension adds to a command, declared with `@click.command(cls=...)`.
+
+    Its function is called in place of the command's, with that function, the `Invocation` and the
+    values of all options. It handles its own options, and may call the command's function with the
+    others. Its docstring and `examples` are appended to the command's help.
+    """
+
+    def __init__(self, name: str, *, examples: Sequence[str] = (), **attributes: Any) -> None:
+        super().__init__(name, **attributes)
+        self.examples = examples
+
+
 class PeerCommand(click.Command):
     """A command with the common options, whose function gets an `Invocation` as first argument.
 
@@ -118,9 +132,25 @@ class PeerCommand(click.Command):
 
     def __init__(self, name: str, *, examples: Sequence[str], **attributes: Any) -> None:
         super().__init__(name, epilog=format_examples(*examples), **attributes)
+        self._examples = [*examples]
+        self._own_param_count = len(self.params)
+        self._function = self.callback
         self.params += [*make_common_options(), make_help_option()]
         if self.callback is not None:
             self.callback = partial(_run_command, self.callback)
+
+    def extend(self, extra: ExtraOptions) -> None:
+        """Add an extension's options with their help, unless the command has them already."""
+        assert extra.callback is not None
+        if extra.params[0] in self.params:
+            return
+        self.params[self._own_param_count : self._own_param_count] = extra.params
+        self._own_param_count += len(extra.params)
+        self._examples += extra.examples
+        self.epilog = format_examples(*self._examples)
+        self.help = "\n\n".join(cleandoc(text or "") for text in (self.help, extra.help))
+        self._function = partial(extra.callback, self._function)
+        self.callback = partial(_run_command, self._function)
 
 
 def _run_command(function: Callable[..., R], /, **arguments: object) -> R:
