@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.memory.learning.privacy import mask_home_directory
 from peer.kernel.base.caller import Caller
+from peer.kernel.base.secret_formats import mask_home_directory
 from peer.knowledge.insights.curation import activity, editing
 from peer.knowledge.insights.curation.comparison import texts_conflict
 from peer.knowledge.insights.feedback import send_feedback

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.extensions.memory.selection.situation import build_scope
 from peer.extensions.memory.settings import MEMORY
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
@@ -17,6 +16,7 @@ from peer.kernel.storage import state_keys
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.knowledge.index import NodeFilter
 from peer.knowledge.insights import relevance
+from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.insights.trust import LinkedFilter, filter_trustworthy, record_linked_input
 from peer.knowledge.insights.visibility import build_owner_beliefs, is_external
 

@@ -7,11 +7,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from peer.extensions.memory.selection.situation import build_scope
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
-from peer.knowledge.insights.relevance import RelevantInsight, list_best_supported_insights
+from peer.knowledge.insights.relevance import (
+    RelevantInsight,
+    build_scope,
+    list_best_supported_insights,
+)
 from peer.knowledge.insights.trust import has_linked_input, list_writers
 from peer.knowledge.reputation.scores import ReputationScorer
 

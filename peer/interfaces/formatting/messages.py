@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from peer.extensions.memory.triggers.paths import prefix_scope
 from peer.interfaces.formatting.output import (
     ID_CHARS,
     MARGIN,
@@ -24,7 +23,7 @@ from peer.interfaces.formatting.output import (
 )
 from peer.interfaces.formatting.terminal import wrap_line
 from peer.kernel.base.caller import UNNAMED_AGENT
-from peer.kernel.base.text import format_minute
+from peer.kernel.base.text import format_minute, prefix_scope
 
 if TYPE_CHECKING:
     from peer.kernel.mail.message import Message

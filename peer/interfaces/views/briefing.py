@@ -13,7 +13,6 @@ from contextlib import suppress
 from dataclasses import replace
 
 from peer.extensions.collective.voting import proposals
-from peer.extensions.memory.selection.situation import build_scope
 from peer.extensions.sessions.runtime.inbox import find_hidden_ids, may_read
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.views import list_session_tasks
@@ -30,6 +29,7 @@ from peer.kernel.storage import state_keys
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights import models
 from peer.knowledge.insights.cursor import decode_cursor, encode_cursor, is_cursor
+from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.insights.scope import resolve_repository
 from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.insights.visibility import build_owner_beliefs

@@ -9,6 +9,7 @@ one of the format's literal markers, which ordinary text does not.
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator
 
@@ -206,3 +207,9 @@ def _is_placeholder(candidate: str) -> bool:
     """Return whether a match is the kind of stand-in that documentation uses."""
     lowered = candidate.lower()
     return lowered.endswith(("xxxxxx", "-here", "_here"))
+
+
+def mask_home_directory(text: str) -> str:
+    """Write the user's directory as `~` in a text."""
+    home = os.path.expanduser("~").rstrip(os.sep)
+    return re.sub(rf"(?<![\w.]){re.escape(home)}(?![\w-])", "~", text) if home else text

@@ -22,6 +22,7 @@ from peer.kernel.storage.tokenizer import stem_words
 from soma_protocol.words import STOP_WORDS, Word, split_words
 
 MAX_INSIGHT_CHARS = 4_000  # Only this prefix of an insight is compared.
+_MAX_HEADING_CHARS = 200
 PASSAGE_WORDS = 16  # A long query is compared in overlapping passages of this many content words.
 MIN_LIST_WORDS = 12  # This many words in a row without a stop word are a list, not prose.
 EVERYDAY_WEIGHT = 0.5
@@ -263,3 +264,9 @@ def _apply_stems(words: Iterable[Word], stems: Mapping[str, str]) -> list[Word]:
         Word(stems[word.text], tuple(stems[part] for part in word.parts), word.is_code)
         for word in words
     ]
+
+
+def extract_heading(text: str) -> str:
+    """Return the headings with which an imported insight starts, joined by ` > `, or ""."""
+    heading, gap, _ = text.partition("\n\n")
+    return heading if gap and "\n" not in heading and len(heading) <= _MAX_HEADING_CHARS else ""

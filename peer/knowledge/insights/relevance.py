@@ -19,7 +19,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import closing
 
 from peer.extensions.memory.settings import MEMORY
-from peer.extensions.memory.triggers.headings import extract_heading
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import quote_untrusted
@@ -28,12 +27,13 @@ from peer.kernel.storage.knowledge.index import NodeFilter
 from peer.kernel.storage.tokenizer import stem_words
 from peer.knowledge.insights import gate
 from peer.knowledge.insights.beliefs import Beliefs
-from peer.knowledge.insights.matching import Matcher
+from peer.knowledge.insights.matching import Matcher, extract_heading
 from peer.knowledge.insights.ranking import normalise_text
 from peer.knowledge.insights.trust import filter_trustworthy, is_declared_rule, list_approved_ids
 from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.muting import filter_unmuted, list_muted
+from peer.trust.governance.squads import list_own_squads
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace
@@ -150,6 +150,11 @@ class TextMatches:
         """Return the insights that are about the text's subject, best first."""
         positions = gate.select_background(self.candidates, self.query_words, self.corpus_size)
         return [self.insights[position] for position in positions]
+
+
+def build_scope(peer: LocalPeer, repository: str | None, *, any_repository: bool = False) -> Scope:
+    """Return the scope of the local peer's agent when it works in a repository, or in none."""
+    return Scope(repository, list_own_squads(peer), any_repository)
 
 
 def find_relevant_insights(

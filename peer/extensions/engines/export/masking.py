@@ -19,9 +19,8 @@ from urllib.parse import quote, unquote
 
 from peer.extensions.engines.export.reader import FilePart, read_lines
 from peer.extensions.engines.git.command import Git, split_paths
-from peer.extensions.memory.learning.privacy import mask_home_directory
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import MASK, list_secrets
+from peer.kernel.base.secret_formats import MASK, list_secrets, mask_home_directory
 from peer.trust.governance.own_secrets import list_own_fragments, mask_own_secrets
 from soma_protocol.errors import SomaError
 

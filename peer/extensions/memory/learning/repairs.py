@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import re
 
-from peer.extensions.memory.learning.privacy import mask_home_directory
 from peer.extensions.memory.triggers.errors import find_error_pattern
 from peer.extensions.memory.triggers.lookup import find_triggered
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secret_formats import mask_home_directory, mask_secrets
 from peer.knowledge.insights.relevance import Scope, build_filter, select_usable_insights
 from peer.trust.governance.own_secrets import mask_own_secrets
 

@@ -17,9 +17,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from peer.extensions.memory.markdown.sections import format_export_marker
-from peer.extensions.memory.triggers.paths import prefix_scope
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel, format_timestamp, one_line
+from peer.kernel.base.text import JsonModel, format_timestamp, one_line, prefix_scope
 from peer.kernel.platform.untrusted_files import open_untrusted_file, write_untrusted_file
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.beliefs import Beliefs

@@ -6,10 +6,8 @@ from collections.abc import Collection, Sequence
 from typing import Literal
 
 from peer.extensions.memory.staleness import FileHistory
-from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.insights.curation.caveats import Caveat
 from peer.knowledge.insights.relevance import RelevantInsight, Scope
-from peer.trust.governance.squads import list_own_squads
 from soma_protocol.records import record
 
 # Claude Code replaces 10,000 characters or more from a hook with a preview.
@@ -101,11 +99,6 @@ class Selection:
     def ids(self) -> list[str]:
         """The ids of the insights that are shown in full."""
         return [entry.insight.id for entry in self.entries]
-
-
-def build_scope(peer: LocalPeer, repository: str | None, *, any_repository: bool = False) -> Scope:
-    """Return the scope of the local peer's agent when it works in a repository, or in none."""
-    return Scope(repository, list_own_squads(peer), any_repository)
 
 
 def identify_task_conversation(task_id: str) -> str:

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import re
 
-_MAX_HEADING_CHARS = 200
+from peer.knowledge.insights.matching import extract_heading
+
 _MAX_WORDS = 8
 _GLOBS_BY_WORD = {
     r"test(?:s|ing)?": "test tests __tests__ spec test_*.py *_test.go *.test.ts *.test.tsx"
@@ -25,12 +26,6 @@ _GLOBS_BY_WORD = {
     r"python": "*.py",
     r"rust": "*.rs",
 }
-
-
-def extract_heading(text: str) -> str:
-    """Return the headings with which an imported insight starts, joined by ` > `, or ""."""
-    heading, gap, _ = text.partition("\n\n")
-    return heading if gap and "\n" not in heading and len(heading) <= _MAX_HEADING_CHARS else ""
 
 
 def list_heading_globs(text: str) -> list[str]:

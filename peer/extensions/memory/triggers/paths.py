@@ -123,14 +123,3 @@ def _looks_like_path(word: str) -> bool:
     _, dot, extension = word.rpartition(".")
     has_extension = dot and (extension.endswith("}") or extension.isidentifier())
     return bool("/" in word or has_extension or word in _PLAIN_FILES)
-
-
-def describe_globs(globs: Sequence[str]) -> str:
-    """Return untrusted globs as one line, which ends with an ellipsis if it was shortened."""
-    text = " ".join(", ".join(globs).split())
-    return text if len(text) <= MAX_PATH_CHARS else f"{text[: MAX_PATH_CHARS - 1]}…"
-
-
-def prefix_scope(text: str, globs: Sequence[str]) -> str:
-    """Return a rule's text after the globs to which it is limited. Both are untrusted."""
-    return f"[only for {describe_globs(globs)}] {text}" if globs else text

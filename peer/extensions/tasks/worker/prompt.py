@@ -21,11 +21,7 @@ from peer.extensions.engines.base.transcript import TranscriptEntry, read_transc
 from peer.extensions.handoff.prompt import describe_conversation
 from peer.extensions.memory.selection.formatting import CONVENTIONS_HEADING, NOTES_HEADING
 from peer.extensions.memory.selection.selector import record_shown, select_insights
-from peer.extensions.memory.selection.situation import (
-    Situation,
-    build_scope,
-    identify_task_conversation,
-)
+from peer.extensions.memory.selection.situation import Situation, identify_task_conversation
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.tasks.learning.feedback import LESSON_PREFIX, record_shown_insights
@@ -57,6 +53,7 @@ from peer.extensions.tasks.worker.equipment import describe_equipment
 from peer.kernel.base.skill_format import DIRECTORY_PLACEHOLDER
 from peer.kernel.base.text import truncate
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
+from peer.knowledge.insights.relevance import build_scope
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.records import replace
 from soma_protocol.task_records import RepositoryConfig

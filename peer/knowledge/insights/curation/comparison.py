@@ -11,9 +11,8 @@ import re
 from functools import lru_cache
 from typing import NamedTuple
 
-from peer.extensions.memory.triggers.headings import extract_heading
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS
+from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS, extract_heading
 from peer.knowledge.insights.overlap import strip_ending
 from soma_protocol.messages import Insight
 from soma_protocol.words import STOP_WORDS, split_words

@@ -9,9 +9,10 @@ from unittest.mock import Mock
 import pytest
 
 from peer.extensions.engines.base.transcript import EntryKind, TranscriptEntry
-from peer.extensions.memory.selection.situation import Situation, build_scope
+from peer.extensions.memory.selection.situation import Situation
 from peer.extensions.tasks.worker import tool_insights
 from peer.kernel.mail.send import build_insight, send_items
+from peer.knowledge.insights.relevance import build_scope
 from tests.support.network import make_network
 
 
