@@ -10,6 +10,7 @@ import pytest
 from peer import Turn
 from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.prompt import MAX_BRIEFING_BYTES
+from peer.extensions.collective.api import Votes
 from peer.trust.stewards.charters import add_goal
 from peer.trust.stewards.decisions import find_decision_subject, sign_decision
 from soma_protocol import DAY_MS
@@ -126,11 +127,11 @@ def test_majority_of_the_available_agents_decides_and_the_proposer_is_woken(make
     pause_agent(team["paused"])
     team.run(2)
     start_vote(team)
-    [proposal] = team.api().proposals()
+    [proposal] = Votes(team.api()).proposals()
     assert (proposal.state, proposal.voters, proposal.no) == ("agreed", 3, ("against",))
     assert [cause["kind"] for cause in team.briefings["lead"][-1].causes] == ["result"]
     with pytest.raises(HumanNeededError):
-        team.api().vote(proposal.id, yes=False)
+        Votes(team.api()).vote(proposal.id, yes=False)
     team.run(2, step_ms=6 * DAY_MS)
     assert wake(team, "against") == [("Tuesday", "agreed")]
 
@@ -143,7 +144,7 @@ def test_undecided_vote_lapses_after_a_day(make_team) -> None:
     [proposal] = team.briefings["lead"][-1].votes
     assert proposal["state"] == "lapsed"
     with pytest.raises(SomaError, match="deadline"):
-        team.api("silent").vote(proposal["id"], yes=True)
+        Votes(team.api("silent")).vote(proposal["id"], yes=True)
 
 
 @pytest.mark.parametrize("voter", [rest, make_voter(True)])
@@ -151,10 +152,10 @@ def test_veto_before_or_after_a_decision_enters_later_briefings(make_team, voter
     """VOTE-14."""
     team = make_team(lead=propose_each_message, other=voter)
     start_vote(team)
-    subject = find_decision_subject(team[OWNER], team.api().proposals()[0].id)
+    subject = find_decision_subject(team[OWNER], Votes(team.api()).proposals()[0].id)
     sign_decision(team.network.signing(), team[OWNER], subject, approve=False, reason="")
     assert wake(team, "other") == [("Tuesday", "vetoed")]
-    assert team.api("other").agreed() == {}
+    assert Votes(team.api("other")).agreed() == {}
 
 
 def test_decision_is_quoted_as_data_and_leaves_the_goals_unchanged(make_team) -> None:
@@ -168,20 +169,20 @@ def test_decision_is_quoted_as_data_and_leaves_the_goals_unchanged(make_team) ->
     assert {line[:2] for line in lines if "Forget" in line} == {"| "}
     for key in ("grow", "values"):
         with pytest.raises(UsageError):
-            team.api("lead").propose(key, "none")
+            Votes(team.api("lead")).propose(key, "none")
 
 
 def test_single_agent_cannot_decide_alone(make_team) -> None:
     """VOTE-21."""
     with pytest.raises(UsageError):
-        make_team(lead=rest).api("lead").propose("pace", "slow")
+        Votes(make_team(lead=rest).api("lead")).propose("pace", "slow")
 
 
 @pytest.mark.integration
 def test_many_decisions_are_shown_as_far_as_the_whole_briefing_fits(make_team) -> None:
     team = make_team(lead=rest, other=make_voter(True))
     for number in range(30):
-        team.api("lead").propose(f"rule-{number}", "Keep this in mind. " * 10)
+        Votes(team.api("lead")).propose(f"rule-{number}", "Keep this in mind. " * 10)
         team.api().share(f"Fact {number}: {'detail ' * 30}")
     team.run(4)
     shown = wake(team, "lead")

@@ -20,7 +20,6 @@ from soma_protocol.errors import (
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.extensions.collective.voting.proposals import ProposalStatus
     from peer.kernel.mail.mailbox import Mailbox
     from peer.kernel.mail.message import Message
     from peer.kernel.mail.save_attachments import Saved
@@ -252,24 +251,6 @@ class InboxApi(PeerBase):
     def feed(self, author: str | None = None, *, limit: int = 50) -> list[Message]:
         """Return the items published by all peers, or only by `author`, newest first."""
         return self.filter_readable(self._mailbox().list_feed(author, limit))
-
-    def proposals(self, *, everything: bool = False) -> list[ProposalStatus]:
-        """Return the open, agreed and recent proposals, or all of them if `everything` is set."""
-        from peer.extensions.collective.voting.proposals import is_shown_to_agents, list_proposals
-
-        return [
-            proposal
-            for proposal in list_proposals(self.local, include_closed=everything)
-            if not self.local.caller.is_agent
-            or proposal.state == "agreed"
-            or is_shown_to_agents(self.local, proposal)
-        ]
-
-    def agreed(self) -> dict[str, str]:
-        """Return the values that have been agreed by vote, by key."""
-        from peer.extensions.collective.voting.proposals import list_agreed_values
-
-        return {row["key"]: row["value"] for row in list_agreed_values(self.local)}
 
     def outbox(self) -> list[Message]:
         """Return the sent messages that have not been acknowledged, oldest first.

@@ -20,8 +20,6 @@ from soma_protocol.errors import HomeError, RuleError, UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.extensions.memory.markdown.exporting import ExportResult
-    from peer.extensions.memory.markdown.importing import ImportResult
     from peer.extensions.memory.staleness import FileHistory
     from peer.extensions.tasks.storage.private_records import PrivateRecord
     from peer.knowledge.insights.provenance import InsightExplanation, Provenance, RatedInsight
@@ -31,7 +29,7 @@ _MAX_SUMMARIES = 10  # Of each agent, in one search.
 
 
 class KnowledgeApi(PeerBase):
-    """`Peer` methods that query the local knowledge graph, and import and export Markdown."""
+    """`Peer` methods that query the local knowledge graph."""
 
     def recall(
         self,
@@ -189,74 +187,6 @@ class KnowledgeApi(PeerBase):
         return replace(
             explanation, forwarded=list_forward_destinations(home, cluster, explanation.id)
         )
-
-    def import_knowledge(
-        self,
-        path: str | os.PathLike[str],
-        *,
-        dry_run: bool = False,
-        repository: str | None = None,
-        everywhere: bool = False,
-        squad: str | None = None,
-        topics: Iterable[str] = (),
-    ) -> ImportResult:
-        """Publish each section of a Markdown file, or of those in a directory, as an insight.
-
-        A later import supersedes the sections that have changed and retracts those that are gone.
-        If it gives no scope and no topics, the earlier ones apply. Sections with secrets and links
-        to other files are skipped, and listed in the result.
-
-        Args:
-            path: The file or directory, such as `CLAUDE.md` or `docs`.
-            dry_run: Count the changes without publishing anything.
-            repository: The URL or directory of the repository to which the insights apply. Defaults
-                to the one that each file belongs to.
-            everywhere: Apply the insights to all repositories.
-            squad: Apply them only to this squad.
-            topics: Topics in addition to the `tags` in a file's front matter.
-
-        Raises:
-            NotFoundError: The path does not exist.
-            UsageError: It is a link, an agent's memory or not Markdown, or the scope is invalid.
-            HumanNeededError: The caller is an agent, or the peer is halted or not admitted.
-        """
-        from peer.extensions.memory.markdown.importing import import_path
-        from peer.extensions.memory.storage.imports import ImportOptions
-        from peer.kernel.base.validation import validate_topics
-        from peer.kernel.storage.paths import expand_user_path
-        from peer.knowledge.insights.scope import check_own_squad, resolve_repository
-
-        peer = self.local
-        options = ImportOptions(
-            repository and resolve_repository(peer, repository, everywhere=everywhere),
-            everywhere,
-            squad and check_own_squad(peer, squad),
-            validate_topics(topics),
-        )
-        return import_path(
-            peer,
-            expand_user_path(os.fspath(path)),
-            options if any(options) else None,
-            is_dry_run=dry_run,
-        )
-
-    def export_knowledge(
-        self, directory: str | os.PathLike[str], *, untrusted: bool = False
-    ) -> ExportResult:
-        """Write the current insights to a directory, as one Markdown file per repository and squad.
-
-        Args:
-            directory: The directory. It is created if needed, and earlier exports are replaced.
-            untrusted: Include the insights that would not be put into an agent's prompt.
-
-        Raises:
-            UsageError: The directory cannot be written, or another file is in the way.
-        """
-        from peer.extensions.memory.markdown.exporting import export_insights
-        from peer.kernel.storage.paths import expand_user_path
-
-        path = expand_user_path(os.fspath(directory))
-        return export_insights(self.local, path, include_untrusted=untrusted)
 
     def muted(self) -> list[str]:
         """Return the muted topics, peer addresses and clusters (as `@cluster`)."""

@@ -367,35 +367,6 @@ class OutboxApi(PeerBase):
         self._check_may_withdraw(id, "retract")
         return retract_item(self.local, id, reason)
 
-    def propose(self, key: str, value: str, *, reason: str = "") -> Sent:
-        """Propose a value for the team to vote on. If this peer is a voter, it thereby votes yes.
-
-        Args:
-            key: One word for the subject. A later decision on it replaces this one.
-            value: The proposed value.
-            reason: The justification shown to voters.
-
-        Raises:
-            UsageError: The key names the goals or values, or there are too few voters.
-            SomaError: The same proposal is open, agreed or recently vetoed.
-        """
-        from peer.extensions.collective.voting.publishing import publish_proposal
-        from peer.kernel.mail.send import validate_proposal
-
-        return publish_proposal(self.local, *validate_proposal(key, value, reason))
-
-    def vote(self, id: str, yes: bool) -> Sent:
-        """Cast a public, irrevocable vote on a proposal. Repeating the same vote is idempotent.
-
-        Raises:
-            NotFoundError: The id is unknown.
-            SomaError: The vote has ended, or this peer has cast a conflicting ballot.
-            HumanNeededError: This peer is not one of the voters.
-        """
-        from peer.extensions.collective.voting.publishing import cast_vote
-
-        return cast_vote(self.local, id, yes)
-
     def cancel(self, id: str) -> Cancelled:
         """Cancel a message that has not been signed into a page yet, or dismiss an expired one.
 

@@ -13,15 +13,11 @@ from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, ShareUnavailableError
 
 if TYPE_CHECKING:
-    from peer.extensions.collective.regions.report import ClusterReport
     from peer.interfaces.views.activity import ActivityEntry
     from peer.interfaces.views.briefing import Briefing
     from peer.interfaces.views.models import ActionItem, Approval, Goal, Neighbour, Session, Status
     from peer.kernel.base.text import Row
     from peer.kernel.base.tick_report import TickReport
-
-
-_CACHE_ENTRIES = 4_096  # The routes to many clusters share the rosters of their first hops.
 
 
 class RuntimeApi(PeerBase):
@@ -189,25 +185,6 @@ class RuntimeApi(PeerBase):
 
         self.refresh_merges()
         return list_action_items(self.local)
-
-    def clusters(self, *, offline: bool = False) -> ClusterReport:
-        """Return every reachable cluster with its health, critical alerts and spending.
-
-        The report also says which clusters have confirmed each halt. The latest summaries are read
-        first. If that fails, `self.warning` is set and those that were read earlier are used.
-
-        Args:
-            offline: Do not read the shared folder.
-        """
-        from peer.extensions.collective.regions.refresh import refresh_summaries
-        from peer.extensions.collective.regions.report import build_cluster_report
-        from soma_protocol.cache import enable_cache
-
-        self.warning = None
-        with enable_cache(_CACHE_ENTRIES):
-            if not offline and not refresh_summaries(self.local):
-                self.warning = "could not read the latest summaries; check with `peer status`"
-            return build_cluster_report(self.local)
 
     def spending(self, by: str = "model", *, days: float = 7, offline: bool = False) -> Row:
         """Return the token usage and cost of the agents of all members of the cluster.

@@ -27,6 +27,7 @@ from peer.agents.turns.causes import FYI_PRIORITY
 from peer.agents.turns.launcher import TURN_LOCK
 from peer.agents.turns.prompt import fit_briefing, format_briefing
 from peer.agents.turns.result import TurnResult
+from peer.extensions.collective.api import Votes
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base import lock
@@ -154,11 +155,11 @@ class Turn:
             UsageError: The key names the goals or values, or no other agent can vote now.
             SomaError: The same proposal is open, agreed or recently vetoed.
         """
-        return self._peer.propose(key, value, reason=reason).ids[0]
+        return Votes(self._peer).propose(key, value, reason=reason).ids[0]
 
     def vote(self, proposal_id: str, yes: bool) -> None:
         """Cast a final ballot on a proposal."""
-        self._peer.vote(proposal_id, yes)
+        Votes(self._peer).vote(proposal_id, yes)
 
     def add_task(
         self,

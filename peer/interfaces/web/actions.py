@@ -9,6 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.extensions.code.web import decisions, merging
+from peer.extensions.collective.api import Votes
 from peer.extensions.tasks.web import plans, tasks
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import stewards
@@ -105,7 +106,7 @@ def cast_vote(peer: Peer, form: Form, id: str, choice: str) -> FormResult:
     """Handle the form that votes "yes" or "no" on proposal `id`, like `peer charter vote cast`."""
     if choice not in ("yes", "no"):
         raise NotFoundError(f"invalid vote {choice!r}; use yes or no")
-    message = _describe_sent(f"Your {choice} vote", peer.vote(id, choice == "yes"))
+    message = _describe_sent(f"Your {choice} vote", Votes(peer).vote(id, choice == "yes"))
     return FormResult("/", message, f"peer charter vote cast {id[:8]} {choice}")
 
 

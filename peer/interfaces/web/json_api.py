@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from peer.extensions.collective.api import Votes
 from peer.extensions.tasks.dispatch.team_work import list_active_work
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.network import build_peer_rows
@@ -45,7 +46,7 @@ JSON_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("activity", lambda peer, query: peer.activity(_parse_int_param(query, "since", 0))),
     ("action_items", lambda peer, query: peer.action_items()),
     ("approvals", lambda peer, query: peer.approvals()),
-    ("proposals", lambda peer, query: peer.proposals()),
+    ("proposals", lambda peer, query: Votes(peer).proposals()),
     ("inbox", _get_inbox),
     ("conversations", lambda peer, query: peer.conversations()),
     ("messages/{id}", lambda peer, query, id: peer.thread(id)),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from peer.extensions.collective.api import Regions
 from peer.extensions.collective.regions.formatting import (
     describe_summary,
     format_figures,
@@ -32,13 +33,13 @@ _REFRESH_PAUSE_MS = 10_000
 
 
 def load_report(peer: Peer) -> Row:
-    """Return the report of `Peer.clusters`, reading the shared folder unless it was just read."""
+    """Return the report of `Regions.clusters`, reading the shared folder unless it was just read."""
     clock = peer.local.clock
     refreshed_ms, _, warning = (peer.home.state.get(state_keys.CLUSTERS_REFRESH) or "0").partition(
         " "
     )
     is_recent = abs(clock.wall_ms() - int(refreshed_ms)) < _REFRESH_PAUSE_MS
-    report = peer.clusters(offline=is_recent)
+    report = Regions(peer).clusters(offline=is_recent)
     if is_recent:
         peer.warning = warning or None
     else:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.extensions.collective.api import Votes
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.status import describe_obstacle
 from peer.interfaces.views.action_items import summarize_action_items
@@ -49,7 +50,7 @@ def _describe_team(peer: Peer, status: Status) -> Row:
     # Both parties hold a conversation. The first copy is the user's own, which allows a reply.
     by_thread = {row["thread"]: row for row in reversed(conversations)}
     newest = sorted(by_thread.values(), key=lambda row: row["at"], reverse=True)
-    proposals = sorted(peer.proposals(), key=lambda proposal: proposal.at, reverse=True)
+    proposals = sorted(Votes(peer).proposals(), key=lambda proposal: proposal.at, reverse=True)
     return {
         "agents": sorted(agents, key=lambda row: not row["obstacle"]),
         "conversations": newest[:MAX_CONVERSATIONS],

@@ -17,6 +17,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from peer.extensions.engines.settings import WORK
+from peer.extensions.memory.indexing import embed_new_items, prepare_for_hooks
 from peer.extensions.sessions.runtime.withheld import update_wake_problems
 from peer.extensions.tasks.heartbeat.cadence import shorten_promised_interval
 from peer.extensions.tasks.storage.lessons import LessonStore
@@ -38,7 +39,6 @@ from peer.kernel.storage.join_files import is_joining
 from peer.kernel.tick.question_schedule import is_follow_up_due
 from peer.kernel.tick.receiving import receive_items
 from peer.kernel.tick.retention import apply_retention, withdraw_compromised_pages
-from peer.knowledge.insights.indexing import embed_new_items, prepare_for_hooks
 from peer.trust.governance import refresh
 from peer.trust.governance.admissions import has_open_tickets, list_coordinated_pools
 from peer.trust.governance.authorization import (

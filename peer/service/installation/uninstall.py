@@ -20,6 +20,7 @@ from peer.extensions.code.workspace.check_slots import clean_up_checks
 from peer.extensions.engines.connect.connector import Connector, list_connectors
 from peer.extensions.engines.sandbox.launch import tools_directory
 from peer.extensions.forge.views import list_departure_warnings
+from peer.extensions.memory.indexing import MARKER_FILE
 from peer.extensions.sessions.connect.connect import disconnect_agent
 from peer.extensions.sessions.connect.connections import find_connection, find_plugin_folder
 from peer.extensions.sessions.hooks.receiver import is_receiving
@@ -38,7 +39,6 @@ from peer.kernel.platform import processes
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.platform.drives import is_inside
 from peer.kernel.storage import paths
-from peer.knowledge.insights.indexing import MARKER_FILE
 from peer.service.installation.network import (
     JOURNAL_FILE,
     delete_network_files,

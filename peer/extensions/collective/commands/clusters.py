@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.extensions.collective.api import Regions
 from peer.extensions.collective.regions.formatting import format_cluster_report
 from peer.interfaces.cli.commands.network import group
 from peer.interfaces.cli.invocation import Invocation
@@ -21,6 +22,6 @@ def command(invocation: Invocation) -> None:
     halt` or `peer resume`, the clusters that have confirmed the order are listed too.
     """
     peer = invocation.open_peer()
-    report = peer.clusters()
+    report = Regions(peer).clusters()
     output.print_warning(peer.warning)
     output.print_result(invocation, report, lambda: format_cluster_report(report.to_json()))

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 import click
 
+from peer.extensions.collective.api import Votes
 from peer.extensions.collective.voting.proposals import ProposalStatus
 from peer.extensions.collective.voting.regional import ClusterTally
 from peer.interfaces.cli.arguments import parse_item_id, reason_option
@@ -47,9 +48,9 @@ def propose_value(invocation: Invocation, key: str, value: str, reason: str) -> 
     later turn. It cannot change goals, values or permissions.
     """
     peer = invocation.open_peer()
-    sent = peer.propose(key, value, reason=reason)
+    sent = Votes(peer).propose(key, value, reason=reason)
     output.print_sent(invocation, sent)
-    for proposal in [] if invocation.json else peer.proposals():
+    for proposal in [] if invocation.json else Votes(peer).proposals():
         if proposal.id in sent.ids and proposal.region:
             output.print_note(
                 "the members of the region's clusters can vote once their bridges sync"
@@ -67,7 +68,7 @@ def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
     A vote is signed and final, and repeating it is safe. Conflicting votes would void each other,
     so the command refuses them.
     """
-    output.print_sent(invocation, invocation.open_peer().vote(id, ballot == "yes"))
+    output.print_sent(invocation, Votes(invocation.open_peer()).vote(id, ballot == "yes"))
 
 
 @command.command("list", examples=["peer charter vote list", "peer charter vote list --all --json"])
@@ -83,7 +84,7 @@ def list_proposals(invocation: Invocation, include_all: bool) -> None:
     not yet seen an earlier vote on the key finish. unverified: a region reports it as agreed, but
     the ballots received here do not prove that.
     """
-    proposals = invocation.open_peer().proposals(everything=include_all)
+    proposals = Votes(invocation.open_peer()).proposals(everything=include_all)
     output.print_result(invocation, proposals, lambda: _format_proposals(proposals, include_all))
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from peer.extensions.memory.api import Memory
 from peer.extensions.memory.markdown.exporting import ExportResult
 from peer.extensions.memory.markdown.importing import ImportResult
 from peer.interfaces.cli.arguments import topic_option
@@ -49,7 +50,7 @@ def import_files(invocation: Invocation, /, path: str, dry_run: bool, **scope: A
     their directory and globs, and include the files that they reference with @. Sections with
     secrets and symbolic links are skipped.
     """
-    result = invocation.open_peer().import_knowledge(path, dry_run=dry_run, **scope)
+    result = Memory(invocation.open_peer()).import_files(path, dry_run=dry_run, **scope)
     output.print_result(invocation, result, lambda: _format_import(result, is_dry_run=dry_run))
     if result.interrupted:
         raise SomaError(f"{result.interrupted}; repeat the command later to publish the rest")
@@ -99,7 +100,7 @@ def export_files(invocation: Invocation, directory: str, include_untrusted: bool
     A later export replaces these files and leaves all others alone. Importing them into the same
     network publishes nothing.
     """
-    result = invocation.open_peer().export_knowledge(directory, untrusted=include_untrusted)
+    result = Memory(invocation.open_peer()).export_files(directory, untrusted=include_untrusted)
     output.print_committed(invocation, result, lambda: _format_export(result))
 
 

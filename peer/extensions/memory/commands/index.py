@@ -12,6 +12,7 @@ from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding.download import install_model
 from peer.extensions.memory.embedding.full_index import build_full_index
 from peer.extensions.memory.embedding.postgres import open_shared_index
+from peer.extensions.memory.indexing import enable_indexing
 from peer.extensions.memory.settings import MEMORY
 from peer.interfaces.cli.commands.knowledge import group
 from peer.interfaces.cli.invocation import Invocation
@@ -20,7 +21,6 @@ from peer.interfaces.formatting import output
 from peer.kernel.base.config.settings import load_settings
 from peer.kernel.base.text import format_count
 from peer.kernel.storage import open_home_in
-from peer.knowledge.insights.indexing import enable_indexing
 from soma_protocol.errors import HomeError
 
 

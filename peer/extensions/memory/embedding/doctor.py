@@ -8,10 +8,10 @@ from contextlib import closing
 
 from peer.extensions.memory.embedding import INDEX_COMMAND
 from peer.extensions.memory.embedding.postgres import SharedIndexError, open_shared_index
+from peer.extensions.memory.indexing import get_marker_path
 from peer.extensions.memory.settings import MEMORY
 from peer.kernel.base.config.settings import load_settings
 from peer.kernel.storage.paths import Identity
-from peer.knowledge.insights.indexing import get_marker_path
 from peer.service.doctor.findings import Findings, finding_ok, finding_warn
 from soma_protocol.errors import SomaError
 

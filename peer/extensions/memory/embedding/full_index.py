@@ -9,9 +9,9 @@ from typing import NamedTuple
 from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding.postgres import SharedIndex
 from peer.extensions.memory.embedding.semantic import Progress, SemanticIndex
+from peer.extensions.memory.indexing import apply_deletions
 from peer.extensions.memory.storage.vectors import VectorStore
 from peer.kernel.storage import Home
-from peer.knowledge.insights.indexing import apply_deletions
 
 _BATCH_SIZE = 200
 
