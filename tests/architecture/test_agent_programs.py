@@ -23,6 +23,7 @@ from peer.extensions.engines.selection.login_exposure import exposes_login
 from peer.extensions.engines.selection.ranking import select_model_engine
 from peer.extensions.engines.selection.status import list_engine_programs
 from peer.extensions.sessions.connect import install
+from peer.kernel.base.agent_programs import PROGRAM_MARKERS, PROGRAM_NAMES
 from tests.support.network import make_network
 
 if TYPE_CHECKING:
@@ -30,7 +31,8 @@ if TYPE_CHECKING:
 
 PARTS = ("connector", "waker", "engine", "terminal", "conversation", "credential_check")
 ALLOWED_MENTIONS = {
-    "peer/extensions/engines/catalog/__init__.py": set(catalog.PROGRAM_NAMES),
+    "peer/extensions/engines/catalog/__init__.py": {"claude", "opencode"},
+    "peer/kernel/base/agent_programs.py": {*PROGRAM_NAMES, *PROGRAM_MARKERS},
     # An ACP agent reveals its dialect in its messages, also if `acp.NAME` has started it.
     "peer/extensions/engines/acp/client.py": {"gemini-cli"},
     "peer/extensions/engines/acp/tool_calls.py": {"gemini-cli"},
@@ -96,7 +98,7 @@ def list_code_words(tree: ast.Module) -> Iterator[str]:
 def test_code_outside_the_directory_of_a_program_does_not_name_it(sources: list[Source]) -> None:
     mentions = {}
     for source in sources:
-        others = [name for name in catalog.PROGRAM_NAMES if f"/programs/{name}/" not in source.path]
+        others = [name for name in PROGRAM_NAMES if f"/programs/{name}/" not in source.path]
         # Several programs read the plugin format that has this directory.
         pattern = re.compile(f"(?:{'|'.join(others)})(?!-plugin/)")
         if not pattern.search(source.text.lower()):
@@ -110,10 +112,10 @@ def test_catalog_lists_every_program_directory(root: Path) -> None:
     packages = {
         file.parent.name for file in root.glob("peer/extensions/engines/programs/*/__init__.py")
     }
-    assert packages == set(catalog.PROGRAM_NAMES)
+    assert packages == set(PROGRAM_NAMES)
 
 
-@pytest.mark.parametrize("name", catalog.PROGRAM_NAMES)
+@pytest.mark.parametrize("name", PROGRAM_NAMES)
 def test_descriptor_is_valid_and_imports_only_its_base_class(root: Path, name: str) -> None:
     program = catalog.get_program(name)
     assert set(dir(type(program))) <= set(dir(AgentProgram)), "a misspelt attribute"
@@ -136,7 +138,7 @@ def new_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Non
     for name, text in NEW_PROGRAM.items():
         (tmp_path / "nova" / name).write_text(text, encoding="utf-8")
     monkeypatch.setattr(programs, "__path__", [*programs.__path__, str(tmp_path)])
-    monkeypatch.setattr(catalog, "PROGRAM_NAMES", (*catalog.PROGRAM_NAMES, "nova"))
+    monkeypatch.setattr(catalog, "PROGRAM_NAMES", (*PROGRAM_NAMES, "nova"))
     yield
     for module in (f"{programs.__name__}.nova", f"{programs.__name__}.nova.parts"):
         sys.modules.pop(module, None)

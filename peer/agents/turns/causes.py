@@ -13,10 +13,10 @@ from hashlib import sha256
 from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.schedule import compute_next_turn_ms
-from peer.extensions.sessions.runtime.routing import load_readable_head
 from peer.extensions.tasks.turns.task_records import list_ended_tasks
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage import state_keys, statistics
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.turns import Cause, CauseKind

@@ -20,10 +20,14 @@ from peer.agents.turns.result import TurnResult
 from peer.extensions.tasks.turns.task_records import list_ended_tasks
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import find_host_folder, list_agent_folders, load_agent_config
-from peer.kernel.base.caller import AGENT_MARKERS, TURN_VARIABLE
+from peer.kernel.base.caller import (
+    AGENT_MARKERS,
+    TOOL_PROCESS_SUFFIX,
+    TURN_VARIABLE,
+    is_called_by_agent,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
-from peer.kernel.base.task_environment import TOOL_PROCESS_SUFFIX, is_called_by_agent
 from peer.kernel.base.version import python_command
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import make_private_folder, write_private

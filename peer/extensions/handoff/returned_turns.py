@@ -15,12 +15,13 @@ from peer.extensions.engines.base.conversation import (
     parse_conversation,
 )
 from peer.extensions.engines.base.transcript import read_transcript, summarize_call
-from peer.extensions.engines.catalog import PROGRAM_NAMES, get_program
+from peer.extensions.engines.catalog import get_program
 from peer.extensions.engines.export.masking import Masker, collect_secrets
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import CONVERSATION, FILES, get_task_dir
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.untrusted import quote_untrusted

@@ -9,13 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-DIMENSIONS = ("pillar", "department")
-
-
-def parse_label(text: str) -> str:
-    """Convert a label such as `pillar:Memory` to its stored form. Other text is unchanged."""
-    dimension, _, value = text.lower().partition(":")
-    return f"{dimension}/{value}" if dimension in DIMENSIONS and value else text
+from peer.kernel.base.validation import DIMENSIONS
 
 
 def format_label(label: str) -> str:

@@ -220,7 +220,7 @@ def _store_option(ctx: click.Context, option: click.Parameter, value: object) ->
 
 def _detect_agent_shell() -> None:
     """Set PEER_AGENT in the shell of a program that cannot be configured to set it."""
-    from peer.extensions.engines.catalog import find_marked_program
+    from peer.kernel.base.agent_programs import find_marked_program
 
     program = find_marked_program(os.environ)
     if program and not {"PEER_AGENT", "PEER_TASK"} & os.environ.keys():
@@ -231,7 +231,7 @@ def _detect_agent_shell() -> None:
 
 def _select_named_agent() -> None:
     """Let `--as PROGRAM` select the machine's peer as that agent, unless a peer has that name."""
-    from peer.extensions.engines.catalog import PROGRAM_NAMES
+    from peer.kernel.base.agent_programs import PROGRAM_NAMES
 
     context = click.get_current_context()
     given = context.meta.get(GIVEN_OPTIONS_KEY, {})

@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from peer.extensions.engines.catalog import PROGRAM_NAMES
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.child_process import kill_leftover_processes
 from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.platform.programs import require_program

@@ -24,8 +24,13 @@ from peer.extensions.tasks.tools import task_tools
 from peer.interfaces.formatting import output
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp import turn_tools
-from peer.kernel.base.caller import PROGRAM_VARIABLE, TURN_VARIABLE, UNREGISTERED
-from peer.kernel.base.task_environment import GATEWAY_VARIABLE, TASK_VARIABLE
+from peer.kernel.base.caller import (
+    GATEWAY_VARIABLE,
+    PROGRAM_VARIABLE,
+    TASK_VARIABLE,
+    TURN_VARIABLE,
+    UNREGISTERED,
+)
 from peer.kernel.base.version import VERSION
 from peer.kernel.platform.system import list_stop_signals
 from peer.kernel.platform.terminal import is_terminal

@@ -16,10 +16,11 @@ from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
 from peer.extensions.tasks.budgets.cluster import list_cluster_budgets
-from peer.extensions.tasks.labels import DIMENSIONS, format_label, select_dimension
+from peer.extensions.tasks.labels import format_label, select_dimension
 from peer.extensions.tasks.storage.spending import SpendingStore, Usage
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp
+from peer.kernel.base.validation import DIMENSIONS
 from peer.kernel.delivery import spending
 from peer.kernel.storage.paths import get_home_root, list_identities
 from peer.trust.governance.authorization import get_authorization

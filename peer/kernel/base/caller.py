@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 
-from peer.extensions.engines.catalog import find_marked_program, list_programs
+from peer.kernel.base.agent_programs import PROGRAM_MARKERS, find_marked_program
 from soma_protocol import limits, names
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import record
@@ -20,13 +20,13 @@ PROGRAM_VARIABLE = "PEER_PROGRAM"  # `peer connect` sets it for the MCP server a
 UNNAMED_AGENT = "agent"  # The name of an agent whose program is unknown.
 TURN_PROGRAM = "turn"  # The program name under which an agent's own turns write.
 TURN_VARIABLE = "PEER_TURN"  # The path of the data of the turn that a process belongs to.
+TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
+RUN_VARIABLES = (TASK_VARIABLE, TURN_VARIABLE)  # Each process of a background run has one of these.
+TOOL_PROCESS_SUFFIX = "+tools"  # Follows its value in the processes of the run's MCP servers.
+GATEWAY_VARIABLE = "PEER_GATEWAY"  # The socket through which `peer mcp` reaches those servers.
+AGENT_VARIABLE = "PEER_AGENT"  # The address that an agent's processes send messages as.
 # These variables are set in the shells of agents.
-AGENT_MARKERS = (
-    "PEER_TASK",
-    "PEER_AGENT",
-    TURN_VARIABLE,
-    *(program.marker for program in list_programs() if program.marker),
-)
+AGENT_MARKERS = (*RUN_VARIABLES, AGENT_VARIABLE, *PROGRAM_MARKERS)
 
 
 @record
@@ -71,10 +71,15 @@ class Caller:
         return bool(self.program) or self.session_id is not None or self.task is not None
 
 
+def is_called_by_agent() -> bool:
+    """Return whether the environment shows that an agent started this process."""
+    return any(map(os.environ.get, AGENT_MARKERS))
+
+
 def get_agent_name(caller: Caller) -> str:
     """Return the name of the calling agent, such as `claude`, or "" if the user is calling."""
     is_agent = caller.program or caller.session_id is not None
-    if not (is_agent or any(map(os.environ.get, AGENT_MARKERS))):
+    if not (is_agent or is_called_by_agent()):
         return ""
     if os.environ.get(TURN_VARIABLE):  # The turn's command may be any agent program.
         return TURN_PROGRAM

@@ -20,10 +20,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
-from peer.kernel.base.caller import TURN_VARIABLE
+from peer.kernel.base.caller import TASK_VARIABLE, TURN_VARIABLE
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.subprocesses import STDERR, STDOUT, ProcessPipes, wait_for_exit
-from peer.kernel.base.task_environment import TASK_VARIABLE
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.process_trees import (
     CAN_INHERIT_LOCKS,

@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from peer.extensions.tasks.labels import parse_label
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import UNITS_MS
 from soma_protocol import limits
@@ -16,6 +15,7 @@ from soma_protocol.errors import UsageError
 
 MAX_TIMEOUT_S = 30 * 86_400
 MAX_DURATION_DAYS = 365
+DIMENSIONS = ("pillar", "department")  # Users write these topics as `pillar:NAME`.
 
 _WORD = r"[a-z0-9][a-z0-9._/-]*"
 
@@ -31,6 +31,12 @@ def validate_text(text: str) -> str:
             f"limits are {limits.text_chars_max} and {limits.item_bytes_max}); send it in parts"
         )
     return text
+
+
+def parse_label(text: str) -> str:
+    """Convert a label such as `pillar:Memory` to its stored form. Other text is unchanged."""
+    dimension, _, value = text.lower().partition(":")
+    return f"{dimension}/{value}" if dimension in DIMENSIONS and value else text
 
 
 def validate_topics(topics: Iterable[str]) -> tuple[str, ...]:

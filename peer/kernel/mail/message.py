@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from peer.extensions.engines.catalog import PROGRAM_NAMES
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import format_author
 from peer.kernel.base.text import JsonModel, Row
 from soma_protocol.records import record, replace

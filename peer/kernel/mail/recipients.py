@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from peer.extensions.engines.catalog import PROGRAM_NAMES
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -160,7 +160,7 @@ def _resolve_text(
         address = resolve_recipient(peer, authorization, name)
         _refuse_guest_with_program_name(peer, name)
         return Recipient(address)
-    from peer.extensions.sessions.runtime.routing import load_readable_head
+    from peer.kernel.mail.sender import load_readable_head
 
     if parent.is_internal:
         _check_internal_reply(peer, parent)

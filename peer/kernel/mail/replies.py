@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Literal
 
 from peer.extensions.sessions.runtime.inbox import exclude_other_sessions, may_read
-from peer.extensions.sessions.runtime.routing import load_readable_head
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -16,6 +15,7 @@ from peer.kernel.mail.cancel import Cancelled, cancel_message
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.recipients import SQUAD_PREFIX
 from peer.kernel.mail.send import Sent, build_alert, send_items
+from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_own_squads

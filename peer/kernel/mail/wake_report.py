@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from peer.extensions.engines.catalog import PROGRAM_NAMES
 from peer.extensions.sessions.runtime.registry import SESSION_TIMEOUT_MS, list_live_sessions
 from peer.extensions.sessions.runtime.sender import describe_sender
 from peer.extensions.sessions.runtime.withheld import DESCRIPTIONS, predict_obstacle
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import TURN_PROGRAM
 from peer.kernel.base.encryption.keyring import find_cluster_key
 from peer.kernel.base.local_peer import LocalPeer

@@ -24,10 +24,10 @@ from peer.extensions.tasks.heartbeat.cadence import (
 )
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.kernel.base import lock
 from peer.kernel.base.config.settings import RunSettings
 from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
-from peer.kernel.base.task_environment import slot_lock_name
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import pushes
 from peer.kernel.storage.mail.sent import UnsentMonitor

@@ -15,7 +15,6 @@ from peer.agents.turns.causes import collect_causes
 from peer.agents.turns.directory import NOTES_FILE
 from peer.agents.turns.launcher import TURN_LOCK, end_dead_turn
 from peer.agents.turns.limits import pause_agent
-from peer.extensions.engines.catalog import PROGRAM_NAMES
 from peer.extensions.tasks.dispatch.launcher import update_service_demand
 from peer.kernel.base import keys, lock
 from peer.kernel.base.agent_config import (
@@ -27,6 +26,7 @@ from peer.kernel.base.agent_config import (
     load_agent_config,
     save_agent_config,
 )
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import TURN_PROGRAM, UNNAMED_AGENT
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.delivery import key_state

@@ -26,6 +26,7 @@ from peer.extensions.sessions.connect.connections import find_connection, find_p
 from peer.extensions.sessions.hooks.receiver import is_receiving
 from peer.extensions.tasks.hand_back import hand_back_work_in
 from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
+from peer.extensions.tasks.storage.worker_files import OPEN_ATTEMPTS
 from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
 from peer.interfaces.locator import Locator
 from peer.kernel.base import keys, lock
@@ -33,7 +34,6 @@ from peer.kernel.base.agent_access import FORMER_HOME
 from peer.kernel.base.child_process import kill_leftover_processes
 from peer.kernel.base.keychain import KeychainError
 from peer.kernel.base.local_peer import open_peer
-from peer.kernel.base.task_environment import OPEN_ATTEMPTS
 from peer.kernel.base.text import format_count
 from peer.kernel.platform import processes
 from peer.kernel.platform.deletion import delete_tree

@@ -19,6 +19,7 @@ from typing import Any, Self
 from peer.extensions.chat.scan import is_scan_due
 from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.extensions.tasks.storage.worker_files import list_open_workspaces
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import (
     find_host_folder,
@@ -29,7 +30,6 @@ from peer.kernel.base.agent_config import (
 from peer.kernel.base.clock import Clock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import WatchdogShare
-from peer.kernel.base.task_environment import list_open_workspaces
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import pushes
 from peer.kernel.health.log import PeerLog

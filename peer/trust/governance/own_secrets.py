@@ -2,7 +2,7 @@
 
 Unlike other credentials, these are refused with `--encrypt` and in tasks too, because the
 recipient may be the one who talked the agent into sending them. A model may drop the prefix, so the
-home's keys and forge tokens are also matched literally, and invitation codes by their shape.
+home's keys and access tokens are also matched literally, and invitation codes by their shape.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 
-from peer.extensions.forge.token_files import list_forge_tokens
 from peer.kernel.base import keys
 from peer.kernel.base.agent_access import is_closed_in_any_home, list_identity_folders
 from peer.kernel.base.caller import Caller, get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secret_files import list_stored_tokens
 from peer.kernel.base.secret_formats import MASK, mask_prefixed_secrets
 from peer.kernel.storage.paths import get_home_root
 from soma_protocol import canonical
@@ -28,8 +28,8 @@ _FRAGMENT_BYTES = 9  # A multiple of three, so that its base64 is part of the wh
 
 
 def list_own_fragments(peer: LocalPeer) -> list[str]:
-    """Return the strings that reveal one of the home's keys or forge tokens in a word."""
-    return [*_list_key_fragments(peer), *list_forge_tokens(peer.folder)]
+    """Return the strings that reveal one of the home's keys or access tokens in a word."""
+    return [*_list_key_fragments(peer), *list_stored_tokens(peer.folder)]
 
 
 def mask_own_secrets(peer: LocalPeer, text: str, known: list[str] | None = None) -> str:

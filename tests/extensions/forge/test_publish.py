@@ -10,8 +10,8 @@ from peer.extensions.forge.clients.connection import log_in, open_forge
 from peer.extensions.forge.clients.errors import BadTokenError
 from peer.extensions.forge.pull_requests.publish import publish_tasks
 from peer.extensions.forge.pull_requests.rounds import return_task
+from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.kernel.base import lock
-from peer.kernel.base.task_environment import slot_lock_name
 from soma_protocol.errors import UsageError
 from tests.support.forge.fake import BOT
 from tests.support.forge.gitea import GiteaServer

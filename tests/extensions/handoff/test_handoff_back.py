@@ -33,6 +33,7 @@ from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import SourceSession, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.task_paths import get_task_dir
@@ -41,7 +42,6 @@ from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import recover_orphaned_tasks
 from peer.kernel.base.caller import Caller
 from peer.kernel.base.lock import try_acquire
-from peer.kernel.base.task_environment import slot_lock_name
 from peer.kernel.tick.phases import run_tick
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace

@@ -8,10 +8,10 @@ from unittest.mock import patch
 import pytest
 
 from peer.extensions.tasks.dispatch import launcher
+from peer.extensions.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.workspace.cleanup import release_workspaces
 from peer.kernel.base import lock
-from peer.kernel.base.task_environment import ATTEMPT_LOCK
 from peer.service.ticks.runner import run_monitored_tick
 from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, run_script, shop
 from tests.support.tasks.transfers import RemoteSquad, squad

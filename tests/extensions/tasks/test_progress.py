@@ -12,6 +12,7 @@ from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.views.report import build_report
@@ -20,7 +21,6 @@ from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.status import list_neighbours
 from peer.kernel.base import lock
 from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.base.task_environment import slot_lock_name
 from peer.kernel.delivery.write_heartbeat import publish_heartbeat
 from peer.kernel.storage import state_keys
 from soma_protocol import HOUR_MS, canonical

@@ -25,10 +25,10 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
+from peer.extensions.tasks.storage.worker_files import name_merge_lock
 from peer.extensions.tasks.task_paths import OMITTED_DIR, WORKSPACE, get_task_dir
 from peer.extensions.tasks.workspace.in_use import unregister_workspace
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import name_merge_lock
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import state_keys
 from soma_protocol.errors import SomaError

@@ -51,6 +51,7 @@ from peer.extensions.tasks.repository.repositories import (
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.worker_files import name_merge_lock
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
@@ -66,7 +67,6 @@ from peer.extensions.tasks.workspace.runner import (
 )
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import name_merge_lock
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage.paths import make_private_folder
 from soma_protocol.errors import MachineFaultError, SomaError, UsageError

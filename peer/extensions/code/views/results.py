@@ -10,7 +10,6 @@ from typing import Literal
 
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
 from peer.extensions.forge.storage.pull_requests import PullRequestStore
-from peer.extensions.tasks.labels import parse_label
 from peer.extensions.tasks.lifecycle.baselines import list_merge_predecessors
 from peer.extensions.tasks.lifecycle.merge_records import is_reverted
 from peer.extensions.tasks.lifecycle.merge_state import is_left_behind
@@ -19,6 +18,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.views.models import PullRequestSummary
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.validation import parse_label
 
 
 def list_open_results(peer: LocalPeer, label: str = "") -> list[Task]:

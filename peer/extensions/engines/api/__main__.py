@@ -19,8 +19,8 @@ from peer.extensions.engines.base.driver import print_event
 from peer.extensions.engines.base.engine import EngineEvent
 from peer.extensions.engines.providers import Provider
 from peer.extensions.engines.sandbox.launch import Launch
+from peer.kernel.base.caller import RUN_VARIABLES
 from peer.kernel.base.secret_files import read_secret
-from peer.kernel.base.task_environment import RUN_VARIABLES
 
 _MAX_ARGUMENT_CHARS = 10_000  # The worker would not answer an overlong line.
 

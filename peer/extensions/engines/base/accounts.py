@@ -33,8 +33,8 @@ from peer.extensions.engines.sandbox.environment import (
 )
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.storage.options import TaskOrigin
+from peer.kernel.base.caller import is_called_by_agent
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import is_called_by_agent
 from peer.kernel.platform.terminal import is_terminal
 from peer.kernel.storage import state_keys
 from soma_protocol.records import replace

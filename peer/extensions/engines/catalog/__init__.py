@@ -1,8 +1,8 @@
 """The list of supported agent programs.
 
 A program is a plug-in: the package `peer.extensions.engines.programs.NAME`, whose `Program` class
-describes it. No other module imports that package or names the program. Every layer asks the
-catalog instead, so the catalog and the descriptors import nothing else.
+describes it, and its name in `peer.kernel.base.agent_programs`. No other module imports that
+package or names the program. Every layer asks the catalog instead, so it imports almost nothing.
 
 A program that only takes a prompt and prints an answer needs no package; configure it with the
 setting `engines.NAME`. For one that speaks the Agent Client Protocol, the setting is `acp.NAME`.
@@ -11,14 +11,9 @@ setting `engines.NAME`. For one that speaks the Agent Client Protocol, the setti
 from __future__ import annotations
 
 from peer.extensions.engines.catalog.descriptor import AgentProgram
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.manifest import import_member
 
-TYPE_CHECKING = False  # Avoids the cost of importing `typing`.
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-# In order of preference for tasks. The first also gets the hook calls that no other one claims.
-PROGRAM_NAMES: tuple[str, ...] = ("claude", "codex", "gemini", "opencode")
 _SHARED_REPOSITORY_PATHS = {"rules": ("AGENTS.md",), "skills": (".agents/skills",)}
 _BORROWED_RULES = {"opencode": "claude"}  # Without its own, it loads the other's main rule file.
 _SHARED_PERSONAL_PATHS = {"skills": ("~/.agents/skills",)}
@@ -65,11 +60,3 @@ def list_fallback_rules(program: AgentProgram) -> list[str]:
     """Return the files that a program loads where it finds none of its `session_rules`."""
     lender = get_program(_BORROWED_RULES.get(program.name, ""))
     return [*program.fallback_rules, *lender.session_rules[:1]]
-
-
-def find_marked_program(environment: Mapping[str, str]) -> str:
-    """Return the name of a shell's program if only its marker identifies it, or empty text."""
-    for program in list_programs():
-        if program.is_identified_by_marker and program.marker in environment:
-            return program.name
-    return ""

@@ -30,8 +30,6 @@ class AgentProgram:
     credential_check = ""  # Returns whether the login for a given model includes a credential.
 
     # The variables that it sets for its child processes.
-    marker = ""  # Makes a command count as an agent's, even without `peer connect`.
-    is_identified_by_marker = False  # Whether it cannot be configured to set PEER_AGENT.
     shell_variable = ""  # Shows only that no person is at the shell's terminal.
     pid_variable = ""  # Holds the session's process id, which a sandbox may hide otherwise.
     project_variable = ""  # Stands for the top of the repository in `.mcp.json`.

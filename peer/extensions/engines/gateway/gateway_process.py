@@ -16,8 +16,8 @@ from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.extensions.engines.sandbox.spawn import start_process
 from peer.extensions.engines.settings import WORK
+from peer.kernel.base.caller import TASK_VARIABLE, TOOL_PROCESS_SUFFIX
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import TASK_VARIABLE, TOOL_PROCESS_SUFFIX
 from peer.kernel.base.version import python_command
 from peer.kernel.platform.programs import resolve_command, restrict_search_path
 from peer.kernel.platform.temporary import open_temporary_directory

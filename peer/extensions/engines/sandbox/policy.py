@@ -42,9 +42,9 @@ from peer.extensions.engines.sandbox.paths import find_innermost, has_prefix, ma
 from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, relay_port
 from peer.extensions.engines.sandbox.startup import build_link_script, build_startup_script
 from peer.extensions.engines.settings import WORK
-from peer.extensions.forge.token_files import remove_forge_tokens
 from peer.extensions.tasks.task_paths import GIT_PIN_FILE
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secret_files import remove_stored_tokens
 from peer.kernel.platform.shell import split_command
 from peer.kernel.platform.temporary import open_temporary_directory
 from peer.kernel.storage.paths import (
@@ -164,7 +164,7 @@ def open_sandbox(
     hosts = [*REGISTRY_HOSTS, *indexes.index_hosts(locations), *hosts]
     tools = toolchains.find_toolchains(os.environ)
     environment |= {**allowed_environment(os.environ, work.env.split()), **tools.variables}
-    environment = remove_forge_tokens(peer.folder, environment)
+    environment = remove_stored_tokens(peer.folder, environment)
     derived = _list_program_paths(tools.paths, programs, additions)
     derived += indexes.index_paths(locations)
     readable, hidden = _select_readable_paths(peer, derived, additions.private)

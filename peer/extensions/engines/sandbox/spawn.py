@@ -9,11 +9,11 @@ from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.engines.settings import WORK
-from peer.extensions.forge.token_files import remove_forge_tokens
+from peer.kernel.base.caller import TASK_VARIABLE
 from peer.kernel.base.child_process import TaskProcess, check_wrap_command
 from peer.kernel.base.config.settings import strip_privileged_variables
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import TASK_VARIABLE
+from peer.kernel.base.secret_files import remove_stored_tokens
 from peer.kernel.platform.programs import resolve_command, restrict_search_path
 from peer.kernel.platform.shell import split_command
 
@@ -28,7 +28,7 @@ def build_unconfined_environment(peer: LocalPeer, *, is_trusted: bool) -> dict[s
     """
     if not is_trusted:
         allowed = allowed_environment(os.environ, peer.settings[WORK].env.split())
-        return remove_forge_tokens(peer.folder, allowed)
+        return remove_stored_tokens(peer.folder, allowed)
     return {
         name: value
         for name, value in strip_privileged_variables(os.environ).items()

@@ -24,8 +24,8 @@ from peer.extensions.engines.selection.billing import list_withheld_keys
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.status import format_cooldown_name
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
-from peer.extensions.forge.token_files import remove_forge_tokens
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secret_files import remove_stored_tokens
 from peer.kernel.base.text import one_line
 
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
@@ -96,7 +96,7 @@ def select_engine_variables(
     for name in list_withheld_keys(peer, engine):
         environment.pop(name, None)
         login.pop(name, None)
-    return environment, remove_forge_tokens(peer.folder, login) if is_restricted else login
+    return environment, remove_stored_tokens(peer.folder, login) if is_restricted else login
 
 
 def pause_engine(

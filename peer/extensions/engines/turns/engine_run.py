@@ -20,10 +20,9 @@ from peer.extensions.engines.selection.engines import get_engine, select_engine_
 from peer.extensions.engines.selection.ranking import is_model_name
 from peer.extensions.engines.selection.rate_limits import record_usage_windows
 from peer.extensions.engines.settings import WORK
-from peer.kernel.base.caller import TURN_VARIABLE
+from peer.kernel.base.caller import GATEWAY_VARIABLE, TURN_VARIABLE
 from peer.kernel.base.child_process import TaskProcess, locate_group_records
 from peer.kernel.base.secret_formats import mask_prefixed_secrets
-from peer.kernel.base.task_environment import GATEWAY_VARIABLE
 from peer.kernel.base.text import one_line
 from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.platform.temporary import open_temporary_directory

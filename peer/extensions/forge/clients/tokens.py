@@ -19,12 +19,13 @@ from urllib.parse import urlsplit
 
 from peer.extensions.forge.clients.errors import BadTokenError
 from peer.extensions.forge.clients.records import ForgeKind, ForgeLocation
-from peer.extensions.forge.token_files import TOKEN_FILE_PREFIX, list_token_files
+from peer.kernel.base.secret_files import list_token_files
 from peer.kernel.base.subprocesses import run_command
 from peer.kernel.platform.programs import find_program
 from peer.kernel.storage.paths import make_private_folder, read_private, write_private
 from soma_protocol.records import record
 
+TOKEN_FILE_PREFIX = "key-forge-"  # `secret_files.list_stored_tokens` finds files with such names.
 GITHUB_URL = "https://github.com"
 _GH_TIMEOUT_S = 20
 
@@ -95,7 +96,7 @@ def find_external_token(location: ForgeLocation) -> str:
 
 def list_known_servers(home: str) -> dict[str, ForgeKind]:
     """Return the URL and the API of github.com and of each server that the user has named."""
-    paths = list_token_files(home)
+    paths = list_token_files(home, TOKEN_FILE_PREFIX)
     servers = {stored.server_url: stored.kind for stored in map(_read_file, paths)}
     return _list_environment_servers() | servers
 

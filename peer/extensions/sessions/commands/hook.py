@@ -19,7 +19,7 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY
-from peer.kernel.base.task_environment import RUN_VARIABLES
+from peer.kernel.base.caller import RUN_VARIABLES
 from peer.kernel.platform.encoding import decode_text
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError

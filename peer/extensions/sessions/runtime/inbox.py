@@ -14,22 +14,18 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Container, Iterable
 
-from peer.extensions.engines.catalog import PROGRAM_NAMES
 from peer.extensions.sessions.runtime.registry import find_successor, list_live_sessions
-from peer.extensions.sessions.runtime.routing import (
-    STEWARD_KINDS,
-    is_for_user,
-    load_readable_head,
-    route_messages,
-)
+from peer.extensions.sessions.runtime.routing import STEWARD_KINDS, is_for_user, route_messages
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSessionStore,
     FinishedTask,
     RoutedMessage,
 )
 from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import UNREGISTERED, get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.message_trust import find_readable_ids, find_trusted_ids

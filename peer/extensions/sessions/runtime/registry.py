@@ -16,7 +16,6 @@ from collections.abc import Container, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypedDict, Unpack
 
-from peer.extensions.engines.catalog import PROGRAM_NAMES
 from peer.extensions.sessions.runtime import EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSession,
@@ -26,6 +25,7 @@ from peer.extensions.sessions.storage.agent_sessions import (
 )
 from peer.extensions.sessions.storage.presence import PresenceStore
 from peer.extensions.sessions.storage.wakes import WakeStore
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.repository import find_repository, find_root_commit, to_wire_name
 from peer.kernel.platform.locks import is_locked, try_lock
 from peer.kernel.storage import Home

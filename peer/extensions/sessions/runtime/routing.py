@@ -20,7 +20,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.extensions.engines.catalog import PROGRAM_NAMES
 from peer.extensions.sessions.runtime.registry import (
     end_dead_sessions,
     find_successor,
@@ -32,17 +31,17 @@ from peer.extensions.sessions.storage.agent_sessions import (
     RoutedMessage,
 )
 from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import TURN_PROGRAM
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.message_events import WITHHELD
-from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.message_trust import (
     explain_distrust,
     find_readable_ids,
     find_trusted_ids,
 )
-from soma_protocol.messages import ItemHead, load_stored_item
 
 _INDEX_BATCH = 500  # Messages per transaction, so that other processes can write in between.
 STEWARD_KINDS = ("escalation", "request", "digest")  # A steward reads these in person.
@@ -62,13 +61,6 @@ def route_messages(peer: LocalPeer) -> None:
         messages, tasks = _plan_assignments(peer, list_live_sessions(home))
         home[AgentSessionStore].assign_messages(messages, peer.clock.wall_ms())
         home[AgentSessionStore].assign_tasks(tasks)
-
-
-def load_readable_head(message: StoredMessage) -> ItemHead | None:
-    """Return a message's head, or None if its content cannot be read."""
-    if not (message.understood and message.has_content):
-        return None
-    return load_stored_item(message.data, understood=True).head
 
 
 def _index_new_messages(peer: LocalPeer) -> None:

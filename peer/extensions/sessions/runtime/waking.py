@@ -19,7 +19,6 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from peer.extensions.engines.catalog import PROGRAM_NAMES
 from peer.extensions.sessions.runtime.inbox import (
     is_for_calling_agent,
     list_assigned_messages,
@@ -37,6 +36,7 @@ from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage import wakes
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore, RoutedMessage
 from peer.extensions.sessions.storage.wakes import WakeStore
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count

@@ -26,24 +26,22 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.storage.transfers import TransferStore
-from peer.extensions.tasks.task_paths import get_task_dir
-from peer.extensions.tasks.workspace.in_use import list_tasks_with_workspace
-from peer.kernel.base import lock
-from peer.kernel.base.agent_config import list_agent_folders
-from peer.kernel.base.caller import AGENT_MARKERS
-from peer.kernel.base.config.settings import effective_environment
-from peer.kernel.base.departure import is_departing
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import (
+from peer.extensions.tasks.storage.worker_files import (
     ATTEMPT_LOCK,
-    TASK_VARIABLE,
     WAITING_LOCK,
-    is_called_by_agent,
     list_open_attempts,
     list_worker_slots,
     name_merge_lock,
     slot_lock_name,
 )
+from peer.extensions.tasks.task_paths import get_task_dir
+from peer.extensions.tasks.workspace.in_use import list_tasks_with_workspace
+from peer.kernel.base import lock
+from peer.kernel.base.agent_config import list_agent_folders
+from peer.kernel.base.caller import AGENT_MARKERS, TASK_VARIABLE, is_called_by_agent
+from peer.kernel.base.config.settings import effective_environment
+from peer.kernel.base.departure import is_departing
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.platform.process_trees import CAN_LEAVE_PROCESS_TREE, start_background_process
 from peer.kernel.platform.sleep import SleepInhibitor, is_inhibitor_installed

@@ -13,10 +13,10 @@ from peer.extensions.engines.base.accounts import list_own_secrets, load_account
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.worker_files import list_worker_slots, slot_lock_name
 from peer.kernel.base import lock
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import list_worker_slots, slot_lock_name
 
 _START_MS = 60_000  # A worker that has claimed a task starts or postpones it within this time.
 _POLL_INTERVAL_MS = 500

@@ -26,8 +26,8 @@ from peer.extensions.tasks.policy.provenance import list_involved_peers
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.kernel.base.caller import is_called_by_agent
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import is_called_by_agent
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:

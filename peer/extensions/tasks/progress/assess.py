@@ -23,6 +23,12 @@ from peer.extensions.tasks.storage.standby import StandbyEntry
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.storage.transfers import name_queue_subject
+from peer.extensions.tasks.storage.worker_files import (
+    WAITING_LOCK,
+    list_worker_slots,
+    name_merge_lock,
+    slot_lock_name,
+)
 from peer.extensions.tasks.tool_servers.offers import (
     NO_SERVERS_IN_POOLS,
     POOL_REMEDY,
@@ -31,12 +37,6 @@ from peer.extensions.tasks.tool_servers.offers import (
 from peer.kernel.base import lock
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import (
-    WAITING_LOCK,
-    list_worker_slots,
-    name_merge_lock,
-    slot_lock_name,
-)
 from peer.kernel.base.text import format_duration
 from peer.kernel.delivery.heartbeat_age import estimate_silence_ms
 from peer.kernel.storage import state_keys

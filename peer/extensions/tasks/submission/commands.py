@@ -12,7 +12,6 @@ from typing import Any
 
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.extensions.tasks.dispatch import assign, assignee
-from peer.extensions.tasks.labels import parse_label
 from peer.extensions.tasks.lifecycle import merge_state, offers, transitions, updates
 from peer.extensions.tasks.lifecycle.states import PENDING_STATES, is_unaccepted
 from peer.extensions.tasks.policy import acceptance, permissions, user_review
@@ -26,7 +25,7 @@ from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer import artifacts, submissions
 from peer.kernel.base.caller import format_author, get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import validate_text
+from peer.kernel.base.validation import parse_label, validate_text
 from peer.kernel.platform.files import sync_file
 from peer.kernel.storage.paths import make_private_folder
 from peer.trust.governance.own_secrets import refuse_own_secrets

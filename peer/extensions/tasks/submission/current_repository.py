@@ -11,8 +11,8 @@ from pathlib import Path
 
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
+from peer.kernel.base.caller import is_called_by_agent
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import is_called_by_agent
 from peer.kernel.base.text import format_count, one_line
 from peer.kernel.storage.paths import get_home_root
 from soma_protocol.errors import UsageError

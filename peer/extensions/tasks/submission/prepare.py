@@ -54,10 +54,9 @@ from peer.extensions.tasks.submission.equipment import EquipmentPreview
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
 from peer.extensions.tasks.terminal.tmux import require_tmux
-from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name, require_user
+from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name, is_called_by_agent, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
-from peer.kernel.base.task_environment import is_called_by_agent
 from peer.kernel.base.validation import check_utf8
 from peer.kernel.mail.attachments import screen_agent_file
 from peer.trust.governance.own_secrets import refuse_closed_path, refuse_own_secrets

@@ -18,9 +18,9 @@ from typing import Any
 
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.tasks.terminal.viewer import CHUNK_BYTES
+from peer.kernel.base.caller import TASK_VARIABLE
 from peer.kernel.base.child_process import kill_leftover_processes, locate_group_records
 from peer.kernel.base.clock import Clock
-from peer.kernel.base.task_environment import TASK_VARIABLE
 from peer.kernel.platform.process_trees import (
     signal_process_tree,
     start_process_tree,

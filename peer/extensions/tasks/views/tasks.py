@@ -13,7 +13,7 @@ from peer.extensions.code.views.results import (
 )
 from peer.extensions.engines.selection.candidate import Candidate, get_run_engine
 from peer.extensions.tasks.budgets.cluster import find_exhausted_reason
-from peer.extensions.tasks.labels import format_label, parse_label
+from peer.extensions.tasks.labels import format_label
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, list_changed_tests
 from peer.extensions.tasks.lifecycle.merge_records import is_reverted, is_stranded
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
@@ -23,13 +23,14 @@ from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.workspace.hints import list_task_hints
 from peer.interfaces.views import models
 from peer.kernel.base.caller import format_author
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.lock import is_held
-from peer.kernel.base.task_environment import slot_lock_name
 from peer.kernel.base.text import Row, format_timestamp
+from peer.kernel.base.validation import parse_label
 from peer.trust.governance.squads import describe_squad
 from peer.trust.governance.trusted_peers import is_hidden_from_caller
 from soma_protocol import wire

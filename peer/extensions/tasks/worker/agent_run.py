@@ -54,9 +54,9 @@ from peer.extensions.tasks.worker.prompt import build_opening_prompt, build_prom
 from peer.extensions.tasks.worker.terminal_run import Terminal
 from peer.extensions.tasks.worker.tool_insights import TaskInsights
 from peer.extensions.tasks.worker.tool_servers import open_tool_servers
+from peer.kernel.base.caller import GATEWAY_VARIABLE
 from peer.kernel.base.child_process import TaskProcess, locate_group_records
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import GATEWAY_VARIABLE
 from peer.kernel.base.text import one_line
 from peer.kernel.base.version import PEER_COMMAND
 from soma_protocol.errors import UsageError

@@ -32,6 +32,7 @@ from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.extensions.tasks.task_paths import FILES, INPUTS, LOG, get_task_dir
 from peer.extensions.tasks.transfer.live_output import OutputSender
 from peer.extensions.tasks.transfer.result_files import locate_working_directory
@@ -44,13 +45,12 @@ from peer.extensions.tasks.workspace.runner import (
     CommandRunner,
 )
 from peer.kernel.base import lock
-from peer.kernel.base.caller import PROGRAM_VARIABLE
+from peer.kernel.base.caller import AGENT_VARIABLE, PROGRAM_VARIABLE, TASK_VARIABLE
 from peer.kernel.base.child_process import TaskProcess
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer, load_announced_interval_ms
 from peer.kernel.base.secret_formats import mask_prefixed_secrets
-from peer.kernel.base.task_environment import AGENT_VARIABLE, ATTEMPT_LOCK, TASK_VARIABLE
 from peer.kernel.delivery.between_ticks import fetch_orders
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import state_keys

@@ -44,6 +44,11 @@ from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.repository.network_access import withdraw_obsolete_requests
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT, Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.worker_files import (
+    WAITING_LOCK,
+    list_worker_slots,
+    slot_lock_name,
+)
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.transfer import artifacts
@@ -60,7 +65,6 @@ from peer.kernel.base.child_process import kill_leftover_processes
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.departure import DEPARTURE_REASON, is_departing
 from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
-from peer.kernel.base.task_environment import WAITING_LOCK, list_worker_slots, slot_lock_name
 from peer.kernel.platform.sleep import SleepInhibitor
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.tasks import BUILTIN_METHODS

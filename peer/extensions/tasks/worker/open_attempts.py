@@ -12,16 +12,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from peer.extensions.tasks.task_paths import AGENT_LOGIN, get_task_dir
-from peer.kernel.base import lock
-from peer.kernel.base.child_process import kill_leftover_processes
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import (
+from peer.extensions.tasks.storage.worker_files import (
     ATTEMPT_LOCK,
     OPEN_ATTEMPTS,
-    TOOL_PROCESS_SUFFIX,
     list_open_attempts,
 )
+from peer.extensions.tasks.task_paths import AGENT_LOGIN, get_task_dir
+from peer.kernel.base import lock
+from peer.kernel.base.caller import TOOL_PROCESS_SUFFIX
+from peer.kernel.base.child_process import kill_leftover_processes
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.platform.temporary import delete_temporary_directory
 from peer.kernel.storage.paths import make_private_folder

@@ -24,6 +24,7 @@ from peer.extensions.code.workspace.worktree import (
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.worker_files import ATTEMPT_LOCK, list_open_attempts
 from peer.extensions.tasks.task_paths import AGENT_STATE, INPUTS, OMITTED_DIR, get_task_dir
 from peer.extensions.tasks.workspace.in_use import (
     list_tasks_with_workspace,
@@ -31,7 +32,6 @@ from peer.extensions.tasks.workspace.in_use import (
 )
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import ATTEMPT_LOCK, list_open_attempts
 from peer.kernel.platform.deletion import delete_tree, is_real_directory
 from peer.kernel.platform.untrusted_files import open_untrusted_file, write_untrusted_file
 from peer.kernel.storage.paths import make_private_folder

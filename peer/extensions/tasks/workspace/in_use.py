@@ -6,8 +6,8 @@ from pathlib import Path
 
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.worker_files import OPEN_WORKSPACES, list_open_workspaces
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import OPEN_WORKSPACES, list_open_workspaces
 from peer.kernel.storage.paths import make_private_folder
 
 

@@ -11,9 +11,9 @@ from __future__ import annotations
 from peer.extensions.engines.resource_limits import parse_limits
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.lifecycle import faults
+from peer.kernel.base.caller import TASK_VARIABLE
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import TASK_VARIABLE
 from peer.kernel.platform import disks, processes
 from peer.kernel.platform.process_trees import get_process_group
 from peer.kernel.storage.reserve import make_room

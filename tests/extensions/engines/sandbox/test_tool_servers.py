@@ -24,12 +24,13 @@ from peer.extensions.engines.gateway.gateway_client import query_gateway
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.worker import tool_servers
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.kernel.base import lock
-from peer.kernel.base.task_environment import TASK_VARIABLE, TOOL_PROCESS_SUFFIX, slot_lock_name
+from peer.kernel.base.caller import TASK_VARIABLE, TOOL_PROCESS_SUFFIX
 from peer.kernel.platform.processes import find_processes_by_variable
 from tests.extensions.engines.sandbox.support import SRT_DIRECTORY, require_sandbox
 from tests.support import homes

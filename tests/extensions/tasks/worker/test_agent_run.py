@@ -19,6 +19,7 @@ from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.views import tasks
@@ -31,7 +32,6 @@ from peer.kernel.base import lock
 from peer.kernel.base.child_process import TaskProcess
 from peer.kernel.base.config import settings, settings_editor
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import slot_lock_name
 from peer.service.ticks.runner import run_monitored_tick
 from tests.support import homes
 from tests.support.network import DAY_MS, FolderNetwork

@@ -10,12 +10,12 @@ from unittest.mock import Mock
 import pytest
 
 from peer.extensions.tasks.dispatch import idle_workers, launcher
+from peer.extensions.tasks.storage.worker_files import list_worker_slots, slot_lock_name
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.methods import reload_settings
 from peer.kernel.base import lock
 from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.task_environment import list_worker_slots, slot_lock_name
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import open_local_peer

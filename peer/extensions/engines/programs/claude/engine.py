@@ -49,7 +49,7 @@ from peer.extensions.engines.sandbox.launch import (
 )
 from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.sandbox.shims import remove_shims, resolve_shim
-from peer.kernel.base.task_environment import RUN_VARIABLES
+from peer.kernel.base.caller import RUN_VARIABLES
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.programs import require_program
 from soma_protocol.records import replace

@@ -33,7 +33,7 @@ from peer.extensions.engines.sandbox.environment import PROXY_VARIABLES, select_
 from peer.extensions.engines.sandbox.launch import HAS_BUBBLEWRAP, Launch
 from peer.extensions.engines.sandbox.policy import Sandbox, list_separate_mounts
 from peer.extensions.engines.sandbox.ports import build_listener_script
-from peer.kernel.base.task_environment import RUN_VARIABLES
+from peer.kernel.base.caller import RUN_VARIABLES
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.programs import require_program
 from peer.kernel.storage.paths import make_private_folder

@@ -11,9 +11,6 @@ class Program(AgentProgram):
     engine = "engine:ENGINE"
     terminal = "engine:create_interface"
 
-    marker = "GEMINI_CLI"
-    is_identified_by_marker = True
-
     account_patterns = ("GEMINI_MODEL", "GEMINI_API_KEY_AUTH_MECHANISM", "CODE_ASSIST_ENDPOINT")
     login_paths = (".gemini",)
     login_path_variables = {"GEMINI_CLI_HOME": ".gemini"}

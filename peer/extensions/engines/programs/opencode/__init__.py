@@ -12,7 +12,6 @@ class Program(AgentProgram):
     terminal = "engine:create_interface"
     credential_check = "login:has_credential"
 
-    marker = "OPENCODE"
     pid_variable = "OPENCODE_PID"
     session_variable_prefixes = ("PEER_OPENCODE_",)
 

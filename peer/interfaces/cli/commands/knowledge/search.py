@@ -14,7 +14,7 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_search_hit, print_muted_hint
-from peer.kernel.base.task_environment import is_called_by_agent
+from peer.kernel.base.caller import is_called_by_agent
 from peer.kernel.base.text import format_count
 from peer.knowledge.insights.recall import RecallResult
 

@@ -1,4 +1,4 @@
-"""Environment variables and locks that workers share with the rest of the peer."""
+"""The locks and records by which other processes see what the workers are doing."""
 
 from __future__ import annotations
 
@@ -6,23 +6,12 @@ import os
 
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.caller import AGENT_MARKERS, TURN_VARIABLE
 from peer.kernel.base.local_peer import LocalPeer
 
 WAITING_LOCK = "waiting.lock"  # Held by the one worker that waits for a future task.
 ATTEMPT_LOCK = "attempt.lock"  # In a task's directory. Held by the worker that runs an attempt.
 OPEN_ATTEMPTS = "attempts"  # In the identity's directory: the records of `open_attempts`.
 OPEN_WORKSPACES = "workspaces"  # Also there: an empty file for each task that has a workspace.
-TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
-RUN_VARIABLES = (TASK_VARIABLE, TURN_VARIABLE)  # Each process of an engine has one of these.
-TOOL_PROCESS_SUFFIX = "+tools"  # Follows that ID in the processes of its MCP servers.
-GATEWAY_VARIABLE = "PEER_GATEWAY"  # The socket through which `peer mcp` reaches those servers.
-AGENT_VARIABLE = "PEER_AGENT"  # The address that a task's processes send messages as.
-
-
-def is_called_by_agent() -> bool:
-    """Return whether a connected agent or a task started this process."""
-    return any(map(os.environ.get, AGENT_MARKERS))
 
 
 def list_open_attempts(peer: LocalPeer) -> list[str]:

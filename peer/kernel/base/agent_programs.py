@@ -1,0 +1,22 @@
+"""The names of the known agent programs, and the variables that reveal their shells.
+
+Recipients are addressed by these names, and the markers keep agents from acting as their user. Both
+apply whether or not anything here can run the programs. The hook that runs before every tool call
+imports this module, so it imports nothing.
+"""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False  # Avoids the cost of importing `typing`.
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+# In order of preference. The first also gets the hook calls that no other one claims.
+PROGRAM_NAMES: tuple[str, ...] = ("claude", "codex", "gemini", "opencode")
+# Programs set these variables in their shells, even if they are not connected to a peer.
+PROGRAM_MARKERS = ("GEMINI_CLI", "OPENCODE")
+
+
+def find_marked_program(environment: Mapping[str, str]) -> str:
+    """Return the name of a shell's program if it cannot be configured to set PEER_AGENT, or ""."""
+    return "gemini" if "GEMINI_CLI" in environment else ""
