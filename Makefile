@@ -124,8 +124,8 @@ bench: $(BENCH) model  ## Run the benchmarks
 
 sim: $(DEV) networks  ## Simulate 100 networks, 100 squads, 100 nights and 1,000 workers
 	SEEDS=$(SEEDS) $(BIN)/python -m pytest -n $(WORKERS) -m slow \
-	  tests/simulation/test_squads.py tests/simulation/test_night.py \
-	  tests/simulation/test_workers.py
+	  tests/extensions/code/simulation/test_squads.py tests/extensions/code/simulation/test_night.py \
+	  tests/extensions/code/simulation/test_workers.py
 
 networks: $(RUNTIME)  ## Simulate 100 fixed seeds with faults; SEEDS=2000 for more
 	$(BIN)/python -m tests.simulation soak --seeds $(SEEDS) --from 1 --workers $(WORKERS)

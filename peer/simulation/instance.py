@@ -7,20 +7,17 @@ step, for example to kill the process there or to let another actor run first.
 
 from __future__ import annotations
 
-import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal, TypeVar
 
 import orjson
 
-from peer.extensions.code.queue.batching import BatchPlanner
-from peer.kernel.base.config import settings
+from peer.kernel.base.config.settings import Settings
 from peer.kernel.base.local_peer import HealthCheck, LocalPeer
 from peer.kernel.base.tick_report import TickReport
-from peer.kernel.platform.shell import quote_posix
 from peer.kernel.storage import Home, state_keys
 from peer.kernel.storage.database import ChangeStamp
 from peer.kernel.storage.mail.blobs import MemoryBlobStore
@@ -35,17 +32,8 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol.effect import Effect
 from soma_protocol.messages import BODY_TYPES_BY_KIND, Item
 from soma_protocol.signing import Signer
-from soma_protocol.tasks import LEVELS
 
-if TYPE_CHECKING:
-    from peer.extensions.tasks.worker.attempt import Attempt
-
-ENGINE = "scripted"  # It is installed on every machine and never executed.
-_SETTINGS = settings.build_settings(
-    # Simulated agents run no commands, and a run must not depend on this machine's sandbox.
-    {f"engines.{ENGINE}": quote_posix(sys.executable), "work.sandbox": "off"}
-    | {f"work.{level}": ENGINE for level in LEVELS}
-)
+T = TypeVar("T")
 StepAction = Callable[[str, str, str, bytes], None]
 PauseCause = Literal["halted", "needs-repair", "not-admitted"]
 NeighbourRow = tuple[str, str, int, str]  # (name, heartbeat epoch, heartbeat seq, state)
@@ -75,27 +63,6 @@ class Backup:
     image: bytes
     processed: Counter[str]
     round: int
-
-
-@dataclass(slots=True, eq=False)
-class ScriptedAgent:
-    """A fake agent that is running one attempt at a task.
-
-    Attributes:
-        lease_id: "ID:TERM:ATTEMPT".
-        finish_ms: The simulated time at which the agent will finish.
-        run_id: The row id of its run in the home.
-        tokens: The tokens consumed so far.
-        micro_usd: The cost so far, in millionths of a dollar.
-    """
-
-    attempt: Attempt
-    lease_id: str
-    started_ms: int
-    finish_ms: int
-    run_id: int
-    tokens: int = 0
-    micro_usd: int = 0
 
 
 @dataclass(slots=True, eq=False)
@@ -134,9 +101,6 @@ class Instance:
         durable_state: The state that survives a power cut; tracked only while one is pending.
         power_cut_armed: Whether the power may fail during the next operation.
         power_cut_scheduled: Whether the power will fail at a later time.
-        agents: The scripted agents that its worker is running.
-        merge_step: Records the result of the baseline or landing that its worker is running.
-        batch_planners: That worker's planner for each merge queue.
     """
 
     name: str
@@ -147,6 +111,7 @@ class Instance:
     signer: ObservedSigner
     entropy: SeededRng
     every_ms: int
+    settings: Settings
     is_daemon: bool = False
     has_custom_handlers: bool = False
     in_large_network: bool = False
@@ -178,9 +143,7 @@ class Instance:
     durable_state: Backup | None = None
     power_cut_armed: bool = False
     power_cut_scheduled: bool = False
-    agents: list[ScriptedAgent] = field(default_factory=list)
-    merge_step: Callable[[], object] | None = None
-    batch_planners: dict[str, BatchPlanner] = field(default_factory=dict)
+    _process_states: dict[type, Any] = field(default_factory=dict)
     _process: LocalPeer | None = None
     _pending: list[str] = field(default_factory=list)
     _handlers: dict[str, Handler] = field(default_factory=dict)
@@ -194,6 +157,13 @@ class Instance:
         self.view.step = self.pass_step
         self.view.skip = self.try_skip_steps
         self.attach_home(self.home)
+
+    def __getitem__(self, state_type: type[T]) -> T:
+        """Return the state of an extension's process, which is lost when the peer is killed."""
+        if state_type not in self._process_states:
+            self._process_states[state_type] = state_type()
+        state: T = self._process_states[state_type]
+        return state
 
     @property
     def database(self) -> ObservedDatabase:
@@ -254,9 +224,7 @@ class Instance:
         self.database.get_savepoint_mark = self._pending.__len__
         self.database.on_savepoint_rollback = self._roll_back_pending
         self._process = None
-        self.agents.clear()
-        self.merge_step = None
-        self.batch_planners.clear()
+        self._process_states.clear()
 
     def get_local(self) -> LocalPeer:
         """Return the runtime state for the next operation; only a daemon reuses its old one."""
@@ -281,7 +249,7 @@ class Instance:
             handlers=self._handlers,
             cached_blobs=self.blobs,
             checks=self.checks,
-            settings=_SETTINGS,
+            settings=self.settings,
         )
 
     def find_pause_cause(self) -> PauseCause | None:
@@ -362,9 +330,7 @@ class Instance:
     def kill_processes(self) -> None:
         """End all simulated processes and agents of the peer, discarding uncommitted work."""
         self._process = None
-        self.agents.clear()
-        self.merge_step = None
-        self.batch_planners.clear()
+        self._process_states.clear()
         self._pending.clear()
 
     def lose_power(self) -> None:

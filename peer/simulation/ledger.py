@@ -7,7 +7,6 @@ backup. Processing is counted per home, because effects are stored there.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any
@@ -54,13 +53,6 @@ class Ledger:
         promised: The number of deliveries promised so far.
         waived: The number of those that are no longer required.
         latencies: The rounds from sending to processing, for each delivery.
-        predecessors: The dependencies that the user gave each repository task, by task ID.
-        cancelled_tasks: The IDs of those that the user has tried to cancel.
-        unwanted_tasks: The IDs of those whose cancellation succeeded, and was not undone.
-        costs: What the agents of each task have really spent, in millionths of a dollar.
-        plan_budget: The budget that the user gives each plan, in the same unit, or 0 for none.
-        task_budget: The same for each task.
-        charter_budget: The same for all of the user's tasks together.
     """
 
     messages: dict[str, Message] = field(default_factory=dict)
@@ -71,18 +63,6 @@ class Ledger:
     promised: int = 0
     waived: int = 0
     latencies: list[int] = field(default_factory=list)
-    predecessors: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    cancelled_tasks: set[str] = field(default_factory=set)
-    unwanted_tasks: set[str] = field(default_factory=set)
-    costs: Counter[str] = field(default_factory=Counter)
-    plan_budget: int = 0
-    task_budget: int = 0
-    charter_budget: int = 0
-
-    @property
-    def budget(self) -> int:
-        """The amount of the one budget that is set, or 0."""
-        return self.task_budget or self.plan_budget or self.charter_budget
 
     def collect_new_items(
         self, instance: Instance, active: Callable[[], list[Instance]], round_number: int

@@ -23,20 +23,18 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from peer.extensions.tasks.simulation import merge_queue, user, workers
+from peer.kernel.extension_points import list_hooks
 from peer.simulation import checkers, faults, joiners, workload
 from peer.simulation.drive import DRIVE_LAGS, walk_files
+from peer.simulation.hooks import SimulationHooks
 from peer.simulation.instance import Instance
 from peer.simulation.plan import Plan
 from peer.simulation.results import RoundStats, RunResult, merge_results, merge_rounds
 from peer.simulation.world import InvariantViolation, World
 from soma_protocol.cache import enable_cache
 from soma_protocol.governance.documents import (
-    COORDINATOR_ROLE_PREFIX,
     LINK_ROLE_PREFIX,
-    SQUAD_ROLE_PREFIX,
 )
-from soma_protocol.messages import TaskRequest
 from soma_protocol.signing import root_fingerprint
 
 MIN_CACHE_ENTRIES = 4_000
@@ -118,6 +116,8 @@ def _run_worlds(plan: Plan, on_round: RoundCallback | None) -> RunResult:
 def _create_networks(worlds: dict[str, World]) -> None:
     """Create the initial peers, link the bridges and sign each cluster's first roster."""
     for cluster, world in worlds.items():
+        for hooks in list_hooks(SimulationHooks):
+            hooks.set_up(world)
         world.linked = {name: other for name, other in worlds.items() if name != cluster}
         for name in world.plan.list_peer_names():
             short_name, _, peer_cluster = name.partition("@")
@@ -133,8 +133,6 @@ def _create_networks(worlds: dict[str, World]) -> None:
         for instance in world.instances.values():
             world.join_network(instance)
         _apply_drive_lags(world)
-        if world.user_name:
-            world.after_item = merge_queue.unpack_results
         world.steward.sign_first_roster(
             {name: member.signer for name, member in world.instances.items()},
             _assign_roles(world),
@@ -147,21 +145,15 @@ def _create_networks(worlds: dict[str, World]) -> None:
 
 
 def _assign_roles(world: World) -> dict[str, tuple[str, ...]]:
-    """Return the roles of the initial peers. A user's squad is coordinated by the second peer."""
+    """Return the roles of the initial peers."""
     scenario = world.plan.scenario
     roles: dict[str, tuple[str, ...]] = {
         name: (f"{LINK_ROLE_PREFIX}{remote_cluster}",)
         for name, (remote_cluster, _) in scenario.list_bridges(world.cluster).items()
     }
-    if _has_tasks(world):
-        roles |= dict.fromkeys(world.instances, (f"{SQUAD_ROLE_PREFIX}{workers.SQUAD}",))
-    if world.user_name and (coordinator := scenario.list_peer_names(2)[1]) in roles:
-        roles[coordinator] = (f"{COORDINATOR_ROLE_PREFIX}{workers.SQUAD}", *roles[coordinator])
+    for hooks in list_hooks(SimulationHooks):
+        roles |= hooks.assign_roles(world)
     return roles
-
-
-def _has_tasks(world: World) -> bool:
-    return bool(world.user_name or world.plan.scenario.traffic.get("task"))
 
 
 def _apply_drive_lags(world: World) -> None:
@@ -171,7 +163,7 @@ def _apply_drive_lags(world: World) -> None:
 
 
 def _run_round(world: World, number: int, rates: dict[str, int]) -> None:
-    """Run the ticks, worker polls, sends and scheduled events of one round in time order."""
+    """Run the ticks, sends and scheduled events of one round in time order."""
     world.round = number
     start_ms = number * world.every_ms
     world.now_ms = max(world.now_ms, start_ms)
@@ -180,26 +172,17 @@ def _run_round(world: World, number: int, rates: dict[str, int]) -> None:
     for instance in [*world.instances.values(), *world.clones.values()]:
         due_ms = start_ms + _draw_tick_offset_ms(world, instance)
         due.append((due_ms, len(due), partial(_run_slot, world, instance, rates)))
-        for poll in range(workers.POLLS_PER_ROUND if _has_tasks(world) else 0):
-            jitter = world.make_rng("look", instance.view.owner, number, poll).randrange(
-                world.every_ms
-            )
-            due_ms = start_ms + (poll * world.every_ms + jitter) // workers.POLLS_PER_ROUND
-            run_poll = partial(_run_worker, world, instance, poll, rates.get("kill", 0))
-            due.append((due_ms, len(due), run_poll))
-        for offset_ms, action in user.plan_actions(world, instance):
+        actions = [
+            action
+            for hooks in list_hooks(SimulationHooks)
+            for action in hooks.plan_actions(world, instance, rates)
+        ]
+        if not world.quiet and instance.is_member and instance.powered_on:
+            actions += workload.plan_messages(world, instance)
+        for offset_ms, action in actions:
             due.append(
                 (start_ms + offset_ms, len(due), partial(_run_command, world, instance, action))
             )
-        if not world.quiet and instance.is_member and instance.powered_on:
-            for offset_ms, to, body in workload.plan_messages(world, instance):
-                due.append(
-                    (
-                        start_ms + offset_ms,
-                        len(due),
-                        partial(_send_planned_message, world, instance, to, body),
-                    )
-                )
     for joiner in world.joiners:
         due_ms = start_ms + _draw_tick_offset_ms(world, joiner)
         due.append((due_ms, len(due), partial(joiners.poll_admission, world, joiner)))
@@ -225,24 +208,9 @@ def _draw_tick_offset_ms(world: World, instance: Instance) -> int:
     )
 
 
-def _send_planned_message(world: World, instance: Instance, to: list[str], body: Any) -> None:
-    if _is_running(world, instance) and not instance.running_processes:
-        if isinstance(body, TaskRequest):
-            workers.submit_task(world, instance, to, body.text)
-        else:
-            world.send_message(instance, to, body)
-
-
 def _run_command(world: World, instance: Instance, action: Callable[[], None]) -> None:
     if _is_running(world, instance) and not instance.running_processes:
         action()
-
-
-def _run_worker(world: World, instance: Instance, number: int, crash_permille: int) -> None:
-    # A peer that has lost its database starts no worker until a tick has read the network again.
-    has_documents = bool(instance.home.documents.get_digests())
-    if _is_running(world, instance) and not instance.running_processes and has_documents:
-        workers.poll_worker(world, instance, number, crash_permille)
 
 
 def _run_slot(world: World, instance: Instance, rates: dict[str, int]) -> None:

@@ -13,12 +13,14 @@ import re
 import tomllib
 from collections.abc import Collection
 from difflib import get_close_matches
-from importlib.resources import files
+from pathlib import Path
 from typing import Any, Literal
 
 from peer.kernel.base.text import UNITS_MS
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.encoding import decode_text
 from peer.simulation import faults
+from peer.simulation.hooks import SimulationHooks
 from peer.simulation.plan import (
     MAX_PEERS,
     Range,
@@ -28,8 +30,7 @@ from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.names import check_name
 
 DRIVE_TYPES = ("direct", "synced", "cached", "git")
-TRAFFIC_KINDS = ("note", "question", "insight", "alert", "announcement", "task", "plan", "command")
-USER_TRAFFIC_KINDS = ("plan", "command")  # These come only from the first peer.
+TRAFFIC_KINDS = ("note", "question", "insight", "alert", "announcement")
 KEYS = (
     "description",
     "peers",
@@ -55,8 +56,13 @@ MAX_FILE_BYTES = 64 * 1024
 
 def list_scenarios() -> list[str]:
     """Return the sorted names of the built-in scenarios."""
-    file_names = (entry.name for entry in files("peer.simulation").joinpath("scenarios").iterdir())
-    return sorted(name[:-5] for name in file_names if name.endswith(".toml"))
+    return sorted(_find_scenario_files())
+
+
+def _find_scenario_files() -> dict[str, Path]:
+    folders = [Path(__file__).with_name("scenarios")]
+    folders += [Path(h.scenario_folder) for h in list_hooks(SimulationHooks) if h.scenario_folder]
+    return {file.stem: file for folder in folders for file in folder.glob("*.toml")}
 
 
 def load_scenario(name_or_path: str) -> Scenario:
@@ -72,7 +78,7 @@ def load_scenario(name_or_path: str) -> Scenario:
             f"unknown scenario {name_or_path[:80]!r}{_suggest_match(name_or_path, available)}; "
             "list them with `python -m tests.simulation list`, or pass a file ending in .toml"
         )
-    file = files("peer.simulation").joinpath("scenarios", f"{name_or_path}.toml")
+    file = _find_scenario_files()[name_or_path]
     return parse_scenario(file.read_text(encoding="utf-8-sig"), name_or_path)
 
 
@@ -146,8 +152,9 @@ class _ScenarioParser:
             encrypted=self.parse_flag(value.get("encrypted", True), "encrypted"),
         )
         self.check_fault_targets(scenario)
-        if "plan" in scenario.traffic and (scenario.links or scenario.peers[0] < 2):
-            raise self.make_error("`traffic.plan` needs at least two peers, and no `links`")
+        for kind in (k for hooks in list_hooks(SimulationHooks) for k in hooks.user_traffic_kinds):
+            if kind in scenario.traffic and (scenario.links or scenario.peers[0] < 2):
+                raise self.make_error(f"`traffic.{kind}` needs at least two peers, and no `links`")
         return scenario
 
     def make_error(self, text: str) -> UsageError:
@@ -241,10 +248,13 @@ class _ScenarioParser:
 
     def parse_traffic(self, value: Any) -> dict[str, int]:
         table = self.parse_table(value, "traffic")
-        self.check_keys(table, TRAFFIC_KINDS, "in [traffic], ")
+        kinds = list(TRAFFIC_KINDS)
+        for hooks in list_hooks(SimulationHooks):
+            kinds += [*hooks.traffic_kinds, *hooks.user_traffic_kinds]
+        self.check_keys(table, kinds, "in [traffic], ")
         return {
             kind: self.parse_number(table[kind], f"traffic.{kind}", 0, MAX_TRAFFIC_PERCENT)
-            for kind in TRAFFIC_KINDS
+            for kind in kinds
             if kind in table
         }
 

@@ -10,44 +10,47 @@ Message texts determine item ids and seed random numbers, so changing them chang
 
 from __future__ import annotations
 
+from functools import partial
+
 from peer.kernel.base.encryption.keyring import get_hold_reason
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
+from peer.simulation.hooks import SimulationHooks, TimedAction
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL
 from peer.simulation.rng import SeededRng
-from peer.simulation.scenario import USER_TRAFFIC_KINDS
+from peer.simulation.scenario import TRAFFIC_KINDS
 from peer.simulation.world import World
 from soma_protocol import DAY_MS
-from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question, TaskRequest
+from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question
 from soma_protocol.records import replace
-from soma_protocol.tasks import AGENT
 
 TOPICS = ("copper", "tin", "iron", "salt")
 _SUBJECT_LETTERS = tuple("bcdfghjkmnpqrtvwxz")  # No word of these has a shorter stem.
 
 
-def plan_messages(world: World, instance: Instance) -> list[tuple[int, list[str], Body]]:
-    """Draw the messages that a peer will send in the current round.
-
-    Returns:
-        The offset from the start of the round in milliseconds, the recipients and the body of each
-        message.
-    """
+def plan_messages(world: World, instance: Instance) -> list[TimedAction]:
+    """Draw the messages that a peer will send in the current round."""
     if not world.plan.allows_messages(f"{world.display_name(instance.name)}:{world.round}"):
         return []
     rng = world.make_rng("messages", instance.name, world.round)
-    messages = []
+    messages: list[TimedAction] = []
+    senders = {kind: hooks for hooks in list_hooks(SimulationHooks) for kind in hooks.traffic_kinds}
     for kind, percent in world.plan.scenario.traffic.items():
-        if kind in USER_TRAFFIC_KINDS:
+        if kind not in (*TRAFFIC_KINDS, *senders):
             continue
         count = percent // 100 + rng.roll_permille(percent % 100 * 10)
         for number in range(count):
             offset_ms = rng.randrange(world.every_ms)
             text = f"{kind} {number} of {instance.name} in round {world.round}"
             to = _choose_recipients(world, instance, kind, rng)
-            if to:
-                body = _add_subject(world, instance, to, _make_body(kind, text, rng))
-                messages.append((offset_ms, to, body))
+            if not to:
+                continue
+            body = _add_subject(world, instance, to, _make_body(kind, text, rng))
+            if kind in senders:
+                messages.append((offset_ms, partial(senders[kind].send, world, instance, to, text)))
+            else:
+                messages.append((offset_ms, partial(world.send_message, instance, to, body)))
     return messages
 
 
@@ -92,8 +95,6 @@ def _make_body(kind: str, text: str, rng: SeededRng) -> Body:
         return Announcement(text=f"sort the alloys\n{text}", topics=topics)
     if kind == "question":
         return Question(text=text, topics=topics)
-    if kind == "task":
-        return TaskRequest(task="", method=AGENT, text=text)
     if kind == "alert":
         return Alert(text=text, severity=rng.choice(("info", "warn", "critical")))
     return Note(text=text)

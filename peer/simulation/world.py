@@ -13,10 +13,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from hashlib import blake2b
+from typing import Any, TypeVar
 
 import orjson
 
-from peer.extensions.tasks.simulation.repository import RepositoryModel
+from peer.kernel.base.config.settings import Settings
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery.local_epochs import load_epoch_history, start_new_epoch
@@ -41,6 +42,7 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError
 from soma_protocol.messages import Body, Item
 
 SEED_RANGE = 2**53
+T = TypeVar("T")
 LARGE_NETWORK_PEERS = 200  # Above this, homes cache few SQL statements, which take 7 KB each.
 
 
@@ -67,7 +69,9 @@ class World:
         totals: Event counts for the whole run.
         round_totals: Event counts for the current round.
         reactions: Counts of the peers' reactions to faults, by round.
-        user_name: The peer that submits plans for `repository`, or "" if the scenario has none.
+        settings: The settings of every peer.
+        user_name: The peer on which a simulated user depends, if any. Faults never replace it.
+        after_restore: Called once a peer's home has been restored from a backup.
         after_item: Called once a peer has processed an item and the checkers have seen that.
     """
 
@@ -100,10 +104,11 @@ class World:
         self.reactions: dict[int, Counter[str]] = {}
         self.reaction_trackers: dict[Instance, ReactionTracker] = {}
         self.heartbeat_log = HeartbeatLog()
-        self.repository = RepositoryModel()
-        has_user = "plan" in plan.scenario.traffic
-        self.user_name = plan.scenario.list_peer_names(1)[0] if has_user else ""
+        self.settings = Settings()
+        self.user_name = ""
+        self.after_restore: Callable[[Instance], None] | None = None
         self.after_item: Callable[[Instance], None] | None = None
+        self._states: dict[type, Any] = {}
         self._events: list[tuple[int, int, Callable[[], object]]] = []
         self._undo: dict[int, Callable[[], object]] = {}
         self._event_count = 0
@@ -115,6 +120,13 @@ class World:
             view, VirtualClock(self.true_ms), self.ledger, cluster, self.seed, encrypted=encrypted
         )
         self.escrow = KeyEscrow(self.steward.signing, self.ledger, is_encrypted=encrypted)
+
+    def __getitem__(self, state_type: type[T]) -> T:
+        """Return an extension's state in this world, which is created on first access."""
+        if state_type not in self._states:
+            self._states[state_type] = state_type()
+        state: T = self._states[state_type]
+        return state
 
     # ---------------------------------------------------------------------------- time and events
 
@@ -221,6 +233,7 @@ class World:
             signer=signer,
             entropy=entropy,
             every_ms=self.every_ms,
+            settings=self.settings,
             is_daemon=rng.roll_permille(500),
             in_large_network=is_large,
         )
@@ -260,6 +273,7 @@ class World:
             signer=ObservedSigner(original.signer.seed),
             entropy=self.make_rng("twin entropy", original.name, self.round),
             every_ms=self.every_ms,
+            settings=self.settings,
             has_custom_handlers=original.has_custom_handlers,  # The home holds their replies.
             processed=original.processed.copy(),
             cloned_epochs=original.cloned_epochs,
@@ -450,8 +464,8 @@ class World:
         instance.kill_processes()
         instance.cloned_epochs.add(instance.home.state.epoch)
         instance.restore_backup(backup)
-        if instance.name == self.user_name:  # The backup may lack a cancellation.
-            self.ledger.unwanted_tasks.clear()
+        if self.after_restore is not None:
+            self.after_restore(instance)
         instance.cloned_epochs.add(instance.home.state.epoch)
         self.ledger.waive_lost_messages(instance.name, self.list_own_item_ids(instance))
 

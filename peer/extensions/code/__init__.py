@@ -11,3 +11,4 @@ class Extension(Manifest):
         "task allow": "commands.allow:allow_access",
         "task init": "commands.init:initialize",
     }
+    hooks = {"SimulationHooks": "simulation.hooks:TaskWorkload"}

@@ -13,6 +13,8 @@ from functools import cache
 from importlib import import_module
 from typing import NoReturn
 
+from peer.kernel.extension_points import list_hooks
+from peer.simulation.hooks import SimulationHooks
 from peer.simulation.ledger import Message
 from peer.simulation.observer import Observer
 from peer.simulation.world import LARGE_NETWORK_PEERS, InvariantViolation, World
@@ -60,8 +62,7 @@ def load_checkers() -> dict[str, type[Checker]]:
     """Import all checker modules and return the checker classes, sorted by name."""
     for module in CHECKER_MODULES:
         import_module(f"{__name__}.{module}")
-    for module in ("tasks", "night", "status"):
-        import_module(f"peer.extensions.tasks.simulation.checkers.{module}")
+    list_hooks(SimulationHooks)  # This imports the checkers of extensions.
     return dict(sorted((checker.name, checker) for checker in Checker.__subclasses__()))
 
 

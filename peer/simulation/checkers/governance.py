@@ -6,8 +6,10 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import Home
 from peer.simulation.checkers import Checker
+from peer.simulation.hooks import SimulationHooks
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import (
     CHARTER,
@@ -504,8 +506,8 @@ class AuthorizationChecker(Checker):
     def _check_automatic_item(self, instance: Instance, item_id: str, audience: str) -> None:
         """Fail unless an automatic item has one of the permitted causes."""
         item = instance.read_item(item_id)
-        if item["kind"].startswith("task"):
-            return  # TaskChecker covers these.
+        if any(hooks.checks_items(item["kind"]) for hooks in list_hooks(SimulationHooks)):
+            return
         if self.world.linked and audience == "all" and is_gossip_item(instance, item):
             return
         if self.world.linked and audience != "all" and item["kind"] == "relay":

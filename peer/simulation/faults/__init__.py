@@ -22,14 +22,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cache
 from importlib import import_module
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from peer.simulation.instance import Instance
-    from peer.simulation.rng import SeededRng
-    from peer.simulation.world import World
+from peer.kernel.extension_points import list_hooks
+from peer.simulation.hooks import SimulationHooks
+from peer.simulation.instance import Instance
+from peer.simulation.rng import SeededRng
+from peer.simulation.world import World
 
-    FaultInjector = Callable[[World, Instance, SeededRng], str | None]
+FaultInjector = Callable[[World, Instance, SeededRng], str | None]
 
 FAULT_MODULES = (
     "drive",
@@ -62,6 +62,7 @@ def load_faults() -> dict[str, FaultInjector]:
     """Import all fault modules and return the injectors, sorted by fault name."""
     for module in FAULT_MODULES:
         import_module(f"{__name__}.{module}")
+    list_hooks(SimulationHooks)  # This imports the faults of extensions.
     return dict(sorted(_injectors.items()))
 
 

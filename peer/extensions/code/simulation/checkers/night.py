@@ -7,6 +7,8 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from peer.extensions.code.simulation.repository import RepositoryModel
+from peer.extensions.code.simulation.state import TaskLedger, WorkerProcess
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.storage import Home, state_keys
 from peer.simulation.checkers import Checker
@@ -193,16 +195,18 @@ class BranchChecker(Checker):
         """Check the user's branch, the peer's integration branches and its agents' checkouts."""
         if not self.world.user_name:
             return
-        self._check_history(instance, self.world.repository.head, "the user's branch")
+        self._check_history(instance, self.world[RepositoryModel].head, "the user's branch")
         if operation == "command":
-            merged = set(self._count_features(self.world.repository.head))
-            for task_id in sorted((merged - self._merged_tasks) & self.world.ledger.unwanted_tasks):
+            merged = set(self._count_features(self.world[RepositoryModel].head))
+            for task_id in sorted(
+                (merged - self._merged_tasks) & self.world[TaskLedger].unwanted_tasks
+            ):
                 self.fail(instance.name, f"wrongly merged the cancelled task {task_id[:8]}")
             self._merged_tasks = merged
-        for agent in instance.agents if operation == "work" else ():
+        for agent in instance[WorkerProcess].agents if operation == "work" else ():
             task = agent.attempt.task
             features = self._count_features(task.code.base or "")
-            for predecessor in self.world.ledger.predecessors[task.id]:
+            for predecessor in self.world[TaskLedger].predecessors[task.id]:
                 if not features[predecessor]:
                     self.fail(
                         instance.name,
@@ -215,7 +219,7 @@ class BranchChecker(Checker):
                 self._check_queue(instance, orjson.loads(state))
 
     def _count_features(self, commit: str) -> Counter[str]:
-        tree = self.world.repository.get_tree(commit)
+        tree = self.world[RepositoryModel].get_tree(commit)
         return Counter(edit.task for edit in tree if edit.task and edit.kind == "feature")
 
     def _check_history(self, instance: Instance, tip: str, branch: str) -> None:
@@ -227,7 +231,7 @@ class BranchChecker(Checker):
                 self.fail(instance.name, f"task {task_id[:8]} is on {branch} {count} times")
 
     def _check_queue(self, instance: Instance, queue: dict[str, Any]) -> None:
-        repository = self.world.repository
+        repository = self.world[RepositoryModel]
         self._check_history(instance, queue["tip"], "an integration branch")
         rows = [
             row
@@ -256,12 +260,14 @@ class BranchChecker(Checker):
         if user is None or not self.world.quiet:
             return
         rows = read_task_rows(user)
-        features = self._count_features(self.world.repository.head)
+        features = self._count_features(self.world[RepositoryModel].head)
         for task_id, row in rows.items():
-            is_dropped = row.state == "cancelled" and task_id in self.world.ledger.cancelled_tasks
+            is_dropped = (
+                row.state == "cancelled" and task_id in self.world[TaskLedger].cancelled_tasks
+            )
             is_dropped |= row.state == "failed" and any(
                 rows[other].state in ("failed", "cancelled")
-                for other in self.world.ledger.predecessors[task_id]
+                for other in self.world[TaskLedger].predecessors[task_id]
             )
             # A lost machine cannot confirm a merge.
             is_lost = not self.world.instances[
@@ -303,7 +309,7 @@ class BudgetChecker(Checker):
     def on_round_end(self) -> None:
         """Compare the real costs with the budgets."""
         world = self.world
-        ledger = world.ledger
+        ledger = world[TaskLedger]
         budget = ledger.budget
         if world.quiet or not budget:
             return

@@ -14,10 +14,11 @@ from functools import partial
 
 from peer.extensions.code.queue.batching import BatchPlanner, Placement
 from peer.extensions.code.queue.merge_batches import PassedResult, list_candidates, record_batch
+from peer.extensions.code.simulation.repository import Edit, RepositoryModel, has_defect
+from peer.extensions.code.simulation.state import WorkerProcess
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import merge_state, updates
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.simulation.repository import Edit, RepositoryModel, has_defect
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -47,7 +48,7 @@ def save_work(world: World, peer: LocalPeer, task: Task, author: str) -> Attempt
         task: A task with a repository, as it was when the attempt started.
         author: The text that identifies the attempt, which is also its result.
     """
-    repository = world.repository
+    repository = world[RepositoryModel]
     base = task.code.base
     assert base is not None
     tree = repository.get_tree(base)
@@ -84,8 +85,8 @@ def rebase_adopted_work(
     saved = outcome.metadata.saved_commit
     if saved is None or task.code.base is None:
         return outcome
-    tree = world.repository.apply_saved_work(task.id, saved, task.code.base).tree
-    commit = world.repository.create_commit(task.code.base, tree)
+    tree = world[RepositoryModel].apply_saved_work(task.id, saved, task.code.base).tree
+    commit = world[RepositoryModel].create_commit(task.code.base, tree)
     return replace(outcome, metadata=_store_commit(peer, task, commit))
 
 
@@ -114,15 +115,17 @@ def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
     if peer.home.sent.count_open_pages(user_address) >= publish.THROTTLE_PAGES:
         world.totals["throttled_polls"] += 1
     while True:
-        if (verdict := instance.merge_step) is not None:
-            instance.merge_step = None
+        if (verdict := instance[WorkerProcess].merge_step) is not None:
+            instance[WorkerProcess].merge_step = None
             with peer.home.transaction():
                 verdict()
             updates.flush_outbox(peer, assign.dispatch_pending(peer))
         ready = merge_state.list_ready_tasks(peer)
         if not ready:
             return
-        instance.merge_step = _start_step(world, peer, ready[0], instance.batch_planners)
+        instance[WorkerProcess].merge_step = _start_step(
+            world, peer, ready[0], instance[WorkerProcess].batch_planners
+        )
         rng = world.make_rng("slow step", ready[0].id, ready[0].revision, world.now_ms)
         if not world.quiet and rng.roll_permille(SLOW_STEP_PERMILLE):
             return
@@ -133,7 +136,7 @@ def _start_step(
 ) -> Verdict:
     queue = peer.home[MergeQueueStore].get(task.code.queue)
     if merge_state.is_baseline_due(queue, task):
-        is_broken = has_defect(world.repository.get_tree(queue.state.root))
+        is_broken = has_defect(world[RepositoryModel].get_tree(queue.state.root))
         failure = "the check failed" if is_broken else ""
         return partial(merge_state.record_baseline, peer, queue, failure, _FAILED_CHECK)
     if task.state == "waiting":
@@ -149,7 +152,7 @@ def _start_batch(
     ids = planner.fill_batch(list_candidates(peer, queue), stack_result)
 
     def fails_at(position: int) -> bool:
-        return has_defect(world.repository.get_tree(_find_head(queue, stack[: position + 1])))
+        return has_defect(world[RepositoryModel].get_tree(_find_head(queue, stack[: position + 1])))
 
     if not ids:
         return lambda: None
@@ -173,7 +176,7 @@ def _find_head(queue: MergeQueue, stack: list[PassedResult]) -> str:
 def _stack_result(
     world: World, peer: LocalPeer, queue: MergeQueue, stack: list[PassedResult], task_id: str
 ) -> Placement:
-    repository = world.repository
+    repository = world[RepositoryModel]
     head = _find_head(queue, stack)
     tree = repository.get_tree(head)
     with peer.home.transaction():

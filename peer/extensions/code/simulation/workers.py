@@ -7,6 +7,8 @@ result identifies the attempt. Occasionally a user cancels a task.
 
 from __future__ import annotations
 
+from peer.extensions.code.simulation import merge_queue
+from peer.extensions.code.simulation.state import ENGINE, ScriptedAgent, TaskLedger, WorkerProcess
 from peer.extensions.engines.selection import rate_limits
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.budgets.limits import remaining_micro_usd
@@ -17,7 +19,6 @@ from peer.extensions.tasks.lifecycle.kept_work import get_attempt_code
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.blockers import find_work_blocker
-from peer.extensions.tasks.simulation import merge_queue
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -28,7 +29,7 @@ from peer.extensions.tasks.worker.agent_run import check_budget
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.kernel.base.local_peer import LocalPeer
 from peer.simulation.faults.machines import make_kill_action
-from peer.simulation.instance import ENGINE, Instance, ScriptedAgent
+from peer.simulation.instance import Instance
 from peer.simulation.world import World
 from soma_protocol.records import replace
 from soma_protocol.tasks import AGENT
@@ -93,7 +94,11 @@ def poll_worker(world: World, instance: Instance, number: int, crash_permille: i
         number: The index of this poll within the round.
         crash_permille: The probability, per thousand, that the worker is killed during the poll.
     """
-    is_busy = instance.agents or instance.merge_step or instance.home[TaskStore].has_active_task()
+    is_busy = (
+        instance[WorkerProcess].agents
+        or instance[WorkerProcess].merge_step
+        or instance.home[TaskStore].has_active_task()
+    )
     if world.user_name and not is_busy:  # No worker process is started for a night's idle peer.
         return
     rng = world.make_rng("work", instance.view.owner, world.round, number)
@@ -108,12 +113,12 @@ def poll_worker(world: World, instance: Instance, number: int, crash_permille: i
 
 def _poll_worker(world: World, instance: Instance) -> None:
     peer = instance.get_local()
-    for agent in instance.agents[:]:
+    for agent in instance[WorkerProcess].agents[:]:
         outcome = agent.attempt.check_interrupt() or _charge_agent(world, peer, agent)
         if outcome is None and world.now_ms >= agent.finish_ms:
             outcome = _draw_outcome(world, peer, agent.attempt.task)
         if outcome is not None:
-            instance.agents.remove(agent)
+            instance[WorkerProcess].agents.remove(agent)
             _finish_task(peer, agent.attempt.task, outcome)
     # A peer that reused a name is in no squad, so its tasks need approval.
     for received in peer.home[TaskStore].list_foreign(peer.address):
@@ -121,16 +126,21 @@ def _poll_worker(world: World, instance: Instance) -> None:
             with peer.home.transaction():
                 peer.home[TaskStore].deny(received.id, "a steward said no", peer.clock.wall_ms())
     orphaned = {running.row_id for running in peer.home[TaskStore].list_running()}
-    orphaned -= {agent.attempt.task.row_id for agent in instance.agents}
+    orphaned -= {agent.attempt.task.row_id for agent in instance[WorkerProcess].agents}
     for row_id in sorted(orphaned):
         loop.recover_task(peer, peer.home[TaskStore].get_by_row_id(row_id))
     updates.flush_outbox(peer, assign.dispatch_pending(peer))
     if world.user_name and not find_work_blocker(peer):
         merge_queue.run_merge_queues(world, instance, peer)
-    while not find_work_blocker(peer) and len(instance.agents) < peer.settings[WORK].slots:
+    while (
+        not find_work_blocker(peer)
+        and len(instance[WorkerProcess].agents) < peer.settings[WORK].slots
+    ):
         submit.enqueue_due_tasks(peer)
         with peer.home.transaction(durable=False):
-            task = peer.home[TaskStore].claim(len(instance.agents), peer.clock.wall_ms())
+            task = peer.home[TaskStore].claim(
+                len(instance[WorkerProcess].agents), peer.clock.wall_ms()
+            )
             if task is not None and task.is_coordinated_here:
                 task = merge_state.fix_base(peer, task)
         if task is None:
@@ -146,7 +156,7 @@ def _charge_agent(world: World, peer: LocalPeer, agent: ScriptedAgent) -> Attemp
     """
     task = agent.attempt.task
     cost = 0
-    if world.ledger.budget:
+    if world[TaskLedger].budget:
         if outcome := check_budget(peer, task):
             return outcome
         cost = min(MICRO_USD_PER_POLL, remaining_micro_usd(peer, task) or MICRO_USD_PER_POLL)
@@ -154,7 +164,7 @@ def _charge_agent(world: World, peer: LocalPeer, agent: ScriptedAgent) -> Attemp
     agent.micro_usd += cost
     with peer.home.transaction(durable=cost > 0):
         peer.home[TaskStore].update_run(agent.run_id, None, agent.tokens, agent.micro_usd)
-    world.ledger.costs[task.id] += cost
+    world[TaskLedger].costs[task.id] += cost
     return None
 
 
@@ -178,7 +188,9 @@ def _start_agent(world: World, instance: Instance, peer: LocalPeer, task: Task) 
     with peer.home.transaction():
         run_id = peer.home[TaskStore].start_run(task, ENGINE, "", None, peer.clock.wall_ms())
     attempt = Attempt(peer, task, None, lambda line: None)
-    instance.agents.append(ScriptedAgent(attempt, task.lease_id, now_ms, finish_ms, run_id))
+    instance[WorkerProcess].agents.append(
+        ScriptedAgent(attempt, task.lease_id, now_ms, finish_ms, run_id)
+    )
 
 
 def _draw_outcome(world: World, peer: LocalPeer, task: Task) -> AttemptOutcome:

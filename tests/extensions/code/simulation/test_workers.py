@@ -10,7 +10,7 @@ import os
 
 import pytest
 
-from tests.simulation.tools.worker_world import run_world
+from tests.extensions.code.simulation.worker_world import run_world
 
 pytestmark = pytest.mark.integration
 

@@ -1,6 +1,6 @@
 """Tests that squads finish each task exactly once under simulated faults.
 
-The invariants are in `peer.extensions.tasks.simulation.checkers.tasks`. `make sim` runs 100 seeds
+The invariants are in `peer.extensions.code.simulation.checkers.tasks`. `make sim` runs 100 seeds
 and `make test-slow` runs 10.
 """
 

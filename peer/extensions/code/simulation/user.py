@@ -12,6 +12,10 @@ from contextlib import suppress
 from functools import partial
 
 from peer.extensions.code.merging import merge, unmerged
+from peer.extensions.code.simulation.merge_queue import FILES
+from peer.extensions.code.simulation.repository import Edit, RepositoryModel, has_defect
+from peer.extensions.code.simulation.state import TaskLedger
+from peer.extensions.code.simulation.workers import SQUAD
 from peer.extensions.tasks.budgets.limits import is_held
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import merge_state
@@ -21,9 +25,6 @@ from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.repository.repositories import name_queue
-from peer.extensions.tasks.simulation.merge_queue import FILES
-from peer.extensions.tasks.simulation.repository import Edit, has_defect
-from peer.extensions.tasks.simulation.workers import SQUAD
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
@@ -98,8 +99,8 @@ def _describe_head(world: World, peer: LocalPeer, coordinator: str) -> MergeQueu
         id=name_queue(peer.address, coordinator or peer.address, _REPOSITORY_ID, _TARGET),
         repository=_REPOSITORY_ID,
         target=_TARGET,
-        root=world.repository.head,
-        tip=world.repository.head,
+        root=world[RepositoryModel].head,
+        tip=world[RepositoryModel].head,
         config=_CONFIG,
     )
 
@@ -118,8 +119,8 @@ def _submit_plan(world: World, peer: LocalPeer, rng: SeededRng) -> None:
             on=rng.choice(workers) if rng.roll_permille(PINNED_PERMILLE) else "",
             repo=_PATH,
             review=rng.roll_permille(REVIEW_PERMILLE),
-            budget=world.ledger.task_budget,
-            plan_budget=world.ledger.plan_budget,
+            budget=world[TaskLedger].task_budget,
+            plan_budget=world[TaskLedger].plan_budget,
         )
         candidates = [*(task.id for task in earlier), *requests]
         after = rng.sample(candidates, min(len(candidates), rng.randrange(2 if is_large else 3)))
@@ -130,11 +131,11 @@ def _submit_plan(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     def record_task(task: Task) -> None:
         ids[task.text] = task.id
         names = requests[task.text].after
-        world.ledger.predecessors[task.id] = tuple(ids.get(name, name) for name in names)
+        world[TaskLedger].predecessors[task.id] = tuple(ids.get(name, name) for name in names)
         world.totals["tasks"] += 1
 
     prepared = PreparedTasks(requests, "internal")
-    if world.ledger.plan_budget:
+    if world[TaskLedger].plan_budget:
         plan_id = item_id(rng.random_bytes(16))
         prepared = replace(prepared, plan=Plan("plan.toml", "", requests), key=plan_id)
     submit.submit_tasks(
@@ -174,7 +175,7 @@ def _attend_to_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
         with suppress(UsageError):
             if world.quiet and action == "retry" and task.options.plan_budget:
                 plan = {other.id for other in _list_tasks(peer) if other.plan == task.plan}
-                world.ledger.unwanted_tasks -= plan
+                world[TaskLedger].unwanted_tasks -= plan
                 commands.retry_plan(peer, task.id, budget=0)
             elif world.quiet and action == "retry" and task.options.budget:
                 commands.submit_command(peer, task, action, data={"budget": 0})
@@ -188,12 +189,12 @@ def _give_command(
     if tasks := [task for task in _list_tasks(peer) if task.state in states]:
         task = rng.choice(tasks)
         if action == "cancel":
-            world.ledger.cancelled_tasks.add(task.id)
+            world[TaskLedger].cancelled_tasks.add(task.id)
         elif action == "retry":
-            world.ledger.unwanted_tasks.discard(task.id)
+            world[TaskLedger].unwanted_tasks.discard(task.id)
         commands.submit_command(peer, task, action, f"{action} in round {world.round}")
         if action == "cancel":
-            world.ledger.unwanted_tasks.add(task.id)
+            world[TaskLedger].unwanted_tasks.add(task.id)
 
 
 def _merge_all_but_one(world: World, peer: LocalPeer, rng: SeededRng) -> None:
@@ -211,7 +212,7 @@ def _move_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
 
 def _commit_change(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     """Commit an edit of the user's own, which may break the check, and perhaps rebase."""
-    repository = world.repository
+    repository = world[RepositoryModel]
     _fix_branch(world)
     is_broken = rng.roll_permille(BROKEN_COMMIT_PERMILLE)
     edit = Edit("", repository.head, "defect" if is_broken else "feature", rng.randrange(FILES))
@@ -222,7 +223,7 @@ def _commit_change(world: World, peer: LocalPeer, rng: SeededRng) -> None:
 
 
 def _fix_branch(world: World) -> None:
-    repository = world.repository
+    repository = world[RepositoryModel]
     tree = repository.get_tree(repository.head)
     if has_defect(tree):
         fixed = frozenset(edit for edit in tree if edit.kind != "defect")
@@ -239,13 +240,15 @@ def _rebase_queues(world: World, peer: LocalPeer, rng: SeededRng) -> None:
             if task.state != "cancelled" and (task.state != "done" or task.code.landed)
         ]
         is_pending = any(task.pending_action == "rebase" for task in tasks)
-        if tasks and world.repository.head != queue.state.root and not is_pending:
+        if tasks and world[RepositoryModel].head != queue.state.root and not is_pending:
             data = {"queue": wire.dump(_describe_head(world, peer, queue.coordinator))}
             commands.submit_command(peer, tasks[0], "rebase", data=data)
 
 
 def _count_merged_commits(world: World, queue: MergeQueue, task: Task) -> int:
-    return world.repository.count_trailers(queue.state.root, world.repository.head)[task.id]
+    return world[RepositoryModel].count_trailers(queue.state.root, world[RepositoryModel].head)[
+        task.id
+    ]
 
 
 def _refresh_queues(world: World, peer: LocalPeer) -> None:
@@ -275,7 +278,7 @@ def _merge_some_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:
 
 def _merge_tasks(world: World, peer: LocalPeer, tasks: Sequence[Task]) -> bool:
     """Do what `merge.merge_tasks` does, and return False after a conflict or a failed check."""
-    repository = world.repository
+    repository = world[RepositoryModel]
     head = repository.head
     for queue in list_user_queues(peer):
         owners = {
@@ -301,10 +304,10 @@ def _resolve_lost_machines(world: World, peer: LocalPeer) -> None:
     for task in _list_tasks(peer):
         worker = world.instances.get(task.options.on)
         if worker and not (worker.is_member or task.is_finished or task.pending_action):
-            world.ledger.cancelled_tasks.add(task.id)
+            world[TaskLedger].cancelled_tasks.add(task.id)
             commands.submit_command(peer, task, "cancel")
     # A submitter does not take over a budget by itself. The status suggests this move.
-    for task in _list_tasks(peer) if world.ledger.budget else ():
+    for task in _list_tasks(peer) if world[TaskLedger].budget else ():
         is_lost = not world.instances[peer.short_name(task.coordinator or peer.address)].is_member
         if is_lost and not task.standbys and assess_progress(peer, task).state == "stalled":
             takeover.move_tasks(peer, task.coordinator, peer.name)

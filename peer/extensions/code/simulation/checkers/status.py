@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from peer.extensions.code.simulation.checkers.night import TaskRow, read_task_rows
+from peer.extensions.code.simulation.state import WorkerProcess
 from peer.extensions.tasks.progress.assess import assess_progress
-from peer.extensions.tasks.simulation.checkers.night import TaskRow, read_task_rows
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.views.action_items import list_action_items
 from peer.simulation.checkers import Checker
@@ -61,7 +62,11 @@ class StatusChecker(Checker):
             self._states[instance.name] = {
                 (row.id, row.term, row.attempt, row.state) for row in rows
             }
-        if instance.agents or instance.merge_step or self._states[instance.name] != before:
+        if (
+            instance[WorkerProcess].agents
+            or instance[WorkerProcess].merge_step
+            or self._states[instance.name] != before
+        ):
             self._active_ms = world.now_ms
         self.before_operation(instance, operation)
 

@@ -6,13 +6,14 @@ from collections import Counter
 
 import orjson
 
-from peer.extensions.tasks.simulation.checkers.night import TaskRow, read_task_rows
-from peer.extensions.tasks.simulation.workers import format_result
+from peer.extensions.code.simulation.checkers.night import TaskRow, read_task_rows
+from peer.extensions.code.simulation.state import ScriptedAgent, TaskLedger, WorkerProcess
+from peer.extensions.code.simulation.workers import format_result
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.storage import Home
 from peer.kernel.storage.statistics import LEASE_EXPIRED
 from peer.simulation.checkers import Checker
-from peer.simulation.instance import Instance, ScriptedAgent
+from peer.simulation.instance import Instance
 from peer.simulation.parsing import is_heartbeat_path, strip_cluster
 from peer.simulation.world import World
 
@@ -64,7 +65,7 @@ class TaskChecker(Checker):
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         """Check that the peer runs no cancelled or expired task and made only valid changes."""
-        for agent in instance.agents if operation == "work" else ():
+        for agent in instance[WorkerProcess].agents if operation == "work" else ():
             renewed_ms = max(agent.started_ms, self._last_heartbeat_ms.get(instance, 0))
             if self.world.now_ms - renewed_ms > (agent.attempt.task.lease_ms or self.world.now_ms):
                 self.fail(
@@ -188,7 +189,9 @@ class TaskChecker(Checker):
             if not instance.powered_on:  # The time asleep does not count against a lease.
                 self._last_heartbeat_ms[instance] = self.world.now_ms + self.world.every_ms
         agent_counts = Counter(
-            agent.lease_id.partition(":")[0] for instance in instances for agent in instance.agents
+            agent.lease_id.partition(":")[0]
+            for instance in instances
+            for agent in instance[WorkerProcess].agents
         )
         if agent_counts:
             duplicated = {task for task, count in agent_counts.items() if count > 1}
@@ -200,7 +203,10 @@ class TaskChecker(Checker):
     def _list_forgotten_tasks(self) -> set[str]:
         """Return the tasks that a restored user has lost, whose questions stay unanswered."""
         user = self.world.instances.get(self.world.user_name)
-        return self.world.ledger.predecessors.keys() - (read_task_rows(user) if user else {}).keys()
+        return (
+            self.world[TaskLedger].predecessors.keys()
+            - (read_task_rows(user) if user else {}).keys()
+        )
 
     def on_run_end(self) -> None:
         """Check that all tasks between live peers have finished and their agents have ended."""
@@ -229,10 +235,7 @@ class TaskChecker(Checker):
                     )
             if any(
                 strip_cluster(agent.attempt.task.coordinator or name) in live_names
-                for agent in member.agents
+                for agent in member[WorkerProcess].agents
             ):
-                self.fail(
-                    name,
-                    f"still runs task {member.agents[0].lease_id[:8]}, which should have ended by "
-                    "now",
-                )
+                task_id = member[WorkerProcess].agents[0].lease_id[:8]
+                self.fail(name, f"still runs task {task_id}, which should have ended by now")

@@ -1,7 +1,7 @@
 """Tests that a night of repository tasks ends as merged code under simulated faults.
 
-The invariants are in `peer.extensions.tasks.simulation.checkers.night` and
-`peer.extensions.tasks.simulation.checkers.tasks`. `make sim` runs 100 seeds and `make test-slow`
+The invariants are in `peer.extensions.code.simulation.checkers.night` and
+`peer.extensions.code.simulation.checkers.tasks`. `make sim` runs 100 seeds and `make test-slow`
 runs 10. For 300:
 
     python -m tests.simulation soak --scenario night --seeds 300 --from 1

@@ -6,8 +6,8 @@ before and after each transaction and at each pause. A process can be killed at 
 just before COMMIT. A power cut rolls back to the last durable commit.
 
 The world checks the changes after every commit, and checks that all tasks finish once the faults
-stop. `python -m tests.simulation.tools.worker_world SEED` prints the events of one seed. Real
-agents are tested in `tests.extensions.engines.programs`.
+stop. `python -m tests.extensions.code.simulation.worker_world SEED` prints the events of one
+seed. Real agents are tested in `tests.extensions.engines.programs`.
 """
 
 from __future__ import annotations
