@@ -17,9 +17,11 @@ if TYPE_CHECKING:
     from peer.agents.turns.briefing import TurnMessage as TurnMessage
     from peer.extensions.collective.regions.report import ClusterReport as ClusterReport
     from peer.extensions.collective.voting.proposals import ProposalStatus as ProposalStatus
+    from peer.extensions.sessions.listing import Session as Session
     from peer.extensions.tasks.storage.options import TaskOptions as TaskOptions
     from peer.extensions.tasks.submission.plan_file import Plan as Plan
     from peer.extensions.tasks.submission.plan_file import read_plan as read_plan
+    from peer.extensions.tasks.views.models import TaskSummary as TaskSummary
     from peer.interfaces.api.peer import Peer as Peer
     from peer.interfaces.api.turn import Turn as Turn
     from peer.interfaces.views.activity import ActivityEntry as ActivityEntry
@@ -29,9 +31,7 @@ if TYPE_CHECKING:
     from peer.interfaces.views.models import Approval as Approval
     from peer.interfaces.views.models import Goal as Goal
     from peer.interfaces.views.models import Neighbour as Neighbour
-    from peer.interfaces.views.models import Session as Session
     from peer.interfaces.views.models import Status as Status
-    from peer.interfaces.views.models import TaskSummary as TaskSummary
     from peer.kernel.base.tick_report import TickReport as TickReport
     from peer.kernel.mail.cancel import Cancelled as Cancelled
     from peer.kernel.mail.erase import Erased as Erased

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from peer.extensions.code.merging.diff import TaskDiff
     from peer.extensions.code.merging.errors import QueueFailure
     from peer.extensions.code.merging.merge import MergeOutcome
-    from peer.interfaces.views.models import TaskSummary
+    from peer.extensions.tasks.views.models import TaskSummary
 
 
 class MergingApi(TasksApi):

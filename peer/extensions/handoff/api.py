@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from peer.extensions.handoff.take_back import ReturnOutcome, ReturnPlan
     from peer.extensions.tasks.storage.options import TaskOptions
     from peer.extensions.tasks.storage.rows import Task
-    from peer.interfaces.views.models import TaskSummary
+    from peer.extensions.tasks.views.models import TaskSummary
 
 STOP_WAIT_MS = 120_000
 _POLL_INTERVAL_MS = 1_000

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
     from peer.extensions.tasks.submission.plan_file import Plan
     from peer.extensions.tasks.submission.prepare import PreparedTasks
-    from peer.interfaces.views.models import TaskSummary
+    from peer.extensions.tasks.views.models import TaskSummary
     from peer.kernel.base.text import Row
 
 _POLL_INTERVAL_MS = 250

@@ -13,9 +13,10 @@ from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, ShareUnavailableError
 
 if TYPE_CHECKING:
+    from peer.extensions.sessions.listing import Session
     from peer.interfaces.views.activity import ActivityEntry
     from peer.interfaces.views.briefing import Briefing
-    from peer.interfaces.views.models import ActionItem, Approval, Goal, Neighbour, Session, Status
+    from peer.interfaces.views.models import ActionItem, Approval, Goal, Neighbour, Status
     from peer.kernel.base.text import Row
     from peer.kernel.base.tick_report import TickReport
 
@@ -91,7 +92,7 @@ class RuntimeApi(PeerBase):
         The latest heartbeats are read first, for at most two seconds. If that fails,
         `self.warning` is set and the heartbeats that were read earlier are used.
         """
-        from peer.interfaces.views.status import list_sessions
+        from peer.extensions.sessions.listing import list_sessions
         from peer.kernel.tick.receiving import fetch_presence
 
         self.warning = None

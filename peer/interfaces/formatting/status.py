@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from peer.extensions.sessions.listing import format_session_table
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.spending import describe_budget
@@ -16,12 +17,12 @@ from peer.kernel.base.text import (
     format_duration,
     format_minute,
     format_usd,
-    truncate,
 )
 from soma_protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:
-    from peer.interfaces.views.models import ActionItem, AgentSummary, Neighbour, Session, Status
+    from peer.extensions.sessions.listing import Session
+    from peer.interfaces.views.models import ActionItem, AgentSummary, Neighbour, Status
 
 
 MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.
@@ -29,7 +30,6 @@ FACT_INDENT = 13  # The width of the label column.
 MAX_AGENTS = 8
 MAX_NEIGHBOURS = 6
 MAX_SESSION_LINES = 4
-MAX_BRANCH_CHARS = 24
 OVERDUE_S = 300
 _WORST_FIRST = ("dead", "suspect", "late", "revoked", "halted", "unknown", "alive")
 
@@ -282,23 +282,6 @@ def _format_sessions(sessions: Sequence[Session]) -> list[str]:
         omitted = complete_hints(f"and {len(sessions) - shown} more: `peer agent sessions`")
         lines = [*format_session_table(sessions[:shown]), omitted]
     return [*(f"  {line}" for line in lines), ""]
-
-
-def format_session_table(sessions: Sequence[Session]) -> list[str]:
-    """Format a header and one row per session."""
-    rows = [
-        (
-            session.address,
-            session.program,
-            f"{session.state} since {session.stuck_since[11:16]} UTC"
-            if session.stuck_since
-            else session.state,
-            session.repository or "",
-            truncate(session.branch or "", MAX_BRANCH_CHARS),
-        )
-        for session in sessions
-    ]
-    return output.format_table(("SESSION", "PROGRAM", "STATE", "REPOSITORY", "BRANCH"), rows)
 
 
 def build_neighbour_rows(neighbours: Sequence[Neighbour]) -> list[tuple[str, str, str, str]]:

@@ -25,11 +25,11 @@ from peer.extensions.tasks.views.progress import (
     list_progress_items,
     list_standby_items,
 )
+from peer.extensions.tasks.views.skills import list_skill_items
 from peer.extensions.tasks.views.task_items import list_task_items
 from peer.interfaces.views.cluster_key import list_key_items
 from peer.interfaces.views.models import ActionItem, ActionKind, make_action_item
 from peer.interfaces.views.questions import list_agent_messages, list_direct_questions
-from peer.interfaces.views.skills import list_skill_items
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import call_with_timeout
 from peer.kernel.base.text import format_count, format_timestamp, one_line

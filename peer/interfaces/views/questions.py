@@ -1,15 +1,11 @@
-"""Action items for the questions that wait for the user: those of tasks, and direct messages."""
+"""Action items for the direct questions and other messages that wait for the user."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.workspace.hints import prepend_hints
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.caller import TURN_PROGRAM, format_author
 from peer.kernel.base.local_peer import LocalPeer
@@ -24,51 +20,8 @@ from soma_protocol.messages import Question, load_stored_item
 
 _MAX_LISTED_MESSAGES = 5  # Further direct questions are summarized in one item.
 _MAX_EXAMINED_MESSAGES = 200
-_MAX_QUOTE_CHARS = 190
+MAX_QUOTE_CHARS = 190
 _READ_QUESTION_LIFETIME_MS = 7 * DAY_MS  # The user may have chosen not to reply.
-
-
-def is_awaiting_user(task: Task) -> bool:
-    """Return whether a task that has stopped is the local user's, who has not acted on it yet."""
-    actions = {command.action for command in task.pending_commands}
-    return task.is_own and actions <= {"tell"}
-
-
-def list_task_questions(
-    peer: LocalPeer, select: Callable[[Task], bool] = is_awaiting_user
-) -> Iterator[ActionItem]:
-    """Yield an item for each task that is waiting for an answer, oldest task first."""
-    for task in reversed(peer.home[TaskStore].list_by_state(("needs_input",))):
-        if is_paused_by_baseline(task) or not select(task):
-            continue
-        short_id = task.id[:8]
-        text = _describe_question(f"task {short_id}", task.question or "")
-        remedy = (
-            f"read it with `peer task show {short_id}`, then run `peer task answer {short_id} TEXT`"
-        )
-        if task.is_stopped_short:
-            text = _describe_stop(task)
-            remedy += f", or {describe_early_acceptance(task)}"
-        remedy = prepend_hints(peer, task, remedy)
-        yield make_action_item(peer, "task_question", short_id, text, remedy, task.since_ms)
-
-
-def describe_early_acceptance(task: Task) -> str:
-    """Return the command that accepts an unfinished task, and its effect."""
-    effect = "take it as it is"
-    if task.result_metadata.unfinished == "stray_work":
-        effect = "go on without that work"
-    elif not (task.result_metadata.changed or task.code.landed):
-        effect = "close it without a change"
-    return f"{effect} with `peer task accept {task.id[:8]}`"
-
-
-def _describe_stop(task: Task) -> str:
-    message = task.question or ""
-    if task.result_metadata.unfinished in ("no_change", "question"):
-        # The worker's heading would push the agent's words out of a one-line view.
-        message = message.partition("\n\n")[2] or message
-    return f'task {task.id[:8]} stopped: "{one_line(message, _MAX_QUOTE_CHARS)}"'
 
 
 def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[ActionItem]:
@@ -142,14 +95,14 @@ def _is_from_trusted_turn(peer: LocalPeer, message: StoredMessage) -> bool:
     return message.agent == TURN_PROGRAM and is_trusted_peer(peer, message.author, message.key)
 
 
-def _describe_question(asker: str, question: str) -> str:
-    # Action items leave the machine in notifications and reports.
-    return f'{asker} asks: "{one_line(mask_secrets(question), _MAX_QUOTE_CHARS)}"'
+def describe_question(asker: str, question: str) -> str:
+    """Quote a question with its secrets masked, because action items leave the machine."""
+    return f'{asker} asks: "{one_line(mask_secrets(question), MAX_QUOTE_CHARS)}"'
 
 
 def _describe_direct_question(peer: LocalPeer, message: StoredMessage, question: str) -> str:
     sender = format_author(peer.short_name(message.author), message.agent)
-    return _describe_question(sender, question)
+    return describe_question(sender, question)
 
 
 def _find_unanswered_questions(peer: LocalPeer) -> Iterator[tuple[StoredMessage, str]]:

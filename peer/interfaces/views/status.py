@@ -9,14 +9,14 @@ from collections import Counter
 
 from peer.extensions.collective.voting.proposals import list_agreed_values, list_proposals
 from peer.extensions.pools.views import list_pools
-from peer.extensions.sessions.runtime.presence import list_cluster_sessions
+from peer.extensions.sessions.listing import list_sessions
 from peer.extensions.tasks.budgets.cluster import list_cluster_budgets
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.progress import count_troubled_tasks
 from peer.extensions.tasks.views.task_items import summarize_last_day
 from peer.interfaces.views.action_items import find_outage, list_action_items
-from peer.interfaces.views.models import ActionItem, AgentSummary, Goal, Neighbour, Session, Status
+from peer.interfaces.views.models import ActionItem, AgentSummary, Goal, Neighbour, Status
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_minute, format_timestamp
@@ -28,7 +28,6 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.escalations import format_digest_lines
 from peer.trust.governance.home_peers import has_agents
 from peer.trust.governance.pinning import format_root_fingerprint
-from peer.trust.governance.trusted_peers import is_hidden_from_caller
 from peer.trust.stewards.confirmations import collect_confirmations, describe_confirmations
 from peer.trust.stewards.verify import list_signed_goals, list_signed_halts
 from soma_protocol import canonical
@@ -176,22 +175,6 @@ def _is_tick_running(peer: LocalPeer, started_ms: int) -> bool:
 def list_neighbours(peer: LocalPeer) -> list[Neighbour]:
     """Return the other members and their liveness as of the last tick."""
     return [Neighbour.from_row(row) for row in _list_neighbour_rows(peer, find_outage(peer))]
-
-
-def list_sessions(peer: LocalPeer) -> list[Session]:
-    """Return the cluster's live agent sessions, as of the last heartbeats that were read."""
-    return [
-        Session(
-            session.address,
-            session.program,
-            session.repository or None,
-            session.branch or None,
-            session.state,
-            None if session.stuck_at is None else format_timestamp(session.stuck_at),
-        )
-        for session in list_cluster_sessions(peer)
-        if not is_hidden_from_caller(peer, session.peer)
-    ]
 
 
 def _list_neighbour_rows(peer: LocalPeer, outage: ActionItem | None) -> list[Row]:

@@ -7,7 +7,8 @@ from datetime import datetime
 
 from markupsafe import Markup, escape
 
-from peer.interfaces.views.models import Neighbour, TaskSummary
+from peer.extensions.tasks.views.models import TaskSummary
+from peer.interfaces.views.models import Neighbour
 from peer.kernel.base.text import format_timestamp, truncate
 from peer.kernel.platform.dates import convert_to_local_time
 

@@ -8,10 +8,11 @@ from typing import Any
 
 import pytest
 
+from peer.extensions.sessions.listing import list_sessions
 from peer.extensions.sessions.runtime.collisions import check_edits
 from peer.extensions.sessions.runtime.exchange import PresenceSync, publish_presence
 from peer.extensions.sessions.runtime.registry import record_activity
-from peer.interfaces.views.status import list_neighbours, list_sessions
+from peer.interfaces.views.status import list_neighbours
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.write_heartbeat import build_heartbeat
 from peer.kernel.tick.receiving import fetch_presence

@@ -13,8 +13,8 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
-from peer.interfaces.views.models import TaskSummary
 from peer.kernel.base.config import settings
 from tests.support.agents.stub_programs import install_programs
 from tests.support.tasks.network import make_squad_network

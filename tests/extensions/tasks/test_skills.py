@@ -10,8 +10,8 @@ import pytest
 
 from peer.extensions.tasks.lifecycle.methods import list_automatic_skills
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.views.models import TaskSummary
 from peer.kernel.base.skill_format import SkillError, parse_skill
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until

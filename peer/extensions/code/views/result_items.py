@@ -25,8 +25,8 @@ from peer.extensions.tasks.policy.acceptance import STRANGER_DESCRIPTION, has_un
 from peer.extensions.tasks.progress.assess import lacks_commits
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.questions import is_awaiting_user
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.interfaces.views.questions import is_awaiting_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, one_line
 from soma_protocol.messages import Severity

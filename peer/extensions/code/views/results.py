@@ -16,7 +16,7 @@ from peer.extensions.tasks.lifecycle.merge_state import is_left_behind
 from peer.extensions.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.interfaces.views.models import PullRequestSummary
+from peer.extensions.tasks.views.models import PullRequestSummary
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import parse_label
 

@@ -16,8 +16,8 @@ from peer.extensions.tasks.lifecycle.merge_records import get_target
 from peer.extensions.tasks.policy.acceptance import Finding
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.views.models import TaskSummary
 from peer.interfaces.web.models import Form, FormResult
 from peer.kernel.base.text import Row
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError

@@ -21,9 +21,9 @@ from peer.extensions.code.merging.merge import MergeOutcome, list_unaffected_tas
 from peer.extensions.code.web import decisions
 from peer.extensions.code.web.changes import build_changes
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.views.models import TaskSummary
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
 from peer.kernel.base.clock import SystemEntropy
 from peer.kernel.base.text import Row, format_count

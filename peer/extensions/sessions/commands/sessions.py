@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from peer.extensions.sessions.listing import format_session_table
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
-from peer.interfaces.formatting.status import format_session_table
 
 _NO_SESSIONS = "No open sessions; start an agent program that `peer connect` has connected"
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from click import unstyle
 
+from peer.extensions.sessions.listing import Session, format_session_table
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.tools.mail_tools import (
@@ -38,7 +39,7 @@ from peer.interfaces.formatting.messages import (
     format_search_hit,
     format_similar_insights,
 )
-from peer.interfaces.formatting.status import format_session_table, format_status
+from peer.interfaces.formatting.status import format_status
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp.insight_tools import check_may_withdraw, rate_insight
 from peer.interfaces.mcp.runner import (
@@ -48,7 +49,6 @@ from peer.interfaces.mcp.runner import (
     check_range,
     make_strict_tool,
 )
-from peer.interfaces.views.models import Session
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.kernel.base.version import VERSION
 from peer.knowledge.insights.curation.similar import find_similar

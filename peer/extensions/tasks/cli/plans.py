@@ -29,11 +29,11 @@ from peer.extensions.tasks.submission.plan_file import TASK_KEYS, read_plan
 from peer.extensions.tasks.submission.prepare import (
     prepare_tasks,
 )
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
-from peer.interfaces.views.models import TaskSummary
 from peer.kernel.base.text import format_count
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError

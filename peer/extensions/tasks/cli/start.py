@@ -17,6 +17,7 @@ from peer.extensions.tasks.repository.network_access import decide_access, list_
 from peer.extensions.tasks.repository.repository_data import name_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.worker.tool_servers import decide_tool_request
 from peer.interfaces.api.peer import Peer
@@ -24,7 +25,6 @@ from peer.interfaces.cli.errors import print_error
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
-from peer.interfaces.views.models import TaskSummary
 from peer.kernel.base.text import Row
 from peer.kernel.platform.terminal import is_foreground, is_terminal, poll_enter_key
 from soma_protocol.errors import HumanNeededError, SomaError, TimedOutError

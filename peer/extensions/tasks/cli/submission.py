@@ -18,11 +18,11 @@ from peer.extensions.tasks.overlap import (
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
-from peer.interfaces.views.models import TaskSummary
 from peer.kernel.base.text import Row
 from soma_protocol.errors import SomaError
 

@@ -20,11 +20,11 @@ from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
-from peer.interfaces.views.models import TaskSummary
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.screen import open_screen

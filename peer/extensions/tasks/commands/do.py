@@ -34,6 +34,8 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.turns.tasks import add_task
+from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.views.questions import describe_early_acceptance
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.arguments import TextCommand, number_option, parse_path, text_options
 from peer.interfaces.cli.invocation import Invocation
@@ -41,8 +43,6 @@ from peer.interfaces.cli.options import allow_secret_option
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
-from peer.interfaces.views.models import TaskSummary
-from peer.interfaces.views.questions import describe_early_acceptance
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.caller import TURN_PROGRAM, Caller, get_agent_name
 from peer.kernel.base.text import one_line

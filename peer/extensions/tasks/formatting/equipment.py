@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.formatting.output import sanitize_line
-from peer.interfaces.views.models import TaskSummary
 
 _MAX_NAMES = 4
 

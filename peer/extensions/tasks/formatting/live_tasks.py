@@ -12,7 +12,7 @@ from peer.interfaces.formatting.terminal import display_width, pad_to_width
 from peer.kernel.base.text import Row, format_usd
 
 if TYPE_CHECKING:
-    from peer.interfaces.views.models import TaskSummary
+    from peer.extensions.tasks.views.models import TaskSummary
 
 _HEADER = ("ID", "STATE", "ENGINE", "PEER", "TIME", "COST")
 _OPTIONAL_COLUMNS = (2, 3, 5, 4)  # A narrow terminal loses them in this order.

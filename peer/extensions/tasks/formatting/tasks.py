@@ -36,7 +36,7 @@ from soma_protocol.tasks import PLAN, SETTLED_STATES
 if TYPE_CHECKING:
     from peer.extensions.code.merging.merge import MergeOutcome, Publication
     from peer.extensions.tasks.storage.rows import Task
-    from peer.interfaces.views.models import TaskSummary
+    from peer.extensions.tasks.views.models import TaskSummary
     from peer.kernel.base.text import Row
 
 _RUNNER_CHARS = 24

@@ -36,9 +36,9 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.tools.overlap import OverlapGuard
 from peer.extensions.tasks.tools.task_access import NO_REPOSITORY, TaskAccess
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
-from peer.interfaces.views.models import TaskSummary
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.trust.governance.refresh import read_local_documents

@@ -12,6 +12,7 @@ from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, i
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.questions import is_awaiting_user, list_task_questions
 from peer.extensions.tasks.views.tasks import (
     MAX_LISTED_TASKS,
     describe_agent,
@@ -20,7 +21,6 @@ from peer.extensions.tasks.views.tasks import (
 )
 from peer.extensions.tasks.workspace.hints import prepend_hints
 from peer.interfaces.views.models import ActionItem, ActionKind, make_action_item
-from peer.interfaces.views.questions import is_awaiting_user, list_task_questions
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
 from peer.kernel.storage import statistics

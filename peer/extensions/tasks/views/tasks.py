@@ -24,8 +24,8 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.workspace.hints import list_task_hints
-from peer.interfaces.views import models
 from peer.kernel.base.caller import format_author
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.lock import is_held
@@ -48,7 +48,7 @@ def _select_awaited(task: Task, dependencies: list[Task]) -> list[Task]:
     return [other for other in dependencies if task.state == "waiting" and not other.is_finished]
 
 
-def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> models.TaskSummary:
+def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> TaskSummary:
     """Convert a stored task to its API model, with any additional values as its `details`."""
     if is_hidden_task(peer, task):
         raise HumanNeededError(
@@ -64,7 +64,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> m
     state, reason = get_displayed_state(peer, task)
     ran = _find_last_engine(runs)
     answers = (command.text for command in task.pending_commands if command.action == "answer")
-    return models.TaskSummary(
+    return TaskSummary(
         id=task.id,
         text=task.text,
         method=task.method,

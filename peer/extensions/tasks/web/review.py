@@ -14,8 +14,8 @@ from peer.extensions.code.web.changes import index_files
 from peer.extensions.code.web.patches import parse_patch
 from peer.extensions.engines.base.transcript import parse_entries, read_transcript
 from peer.extensions.tasks.transfer.attempt_logs import load_preview
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.views.models import TaskSummary
 from peer.interfaces.web.models import Form, require_form_text
 from peer.kernel.base.text import Row, one_line
 from peer.kernel.base.untrusted import quote_untrusted

@@ -12,10 +12,10 @@ from peer.extensions.code.web import merging
 from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence, describe_evidence
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import list_tasks, summarize_task
 from peer.extensions.tasks.web.tasks import list_targets
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.views.models import TaskSummary
 from peer.interfaces.web import filters
 from peer.interfaces.web.models import Page, PageRequest
 from peer.kernel.base.text import format_count

@@ -19,11 +19,12 @@ from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_task
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.web import review
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.spending import describe_budget, describe_member, format_cost
 from peer.interfaces.views import spending
-from peer.interfaces.views.models import Neighbour, TaskSummary
+from peer.interfaces.views.models import Neighbour
 from peer.interfaces.web import charts, filters
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from peer.kernel.base.text import Row

@@ -16,11 +16,11 @@ from peer.extensions.forge.views import check_forges
 from peer.extensions.memory.embedding.doctor import check_shared_indexes
 from peer.extensions.sessions.connect.doctor import check_connections, check_sessions
 from peer.extensions.tasks.views.progress import check_progress
+from peer.extensions.tasks.views.skills import check_skills
 from peer.interfaces.cli.confirmation import shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
-from peer.interfaces.views.skills import check_skills
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.text import format_count
 from peer.service.doctor.checks import run_diagnostics

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.views.models import TaskSummary
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import add_script_engine
 from tests.support.tasks.git_repositories import finish_with_output, run_git

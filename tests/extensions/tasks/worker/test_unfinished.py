@@ -24,10 +24,10 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, TaskAttempt
 from peer.extensions.tasks.submission.submit import add_task
+from peer.extensions.tasks.views.questions import list_task_questions
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import recover_orphaned_tasks
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.interfaces.views.questions import list_task_questions
 from peer.kernel.base.clock import SystemClock
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import MAX_QUESTION_CHARS

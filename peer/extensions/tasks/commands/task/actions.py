@@ -37,6 +37,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.submission.current_repository import describe_uncommitted_files
 from peer.extensions.tasks.transfer.live_output import is_output_current
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.arguments import id_argument, require_text, text_options
 from peer.interfaces.cli.errors import print_error
@@ -45,7 +46,6 @@ from peer.interfaces.cli.options import allow_secret_option
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
-from peer.interfaces.views.models import TaskSummary
 from peer.kernel.base.text import format_count
 from peer.kernel.platform.shell import quote_argument
 from soma_protocol.errors import NotFoundError, SomaError, UsageError

@@ -14,12 +14,12 @@ from peer.extensions.tasks.formatting.tasks import (
     format_weak_evidence,
 )
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import HIDDEN_STATES
 from peer.interfaces.cli.arguments import number_option
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
-from peer.interfaces.views.models import TaskSummary
 from peer.kernel.base.text import one_line
 from peer.kernel.base.validation import parse_label
 from soma_protocol.errors import UsageError

@@ -7,10 +7,10 @@ from collections.abc import Iterator, Sequence
 import click
 
 from peer.extensions.tasks.task_paths import get_skills_dir
+from peer.extensions.tasks.views.skills import describe_skills
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
-from peer.interfaces.views.skills import describe_skills
 from peer.kernel.base.text import Row, one_line
 from peer.kernel.storage.paths import make_private_folder
 from peer.trust.governance.refresh import read_local_documents
