@@ -21,8 +21,8 @@ from huggingface_hub.constants import HF_HUB_CACHE
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
 from peer.extensions.memory import embedding
-from peer.extensions.tasks.dispatch import launcher
 from peer.kernel.base.caller import AGENT_MARKERS
+from peer.service.scheduling import environment as user_environment
 from soma_protocol.cache import enable_cache
 from tests.support import fork_server, scheduler_tools
 
@@ -156,7 +156,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         )
         patch.setattr("peer.kernel.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)
         fork_server.get_environment()  # Record it before any test changes it.
-        patch.setattr(launcher, "start_background_process", fork_server.start_detached)
+        patch.setattr(user_environment, "start_background_process", fork_server.start_detached)
         yield
 
 

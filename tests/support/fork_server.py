@@ -498,13 +498,11 @@ def _update_process_table(command: Sequence[str]) -> None:
 
 def _fork_children(server_path: str) -> None:
     """Make the commands of this server start their workers, turns and daemons through it."""
-    from peer.extensions.tasks.dispatch import launcher
-    from peer.kernel.platform import process_trees
     from peer.service.daemon import supervisor
+    from peer.service.scheduling import environment
 
     get_environment()  # Record it before a request replaces it.
-    for module in (launcher, process_trees):  # The launcher of turns imports it when it is needed.
-        vars(module)["start_background_process"] = partial(start_detached, server_path=server_path)
+    vars(environment)["start_background_process"] = partial(start_detached, server_path=server_path)
     start = partial(start_process, server_path=server_path)
     vars(supervisor)["subprocess"] = SimpleNamespace(**vars(subprocess) | {"Popen": start})
 

@@ -14,13 +14,13 @@ from peer.agents.runner.command import run_command
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns import launcher
 from peer.agents.turns.result import TurnResult
-from peer.extensions.engines.base.accounts import use_user_environment
 from peer.kernel.base import lock
 from peer.kernel.base.caller import TURN_PROGRAM, Caller
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.shared_folder import start_watchdog
 from peer.kernel.storage.paths import read_identity
+from peer.service.scheduling.environment import use_user_environment
 from peer.trust.governance.home_peers import open_host
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace

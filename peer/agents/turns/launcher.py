@@ -20,12 +20,7 @@ from peer.agents.turns.result import TurnResult
 from peer.extensions.tasks.turns.task_records import list_ended_tasks
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import find_host_folder, list_agent_folders, load_agent_config
-from peer.kernel.base.caller import (
-    AGENT_MARKERS,
-    TOOL_PROCESS_SUFFIX,
-    TURN_VARIABLE,
-    is_called_by_agent,
-)
+from peer.kernel.base.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.version import python_command
@@ -203,17 +198,8 @@ def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
 
 
 def _start_process(peer: LocalPeer, turn: TurnRecord) -> subprocess.Popen[bytes]:
-    from peer.extensions.engines.base.accounts import remove_agent_values
-    from peer.kernel.base.config.settings import effective_environment
-    from peer.kernel.platform.process_trees import start_background_process
-    from peer.trust.governance.home_peers import open_host
+    from peer.service.scheduling.environment import start_user_process
 
     assert peer.folder is not None
-    environment = dict(effective_environment(os.environ))
-    if is_called_by_agent():  # A turn belongs to the user, whichever command has ticked.
-        with open_host(peer) as host:
-            environment = remove_agent_values(host, environment)
-    for name in AGENT_MARKERS:
-        environment.pop(name, None)
     command = [*python_command("peer.agents.runner"), peer.folder, str(turn.id)]
-    return start_background_process(command, peer.folder, environment)
+    return start_user_process(peer, command)

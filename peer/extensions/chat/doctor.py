@@ -12,7 +12,7 @@ from peer.extensions.chat.targets import load_target, name_targets
 from peer.kernel.base.config.settings import load_settings
 from peer.kernel.storage import open_home_in
 from peer.kernel.storage.paths import Identity
-from peer.service.doctor.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.service.findings import Findings, finding_critical, finding_ok, finding_warn
 from soma_protocol.errors import SomaError
 
 

@@ -14,3 +14,4 @@ class Extension(Manifest):
         "acp": "settings:ACP_AGENTS",
     }
     commands = {"agent engines": "commands.engines:command"}
+    hooks = {"ServiceHooks": "service_hooks:EngineServiceHooks"}

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import closing, suppress
 
-from peer.extensions.engines.base.accounts import use_user_environment
 from peer.extensions.engines.sandbox.policy import open_sandbox
 from peer.extensions.engines.sandbox.probe import find_missing_programs
 from peer.extensions.engines.settings import WORK
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage.paths import Identity
-from peer.service.doctor.findings import Finding, Findings
+from peer.service.findings import Finding, Findings
+from peer.service.scheduling.environment import use_user_environment
 from soma_protocol.errors import SomaError
 
 

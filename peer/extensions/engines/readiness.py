@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import closing, suppress
 
-from peer.extensions.engines.base.accounts import load_account
 from peer.extensions.engines.connect.connector import list_connectors
 from peer.extensions.engines.connect.plugin_status import is_logged_out
 from peer.extensions.engines.selection.billing import list_withheld_keys
@@ -13,7 +12,8 @@ from peer.extensions.engines.selection.engines import get_engine, list_missing_s
 from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import Identity
-from peer.service.doctor.findings import Findings, finding_warn
+from peer.service.findings import Findings, finding_warn
+from peer.service.scheduling.environment import load_account
 from peer.service.scheduling.service import is_service_enabled
 from soma_protocol.errors import SomaError
 

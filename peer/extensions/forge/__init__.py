@@ -9,3 +9,4 @@ class Extension(Manifest):
     requires = ("code",)
     tables = "schema.sql"
     commands = {"forge": "commands:group"}
+    hooks = {"ServiceHooks": "service_hooks:ForgeServiceHooks"}

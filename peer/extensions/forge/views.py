@@ -19,7 +19,7 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.storage import state_keys, statistics
 from peer.kernel.storage.paths import Identity
-from peer.service.doctor.findings import Findings, finding_critical, finding_warn
+from peer.service.findings import Findings, finding_critical, finding_warn
 from soma_protocol.errors import SomaError
 
 _STALE_AFTER_MS = 30 * 60_000

@@ -12,7 +12,6 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from peer.extensions.engines.base.accounts import record_user_environment
 from peer.extensions.engines.base.conversation import Conversation, format_conversation
 from peer.extensions.engines.export.masking import Masker, collect_secrets
 from peer.extensions.engines.export.reader import describe_error
@@ -38,6 +37,7 @@ from peer.extensions.tasks.transfer.submissions import send_submissions
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, one_line
+from peer.service.scheduling.environment import record_user_environment
 from peer.trust.governance.squads import list_own_machines
 from soma_protocol import wire
 from soma_protocol.errors import UsageError

@@ -20,3 +20,4 @@ class Extension(Manifest):
         "task": "commands.task:group",
         "work": "commands.work:command",
     }
+    hooks = {"ServiceHooks": "service_hooks:TaskServiceHooks"}

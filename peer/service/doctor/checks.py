@@ -45,7 +45,9 @@ from peer.kernel.storage.paths import (
     list_identities,
 )
 from peer.service.doctor import drives, fixes, nats
-from peer.service.doctor.findings import (
+from peer.service.doctor.schedule import check_schedules
+from peer.service.doctor.share_permissions import check_share_permissions
+from peer.service.findings import (
     Finding,
     Findings,
     finding_critical,
@@ -53,8 +55,6 @@ from peer.service.doctor.findings import (
     finding_ok,
     finding_warn,
 )
-from peer.service.doctor.schedule import check_schedules
-from peer.service.doctor.share_permissions import check_share_permissions
 from peer.trust.governance.verify_documents import verify_network_marker
 from soma_protocol.errors import (
     HomeError,

@@ -21,7 +21,7 @@ from peer.kernel.platform.shell import quote_argument
 from peer.kernel.platform.system import get_user_id
 from peer.kernel.storage import Home, state_keys
 from peer.kernel.storage.paths import Identity, is_url
-from peer.service.doctor.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.service.findings import Findings, finding_critical, finding_ok, finding_warn
 from soma_protocol import limits
 from soma_protocol.errors import (
     HomeError,

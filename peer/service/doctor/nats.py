@@ -8,7 +8,7 @@ from http.client import HTTPConnection, HTTPException
 
 from peer.kernel.base.shared_folder import get_stream_info, probe_stream_consumers
 from peer.kernel.storage.paths import Identity
-from peer.service.doctor.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.service.findings import Findings, finding_critical, finding_ok, finding_warn
 from soma_protocol.errors import ShareDeniedError, ShareError
 
 MONITOR_PORT_OFFSET = 4_000  # By convention, a server on port 4222 is monitored on port 8222.

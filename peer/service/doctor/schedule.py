@@ -9,7 +9,7 @@ from functools import partial
 
 from peer.kernel.base.subprocesses import run_command
 from peer.kernel.storage.paths import Identity
-from peer.service.doctor.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.service.findings import Findings, finding_critical, finding_ok, finding_warn
 from peer.service.scheduling import service
 from peer.service.scheduling.crontab import is_cron_running
 from peer.service.scheduling.host import Host

@@ -31,7 +31,7 @@ from peer.kernel.platform.files import (
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.platform.system import get_user_id
 from peer.kernel.storage.paths import Identity, is_url
-from peer.service.doctor.findings import Finding, Findings, finding_critical, finding_warn
+from peer.service.findings import Finding, Findings, finding_critical, finding_warn
 from peer.trust.governance.verify_documents import verify_network_marker
 from soma_protocol.errors import ShareDeniedError, ShareError
 from soma_registry import layout

@@ -15,7 +15,6 @@ from peer.agents.turns.causes import collect_causes
 from peer.agents.turns.directory import NOTES_FILE
 from peer.agents.turns.launcher import TURN_LOCK, end_dead_turn
 from peer.agents.turns.limits import pause_agent
-from peer.extensions.tasks.dispatch.launcher import update_service_demand
 from peer.kernel.base import keys, lock
 from peer.kernel.base.agent_config import (
     HOST_FILE,
@@ -38,6 +37,7 @@ from peer.service.installation.agent_options import (
     build_agent_config,
     check_directory,
 )
+from peer.service.scheduling.demand import update_service_demand
 from peer.service.scheduling.install import (
     describe_cron,
     find_installed_cron,

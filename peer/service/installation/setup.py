@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 
-from peer.extensions.engines.base.accounts import record_user_environment
 from peer.extensions.engines.connect.connector import Connector
 from peer.extensions.engines.export.sessions import record_program_directories
 from peer.extensions.engines.readiness import NO_AGENT, check_agents
@@ -32,12 +31,13 @@ from peer.kernel.base.git_remote.access import describe_unattended_problem
 from peer.kernel.platform.programs import find_program
 from peer.kernel.storage.location import diagnose_network_drive
 from peer.kernel.storage.paths import Identity, get_identity_dir, list_identities
-from peer.service.doctor.findings import Finding, finding_critical, finding_warn
 from peer.service.doctor.schedule import check_schedules
+from peer.service.findings import Finding, finding_critical, finding_warn
 from peer.service.installation.network import NetworkChoice, is_local_share
 from peer.service.installation.uninstall import set_aside_local_network
 from peer.service.scheduling import install, service, systemd
 from peer.service.scheduling.crontab import is_cron_running
+from peer.service.scheduling.environment import record_user_environment
 from peer.service.scheduling.host import Host
 from peer.service.scheduling.select import find_installed_scheduler
 from peer.trust.governance.squads import list_own_machines

@@ -20,13 +20,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from peer.extensions.engines.catalog import list_programs
 from peer.kernel.base import lock
 from peer.kernel.base.caller import AGENT_MARKERS
 from peer.kernel.base.clock import SystemClock, sleep_ms
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.process_trees import start_background_process
 from peer.kernel.platform.processes import INTERRUPT, KILL, read_command_line, signal_process
 from peer.kernel.storage.paths import write_private
+from peer.service.hooks import ServiceHooks
 from peer.service.scheduling.host import Host
 from peer.service.scheduling.plan import SERVICE_OPTION
 from soma_protocol.errors import SomaError
@@ -213,12 +214,6 @@ def wait_until(condition: Callable[[], bool], timeout_ms: int) -> bool:
 def _build_environment() -> dict[str, str]:
     """Return this process's environment without its ties to a terminal or an agent's session."""
     names = set(_SESSION_VARIABLES)
-    prefixes: tuple[str, ...] = ()
-    for program in list_programs():
-        names |= {program.shell_variable, program.pid_variable, program.session_id_variable}
-        prefixes += tuple(program.session_variable_prefixes)
-    return {
-        name: value
-        for name, value in os.environ.items()
-        if name not in names and not name.startswith(prefixes)
-    }
+    for hooks in list_hooks(ServiceHooks):
+        names.update(hooks.list_session_variables())
+    return {name: value for name, value in os.environ.items() if name not in names}

@@ -5,11 +5,11 @@ from __future__ import annotations
 from contextlib import closing, suppress
 from functools import partial
 
-from peer.extensions.tasks.dispatch.launcher import update_service_demand
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.storage.paths import read_identity
+from peer.service.scheduling.demand import update_service_demand
 from peer.service.ticks.runner import announce_next_tick, run_monitored_tick
 from peer.trust.governance.home_peers import list_bridge_folders
 from soma_protocol.errors import HumanNeededError, ShareError, SomaError

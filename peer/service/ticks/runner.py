@@ -101,7 +101,7 @@ def _start_worker(peer: LocalPeer) -> None:
 
             start_worker(peer)
         elif peer.is_resident or statistics.list_task_roles(peer.home.db) or expects_joiners(peer):
-            from peer.extensions.tasks.dispatch.launcher import update_service_demand
+            from peer.service.scheduling.demand import update_service_demand
 
             update_service_demand(peer)
 

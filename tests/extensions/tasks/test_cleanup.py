@@ -12,6 +12,7 @@ from peer.extensions.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.workspace.cleanup import release_workspaces
 from peer.kernel.base import lock
+from peer.service.scheduling import environment as user_environment
 from peer.service.ticks.runner import run_monitored_tick
 from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, run_script, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
@@ -100,7 +101,7 @@ def test_remote_worker_deletes_a_landed_workspace_once_it_is_unlocked(squad: Rem
         release_workspaces(worker)
     assert (folder / "repo").exists()
     with (
-        patch.object(launcher, "start_background_process") as start,
+        patch.object(user_environment, "start_background_process") as start,
         patch.object(launcher, "_is_worker_needed", IS_WORKER_NEEDED),
         patch.object(launcher, "_started_workers", []),
     ):

@@ -20,6 +20,7 @@ from peer.kernel.base.config import settings
 from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.mail.attachments import AttachmentSource
 from peer.kernel.mail.send import send_items
+from peer.service.scheduling import environment as user_environment
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
@@ -102,7 +103,7 @@ def test_agent_cannot_override_settings_with_environment_variables(
     with open_local_peer(kay, "core") as core, monkeypatch.context() as patch:
         with pytest.raises(UsageError, match=r"work\.shell"):
             submit.add_task(core, "id", method="shell")
-        patch.setattr(launcher, "start_background_process", start)
+        patch.setattr(user_environment, "start_background_process", start)
         launcher.start_worker(core)
     assert started
     assert settings.load_settings(str(kay.get_peer_dir("core")), started)[WORK].wrap == "bwrap"

@@ -214,7 +214,7 @@ def test_agents_are_a_demand_for_the_service(
 ) -> None:
     demands = []
     monkeypatch.setattr(
-        "peer.extensions.tasks.dispatch.launcher.set_service_demand",
+        "peer.service.scheduling.demand.set_service_demand",
         lambda folder, is_needed: demands.append(is_needed),
     )
     allow_service_on_demand(str(laptop.get_peer_dir("kay")), ["peer"])

@@ -19,8 +19,8 @@ from peer.kernel.platform.shell import split_command
 from peer.kernel.storage import open_home
 from peer.kernel.storage.paths import DATABASE_FILE, Identity, select_identity
 from peer.service.doctor import checks, fixes
-from peer.service.doctor.findings import Finding, FixResult, apply_fixes, finding_ok, finding_warn
 from peer.service.doctor.fixes import check_home_permissions
+from peer.service.findings import Finding, FixResult, apply_fixes, finding_ok, finding_warn
 from soma_registry import peer_folder
 from tests.support import homes
 from tests.support.peer_cli import NAMES, ROOT, PeerCli, make_network

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from peer.kernel.storage.paths import select_identity
-from peer.service.doctor.findings import apply_fixes
 from peer.service.doctor.share_permissions import check_share_permissions
+from peer.service.findings import apply_fixes
 from tests.support.peer_cli import PeerCli, make_network
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs POSIX modes")

@@ -15,7 +15,7 @@ from peer.extensions.memory.settings import MEMORY
 from peer.interfaces.cli.commands.setup import format_summary
 from peer.kernel.base.config.settings import load_settings
 from peer.kernel.storage.paths import Identity, list_identities
-from peer.service.doctor.findings import finding_warn
+from peer.service.findings import finding_warn
 from peer.service.installation.network import NetworkChoice, enter_network
 from peer.service.installation.setup import SetupResult
 from soma_protocol.errors import UsageError

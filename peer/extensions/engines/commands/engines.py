@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 
-from peer.extensions.engines.base.accounts import load_account, record_user_environment
 from peer.extensions.engines.selection.login_exposure import format_opt_in
 from peer.extensions.engines.views import clear_cooldowns, describe_engines, select_engines_by_level
 from peer.extensions.tasks.terminal.tmux import describe_tmux
@@ -15,6 +14,7 @@ from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.kernel.base.text import format_minute
+from peer.service.scheduling.environment import load_account, record_user_environment
 
 Json = dict[str, Any]
 

@@ -34,7 +34,7 @@ from peer.extensions.engines.connect.plugin_systems import (
 )
 from peer.kernel.base.config.json_editor import Dialect
 from peer.kernel.storage.paths import expand_user_path
-from peer.service.doctor.findings import Findings
+from peer.service.findings import Findings
 from soma_protocol.records import record
 
 IDENTITY_VARIABLES = {"PEER_AGENT": "{name}", "PEER_HOME": "{home}", "PEER_PROGRAM": "{agent}"}

@@ -19,7 +19,6 @@ import json
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from peer.extensions.engines.base.accounts import load_account
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -29,6 +28,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
 from peer.kernel.base.text import one_line
 from peer.kernel.storage import state_keys
+from peer.service.scheduling.environment import load_account
 from soma_protocol.records import field_names, record, replace
 from soma_protocol.tasks import ReasonCode
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.connect.server_definitions import ServerDefinition
-from peer.extensions.engines.sandbox.environment import PROXY_VARIABLES, allowed_environment
+from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
@@ -22,6 +22,7 @@ from peer.kernel.base.version import python_command
 from peer.kernel.platform.programs import resolve_command, restrict_search_path
 from peer.kernel.platform.temporary import open_temporary_directory
 from peer.kernel.platform.unix_sockets import open_private_address
+from peer.service.scheduling.environment import PROXY_VARIABLES
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

@@ -18,7 +18,7 @@ from peer.kernel.base.local_peer import open_peer
 from peer.kernel.platform.programs import find_program
 from peer.kernel.platform.shell import split_command
 from peer.kernel.storage.paths import Identity
-from peer.service.doctor.findings import Findings, finding_ok, finding_warn
+from peer.service.findings import Findings, finding_ok, finding_warn
 from soma_protocol.errors import SomaError
 
 _CHECK = "sandbox"

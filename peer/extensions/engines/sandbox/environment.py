@@ -6,34 +6,15 @@ from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 
 from peer.kernel.base.config.settings import environment_name, list_secret_settings
+from peer.service.scheduling.environment import (
+    CERTIFICATE_VARIABLES,
+    PROXY_VARIABLES,
+    TOOLCHAIN_VARIABLES,
+)
 
 MIN_PORT = 1024  # A sandbox cannot listen on a privileged port.
 PROXY_PORTS = (1080, 3128)  # The sandbox's proxies use these.
 
-# Each of these names a file or directory of certificates, which the sandbox must be able to read.
-CERTIFICATE_VARIABLES = (
-    "SSL_CERT_FILE",
-    "SSL_CERT_DIR",
-    "REQUESTS_CA_BUNDLE",
-    "CURL_CA_BUNDLE",
-    "PIP_CERT",
-    "NODE_EXTRA_CA_CERTS",
-    "GIT_SSL_CAINFO",
-    "CARGO_HTTP_CAINFO",
-)
-# Each of these names the installation directory of a toolchain.
-TOOLCHAIN_VARIABLES = ("PYENV_ROOT", "NVM_DIR", "RUSTUP_HOME", "GOROOT", "JAVA_HOME", "ASDF_DIR")
-# A sandbox replaces these with the address of its own proxy, which forwards to the user's proxy.
-PROXY_VARIABLES = (
-    "HTTP_PROXY",
-    "HTTPS_PROXY",
-    "ALL_PROXY",
-    "NO_PROXY",
-    "http_proxy",
-    "https_proxy",
-    "all_proxy",
-    "no_proxy",
-)
 _SESSION_VARIABLES = (
     "PATH",
     "HOME",

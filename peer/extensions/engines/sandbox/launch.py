@@ -14,7 +14,6 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from peer.extensions.engines.sandbox.environment import PROXY_VARIABLES
 from peer.extensions.engines.sandbox.kernel_settings import READ_ONLY_MOUNT
 from peer.extensions.engines.sandbox.policy import Sandbox, list_direct_hosts
 from peer.extensions.engines.sandbox.ports import build_listener_script
@@ -23,6 +22,7 @@ from peer.extensions.engines.sandbox.toolchains import program_paths, system_dir
 from peer.kernel.platform.programs import find_program, require_program
 from peer.kernel.platform.shell import join_posix, quote_posix
 from peer.kernel.storage.paths import get_default_home
+from peer.service.scheduling.environment import PROXY_VARIABLES
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 

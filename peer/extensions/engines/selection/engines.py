@@ -10,7 +10,6 @@ from collections.abc import Mapping
 
 from peer.extensions.engines.acp.engine import AcpEngine, CustomAcpEngine
 from peer.extensions.engines.api.engine import ApiEngine
-from peer.extensions.engines.base.accounts import override_environment
 from peer.extensions.engines.base.command import CommandEngine
 from peer.extensions.engines.base.engine import Engine, EngineEvent
 from peer.extensions.engines.base.error_kinds import classify_message, is_model_limit
@@ -18,7 +17,7 @@ from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.connect.connector import list_connectors
 from peer.extensions.engines.connect.plugin_status import is_logged_out
 from peer.extensions.engines.providers import list_key_sources, list_providers
-from peer.extensions.engines.sandbox.environment import PROXY_VARIABLES, select_variables
+from peer.extensions.engines.sandbox.environment import select_variables
 from peer.extensions.engines.selection import rate_limits
 from peer.extensions.engines.selection.billing import list_withheld_keys
 from peer.extensions.engines.selection.candidate import Candidate
@@ -27,6 +26,7 @@ from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_files import remove_stored_tokens
 from peer.kernel.base.text import one_line
+from peer.service.scheduling.environment import PROXY_VARIABLES, override_environment
 
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 

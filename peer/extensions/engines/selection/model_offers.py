@@ -7,7 +7,6 @@ import os
 from collections.abc import Sequence
 from contextlib import suppress
 
-from peer.extensions.engines.base.accounts import load_account, use_user_environment
 from peer.extensions.engines.catalog import get_program
 from peer.extensions.engines.providers import list_providers
 from peer.extensions.engines.selection.login_exposure import find_login_refusal
@@ -17,6 +16,7 @@ from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
+from peer.service.scheduling.environment import load_account, use_user_environment
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import LEVELS
 

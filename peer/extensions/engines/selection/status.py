@@ -11,7 +11,6 @@ import sys
 from collections.abc import Iterable
 from typing import Final
 
-from peer.extensions.engines.base.accounts import get_search_path
 from peer.extensions.engines.catalog import list_built_in_engines
 from peer.extensions.engines.providers import list_enabled_providers
 from peer.extensions.engines.selection.usage_windows import get_reserve_pause
@@ -20,6 +19,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.programs import find_program
 from peer.kernel.platform.shell import split_command
 from peer.kernel.storage import state_keys
+from peer.service.scheduling.environment import get_search_path
 from soma_protocol import DAY_MS
 
 ALL_PAUSED_REASON: Final = "all engines (agent programs) are temporarily unavailable"

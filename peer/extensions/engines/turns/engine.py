@@ -14,7 +14,6 @@ from contextlib import ExitStack
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.instructions import Instructions
 from peer.agents.turns.result import TurnResult
-from peer.extensions.engines.base.accounts import load_account, override_environment
 from peer.extensions.engines.base.engine import Engine, EngineEvent
 from peer.extensions.engines.base.error_kinds import classify_message
 from peer.extensions.engines.sandbox.paths import has_prefix
@@ -37,6 +36,7 @@ from peer.extensions.engines.turns.protection import (
     restore_directory,
 )
 from peer.kernel.base.text import one_line
+from peer.service.scheduling.environment import load_account, override_environment
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

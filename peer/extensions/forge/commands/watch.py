@@ -14,7 +14,7 @@ from peer.extensions.forge.polling.poll import poll_now
 from peer.extensions.forge.storage.forge import ForgeIssueStore
 from peer.extensions.forge.views import summarize_forges
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
-from peer.extensions.tasks.dispatch.launcher import start_worker, update_service_demand
+from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
@@ -22,6 +22,7 @@ from peer.interfaces.formatting.terminal import wrap_line
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_minute, format_usd
+from peer.service.scheduling.demand import update_service_demand
 from peer.service.scheduling.service import should_service_run
 
 _CI_WARNING = (

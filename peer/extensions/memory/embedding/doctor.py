@@ -12,7 +12,7 @@ from peer.extensions.memory.indexing import get_marker_path
 from peer.extensions.memory.settings import MEMORY
 from peer.kernel.base.config.settings import load_settings
 from peer.kernel.storage.paths import Identity
-from peer.service.doctor.findings import Findings, finding_ok, finding_warn
+from peer.service.findings import Findings, finding_ok, finding_warn
 from soma_protocol.errors import SomaError
 
 

@@ -37,14 +37,14 @@ from peer.interfaces.locator import Locator
 from peer.kernel.base.config.settings import Settings, load_settings
 from peer.kernel.storage import open_home_in
 from peer.kernel.storage.paths import Identity, is_same_path
-from peer.service.doctor.findings import (
+from peer.service.doctor.schedule import probe_peer_command
+from peer.service.findings import (
     Finding,
     Findings,
     finding_critical,
     finding_ok,
     finding_warn,
 )
-from peer.service.doctor.schedule import probe_peer_command
 from soma_protocol.errors import SomaError
 
 

@@ -9,7 +9,7 @@ from peer.extensions.engines.connect.config_files import read_setting
 from peer.extensions.engines.connect.connector import Connector
 from peer.extensions.engines.connect.hook_settings import WITHOUT_HOOKS
 from peer.kernel.platform.programs import find_program
-from peer.service.doctor.findings import Findings, finding_critical, finding_warn
+from peer.service.findings import Findings, finding_critical, finding_warn
 
 
 def check_search_path() -> Findings:

@@ -7,7 +7,6 @@ from contextlib import closing
 
 import click
 
-from peer.extensions.engines.base.accounts import use_user_environment
 from peer.extensions.tasks.dispatch.idle_workers import wait_for_reuse
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
@@ -21,6 +20,7 @@ from peer.kernel.base.departure import begin_process_departure
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import format_count
 from peer.kernel.storage.paths import Identity, read_identity
+from peer.service.scheduling.environment import use_user_environment
 from soma_protocol.tasks import BUILTIN_METHODS
 
 

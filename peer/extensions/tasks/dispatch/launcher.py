@@ -15,7 +15,6 @@ from contextlib import suppress
 
 from peer.extensions.chat.scan import is_scan_due
 from peer.extensions.chat.settings import TELEGRAM
-from peer.extensions.engines.base.accounts import remove_agent_values
 from peer.extensions.engines.settings import WORK
 from peer.extensions.forge.schedule import is_poll_due
 from peer.extensions.tasks.dispatch.idle_workers import remove_marker
@@ -37,20 +36,16 @@ from peer.extensions.tasks.storage.worker_files import (
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.workspace.in_use import list_tasks_with_workspace
 from peer.kernel.base import lock
-from peer.kernel.base.agent_config import list_agent_folders
-from peer.kernel.base.caller import AGENT_MARKERS, TASK_VARIABLE, is_called_by_agent
-from peer.kernel.base.config.settings import effective_environment
+from peer.kernel.base.caller import TASK_VARIABLE
 from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.platform.process_trees import CAN_LEAVE_PROCESS_TREE, start_background_process
+from peer.kernel.platform.process_trees import CAN_LEAVE_PROCESS_TREE
 from peer.kernel.platform.sleep import SleepInhibitor, is_inhibitor_installed
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import get_home_root, write_private
-from peer.kernel.storage.statistics import is_watching, list_task_roles
-from peer.service.scheduling.service import is_service_on_demand, set_service_demand
-from peer.trust.governance.admissions import expects_joiners
-from peer.trust.governance.home_peers import list_bridge_folders
+from peer.service.scheduling.demand import update_service_demand
+from peer.service.scheduling.environment import start_user_process
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError
 from soma_protocol.tasks import BUILTIN_METHODS
@@ -93,12 +88,6 @@ def start_worker(peer: LocalPeer) -> bool:
         marker = prefix + peer.entropy.random_bytes(8).hex()
         options = ["--idle-marker", marker]
     home = get_home_root(peer.folder)
-    environment = dict(effective_environment(os.environ))
-    if is_called_by_agent():
-        environment = remove_agent_values(peer, environment)
-    # A worker belongs to the user, even if an agent's `peer do` starts it.
-    for name in AGENT_MARKERS:
-        environment.pop(name, None)
     command = [
         *PEER_COMMAND,
         "work",
@@ -111,7 +100,7 @@ def start_worker(peer: LocalPeer) -> bool:
         *options,
     ]
     try:
-        process = start_background_process(command, peer.folder, environment)
+        process = start_user_process(peer, command)
     except OSError:
         return False  # The next tick tries again.
     _started_workers.append((process, marker))
@@ -132,17 +121,6 @@ def _reap_workers() -> None:
         elif marker:
             remove_marker(marker)  # The worker may have been killed while idle.
     _started_workers[:] = running
-
-
-def update_service_demand(peer: LocalPeer) -> None:
-    """Run an on-demand service for agents, bridges, a forge, or peers that work or join."""
-    if peer.folder is not None and is_service_on_demand(peer.folder):
-        has_left = peer.home.state.has(state_keys.HAS_LEFT)
-        roles = list_task_roles(peer.home.db) - {"submitter"}
-        is_needed = bool(roles) or expects_joiners(peer) or is_watching(peer.home.db)
-        is_needed = is_needed or bool(list_agent_folders(peer.folder))
-        is_needed = is_needed or bool(list_bridge_folders(peer, include_remote=True))
-        set_service_demand(peer.folder, is_needed=is_needed and not has_left)
 
 
 def start_requested_worker(peer: LocalPeer) -> None:

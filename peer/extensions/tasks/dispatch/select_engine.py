@@ -10,7 +10,6 @@ import os
 from collections.abc import Mapping, Sequence
 
 from peer.extensions.engines.acp.engine import AcpEngine
-from peer.extensions.engines.base.accounts import load_account
 from peer.extensions.engines.base.engine import Engine
 from peer.extensions.engines.providers import describe_disabled_provider, list_providers
 from peer.extensions.engines.sandbox.policy import SandboxMode
@@ -36,6 +35,7 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import AgentRun, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
+from peer.service.scheduling.environment import load_account
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import record

@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 import json
 
-from peer.extensions.engines.base.accounts import list_own_secrets, load_account
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -17,6 +16,7 @@ from peer.extensions.tasks.storage.worker_files import list_worker_slots, slot_l
 from peer.kernel.base import lock
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
+from peer.service.scheduling.environment import list_own_secrets, load_account
 
 _START_MS = 60_000  # A worker that has claimed a task starts or postpones it within this time.
 _POLL_INTERVAL_MS = 500

@@ -13,7 +13,6 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from peer.extensions.engines.base.accounts import load_account
 from peer.extensions.engines.base.engine import Engine
 from peer.extensions.engines.git.command import GitError
 from peer.extensions.engines.git.file_sources import CommitSource
@@ -29,6 +28,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.service.scheduling.environment import load_account
 from peer.trust.governance.own_secrets import mask_own_secrets
 from peer.trust.governance.squads import list_own_machines
 from soma_protocol.task_messages import Lack

@@ -20,7 +20,6 @@ from peer.extensions.code.submission.checkout_warnings import (
     list_config_warnings,
     list_missing_check_warnings,
 )
-from peer.extensions.engines.base.accounts import record_user_environment
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
@@ -59,6 +58,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
 from peer.kernel.base.validation import check_utf8
 from peer.kernel.mail.attachments import screen_agent_file
+from peer.service.scheduling.environment import record_user_environment
 from peer.trust.governance.own_secrets import refuse_closed_path, refuse_own_secrets
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.squads import (

@@ -16,7 +16,6 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
-from peer.extensions.engines.base.accounts import add_account
 from peer.extensions.sessions.runtime.inbox import record_submitted_task
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.announcements import may_announce_new_task, record_announcements
@@ -43,6 +42,7 @@ from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import validate_text, validate_topics
 from peer.kernel.storage.paths import make_private_folder
+from peer.service.scheduling.environment import encode_shell_account
 from peer.trust.governance.policy import PolicyDecision
 from soma_protocol import canonical, tasks
 from soma_protocol.errors import NotFoundError, UsageError
@@ -529,3 +529,9 @@ def _add_occurrence(peer: LocalPeer, template: Task, now_ms: int) -> None:
             not_before_ms=next_occurrence_ms(peer, template.options.every, now_ms),
             since_ms=now_ms,
         )
+
+
+def add_account(peer: LocalPeer, origin: TaskOrigin, method: str) -> TaskOrigin:
+    """Return a new task's origin with the account of the shell that submits it, if there is one."""
+    has_no_account = method in BUILTIN_METHODS or origin.by_agent
+    return replace(origin, account="" if has_no_account else encode_shell_account(peer))

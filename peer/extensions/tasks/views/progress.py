@@ -21,7 +21,7 @@ from peer.interfaces.views.models import ActionItem, ActionKind, make_action_ite
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp, one_line
 from peer.kernel.storage.paths import Identity
-from peer.service.doctor.findings import Findings, finding_warn
+from peer.service.findings import Findings, finding_warn
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace

@@ -16,7 +16,7 @@ from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, one_line
 from peer.kernel.storage.paths import Identity
-from peer.service.doctor.findings import Findings, finding_warn
+from peer.service.findings import Findings, finding_warn
 from soma_protocol.errors import SomaError
 
 _MAX_PROBLEM_CHARS = 1_000

@@ -24,7 +24,7 @@ from peer.interfaces.formatting import output
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.text import format_count
 from peer.service.doctor.checks import run_diagnostics
-from peer.service.doctor.findings import Finding, FixResult, fix_and_recheck
+from peer.service.findings import Finding, FixResult, fix_and_recheck
 from peer.service.installation.uninstall import plan_uninstall
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 

@@ -36,6 +36,7 @@ from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import Home
 from peer.kernel.storage.database import Database
+from peer.service.scheduling import environment as user_environment
 from peer.simulation.drive import Killed
 from peer.simulation.machine import VirtualClock
 from peer.simulation.rng import SeededRng
@@ -252,7 +253,7 @@ class World:
                 "peer.extensions.tasks.dispatch.launcher.is_inhibitor_installed", return_value=False
             ),
             mock.patch.object(transitions, "MAX_INTERRUPTIONS", MAX_INTERRUPTIONS),
-            mock.patch.object(launcher, "start_background_process", start),
+            mock.patch.object(user_environment, "start_background_process", start),
         ):
             yield
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.base.accounts import record_user_environment
 from peer.extensions.forge.clients.tokens import StoredToken, store_token
 from peer.extensions.tasks.repository.network_access import (
     decide_access,
@@ -14,6 +13,7 @@ from peer.extensions.tasks.repository.network_access import (
     list_access_requests,
 )
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
+from peer.service.scheduling.environment import record_user_environment
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
 from tests.extensions.engines.sandbox.support import (

@@ -14,7 +14,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.extensions.engines.base.accounts import record_user_environment
 from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -32,6 +31,8 @@ from peer.kernel.base import lock
 from peer.kernel.base.child_process import TaskProcess
 from peer.kernel.base.config import settings, settings_editor
 from peer.kernel.base.local_peer import LocalPeer
+from peer.service.scheduling import environment as user_environment
+from peer.service.scheduling.environment import record_user_environment
 from peer.service.ticks.runner import run_monitored_tick
 from tests.support import homes
 from tests.support.network import DAY_MS, FolderNetwork
@@ -251,7 +252,7 @@ def test_process_start_failure_does_not_fail_the_tick(
     def fail_to_start(*args: object, **kwargs: object) -> None:
         raise BlockingIOError(11, "Resource temporarily unavailable")
 
-    monkeypatch.setattr(launcher, "start_background_process", fail_to_start)
+    monkeypatch.setattr(user_environment, "start_background_process", fail_to_start)
     submit.add_task(harness.peer, "echo x")
     assert not launcher.start_worker(harness.peer)
     assert run_monitored_tick(harness.peer).state != "busy"
@@ -262,7 +263,7 @@ def test_free_slot_gets_a_second_worker_only_if_the_first_has_died(
     harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     start = Mock(return_value=Mock(poll=lambda: None))
-    monkeypatch.setattr(launcher, "start_background_process", start)
+    monkeypatch.setattr(user_environment, "start_background_process", start)
     monkeypatch.setattr(launcher, "_started_workers", [])
     submit.add_task(harness.peer, "echo x")
     for _ in range(3):

@@ -16,6 +16,7 @@ from peer.extensions.tasks.worker.methods import reload_settings
 from peer.kernel.base import lock
 from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.base.local_peer import LocalPeer
+from peer.service.scheduling import environment as user_environment
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import open_local_peer
@@ -30,7 +31,7 @@ def cli(tmp_path: Path) -> PeerCli:
 def start(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Record the starts of workers, which seem to keep running."""
     mock = Mock(return_value=Mock(poll=lambda: None))
-    monkeypatch.setattr(launcher, "start_background_process", mock)
+    monkeypatch.setattr(user_environment, "start_background_process", mock)
     monkeypatch.setattr(launcher, "_started_workers", [])
     return mock
 

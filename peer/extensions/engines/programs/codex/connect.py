@@ -46,7 +46,7 @@ from peer.extensions.engines.programs.codex.daemon import describe_protocol_prob
 from peer.kernel.base.agent_access import SECRET_FILES
 from peer.kernel.base.version import VERSION
 from peer.kernel.platform.programs import find_program, get_system_directory
-from peer.service.doctor.findings import (
+from peer.service.findings import (
     Findings,
     finding_critical,
     finding_warn,

@@ -29,7 +29,7 @@ from peer.extensions.engines.base.transcript import (
 from peer.extensions.engines.connect.environment import REMOTE_VARIABLES
 from peer.extensions.engines.programs.codex.connect import CONNECTOR
 from peer.extensions.engines.programs.codex.rollout import Rollout, count_tokens
-from peer.extensions.engines.sandbox.environment import PROXY_VARIABLES, select_variables
+from peer.extensions.engines.sandbox.environment import select_variables
 from peer.extensions.engines.sandbox.launch import HAS_BUBBLEWRAP, Launch
 from peer.extensions.engines.sandbox.policy import Sandbox, list_separate_mounts
 from peer.extensions.engines.sandbox.ports import build_listener_script
@@ -37,6 +37,7 @@ from peer.kernel.base.caller import RUN_VARIABLES
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.programs import require_program
 from peer.kernel.storage.paths import make_private_folder
+from peer.service.scheduling.environment import PROXY_VARIABLES
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

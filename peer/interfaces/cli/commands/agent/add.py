@@ -8,7 +8,6 @@ from typing import Any
 import click
 
 from peer.agents.turns.schedule import NEVER
-from peer.extensions.engines.base.accounts import record_user_environment
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.turns.engine_options import list_login_warnings
 from peer.interfaces.cli.arguments import parse_directory, parse_name, require_single_line
@@ -32,6 +31,7 @@ from peer.service.installation.hosted_agents import (
     plan_removal,
     remove_agent,
 )
+from peer.service.scheduling.environment import record_user_environment
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.stewards.signing import SigningSession
 from soma_protocol.errors import NotFoundError

@@ -9,13 +9,13 @@ from typing import Any
 
 import click
 
-from peer.extensions.engines.base.accounts import record_user_environment
 from peer.interfaces.cli.commands.config import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage.paths import Identity
+from peer.service.scheduling.environment import record_user_environment
 from peer.service.scheduling.install import (
     inspect_schedule,
     install_schedule,

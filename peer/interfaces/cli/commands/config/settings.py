@@ -9,7 +9,6 @@ from typing import Any
 import click
 
 from peer.extensions.chat.notifier_exchange import share_targets
-from peer.extensions.engines.base.accounts import record_user_environment
 from peer.extensions.engines.selection.status import list_engine_programs
 from peer.interfaces.cli.commands.config import group
 from peer.interfaces.cli.invocation import Invocation
@@ -18,6 +17,7 @@ from peer.interfaces.formatting.terminal import wrap_line
 from peer.kernel.base.caller import Caller, require_user
 from peer.kernel.base.config import settings, settings_editor
 from peer.kernel.base.config.settings import ResolvedSetting
+from peer.service.scheduling.environment import record_user_environment
 from peer.service.scheduling.select import find_installed_scheduler
 from soma_protocol.errors import UsageError
 

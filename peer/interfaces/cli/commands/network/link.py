@@ -8,7 +8,6 @@ from contextlib import closing
 
 import click
 
-from peer.extensions.tasks.dispatch.launcher import update_service_demand
 from peer.interfaces.api.links import list_links_with_agents
 from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
 from peer.interfaces.cli.commands.network import group
@@ -36,6 +35,7 @@ from peer.knowledge.gossip.status import (
     list_link_statuses,
     list_unused_bridges,
 )
+from peer.service.scheduling.demand import update_service_demand
 from peer.service.scheduling.install import describe_cron, find_installed_cron
 from peer.service.scheduling.service import should_service_run
 from peer.trust.governance.link_codes import parse_link_code
