@@ -26,6 +26,7 @@ from benchmarks.hierarchy import WARM_UP_ROUNDS, Hierarchy
 from benchmarks.measure import print_verdict
 from benchmarks.questions import Pair
 from benchmarks.relevance import find_answer, open_reader, search_texts
+from peer.extensions.collective.wire import sketch
 from peer.kernel.mail.send import send_items
 from peer.knowledge.gossip.link import Link
 from peer.knowledge.insights import matching
@@ -34,7 +35,6 @@ from peer.simulation.instance import Instance
 from peer.simulation.run import speed_up_peers
 from soma_protocol.messages import Insight
 from soma_protocol.page import ALL
-from soma_protocol.routing import sketch
 
 ROUNDS = 100
 SHAPE = (10, 10)

@@ -18,10 +18,10 @@ from statistics import fmean
 
 from benchmarks.questions import Pair
 from benchmarks.routing import SEED, check_data, load_data
+from peer.extensions.collective.wire.branches import Branch, split_visits
+from peer.extensions.collective.wire.sketch import build_sketch, merge_sketches
 from peer.kernel.storage.tokenizer import STEMMING_TOKENIZER
 from soma_protocol import limits
-from soma_protocol.routing.branches import Branch, split_visits
-from soma_protocol.routing.sketch import build_sketch, merge_sketches
 from soma_protocol.words import expand_for_index, split_query
 
 ROUNDS = 200

@@ -29,6 +29,7 @@ class Manifest:
     tables = ""  # A file of `CREATE ... IF NOT EXISTS` statements for the home's database.
     settings: Mapping[str, str] = {}  # A `Section` for each header in `settings.toml`.
     hooks: Mapping[str, str] = {}  # Subclasses of hook classes, by the name of the base class.
+    item_kinds: Mapping[str, str] = {}  # The record class of each kind's body.
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
     options: Mapping[str, str] = {}  # `ExtraOptions` for the commands of others, by their words.
 

@@ -18,6 +18,7 @@ import orjson
 from peer.kernel.base.config.settings import Settings
 from peer.kernel.base.local_peer import HealthCheck, LocalPeer
 from peer.kernel.base.tick_report import TickReport
+from peer.kernel.item_kinds import list_item_kinds
 from peer.kernel.storage import Home, state_keys
 from peer.kernel.storage.database import ChangeStamp
 from peer.kernel.storage.mail.blobs import MemoryBlobStore
@@ -30,7 +31,7 @@ from peer.simulation.parsing import HeartbeatLog, HeartbeatRecord
 from peer.simulation.rng import SeededRng
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.effect import Effect
-from soma_protocol.messages import BODY_TYPES_BY_KIND, Item
+from soma_protocol.messages import Item
 from soma_protocol.signing import Signer
 
 T = TypeVar("T")
@@ -152,7 +153,7 @@ class Instance:
 
     def __post_init__(self) -> None:
         self._handlers = {
-            kind: self._wrap_handler(HANDLERS.get(kind)) for kind in BODY_TYPES_BY_KIND
+            kind: self._wrap_handler(HANDLERS.get(kind)) for kind in list_item_kinds()
         }
         self.view.step = self.pass_step
         self.view.skip = self.try_skip_steps
@@ -194,7 +195,7 @@ class Instance:
     def add_custom_handler(self, handler: Handler) -> None:
         """Run a handler for every item kind, in addition to the built-in handlers."""
         self.has_custom_handlers = True
-        for kind in BODY_TYPES_BY_KIND:
+        for kind in list_item_kinds():
             builtin = HANDLERS.get(kind)
             self._handlers[kind] = self._wrap_handler(
                 handler if builtin is None else combine_handlers(builtin, handler)

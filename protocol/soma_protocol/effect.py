@@ -96,7 +96,7 @@ class ResolveAlert:
 class CountVote:
     """A message handler's request to count a proposal or a vote.
 
-    Its content counts only as far as its own signatures verify; see `soma_protocol.voting`.
+    Its content counts only as far as its own signatures verify.
     """
 
     name: ClassVar[str] = "count-vote"

@@ -4,22 +4,21 @@ An item is one canonical JSON object with a head that all kinds share and a kind
 Its id derives from the hash of its bytes, which include the author, so no peer can pass off
 another's item as its own.
 
-An item with an unknown kind or an invalid body is still stored and acknowledged, and is displayed
-as unsupported. An invalid head causes only that item to be rejected, not its page.
+An item with an unknown kind or an invalid body is still stored and acknowledged. An invalid head
+causes only that item to be rejected, not its page. A caller that knows more kinds than this module
+passes their types to `parse_body`.
 """
 
 from __future__ import annotations
 
 import hashlib
 from dataclasses import field
-from typing import Annotated, Any, ClassVar, Literal
+from typing import Annotated, Any, ClassVar, Literal, Protocol
 
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError
-from soma_protocol.notifiers import TaskNotifier
-from soma_protocol.records import record
-from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
+from soma_protocol.records import record, replace
 from soma_protocol.wire import (
     AddressText,
     AtMost,
@@ -32,13 +31,10 @@ from soma_protocol.wire import (
     Line,
     Matches,
     Millis,
-    PeerName,
     Permille,
     RepositoryName,
     Salt,
-    Seq,
     SessionName,
-    Signature,
     Text,
     Topics,
     Word,
@@ -53,6 +49,12 @@ _COMPONENT = r"\.*[^.~/\\:\x00-\x1f\x7f][^/\\:\x00-\x1f\x7f]*"
 SOURCE_PATH_PATTERN = rf"{_COMPONENT}(?:/{_COMPONENT})*"
 SourcePath = Annotated[str, Matches(SOURCE_PATH_PATTERN, limits.line_chars_max)]
 PathGlob = Annotated[str, Matches(r"[^\x00-\x1f\x7f]+", limits.glob_chars_max)]
+
+
+class Body(Protocol):
+    """The content of an item: a record whose class names the item's kind."""
+
+    kind: ClassVar[str]
 
 
 @record(kw_only=True)
@@ -239,50 +241,6 @@ class Erasure:
 
 
 @record(kw_only=True)
-class Proposal:
-    """The body of a proposal to set `key` to `value` by a vote.
-
-    Attributes:
-        roster: For a region's vote, the number that the charter gives the key. Otherwise 1.
-        version: For a region's vote, the sequence number of this decision on the key. Otherwise 1.
-        reason: The reason for the proposal.
-        voters: The names of the team's voters. A region's proposal has none.
-    """
-
-    kind: ClassVar[str] = "proposal"
-    key: Word
-    roster: Seq
-    version: Seq
-    value: Line
-    reason: Text = ""
-    voters: Annotated[tuple[PeerName, ...], AtMost(limits.members_max)] = ()
-
-
-@record(kw_only=True)
-class Vote:
-    """The body of a signed yes or no vote on a proposal; see `soma_protocol.voting`.
-
-    Attributes:
-        roster: The proposal's `roster`.
-        roster_hash: The hash of a team's proposal, or the digest of the voting region.
-        version: The proposal's `version`.
-        proposal: The hash of the proposal item.
-        voter: The public key that signed the ballot.
-    """
-
-    kind: ClassVar[str] = "vote"
-    key: Word
-    roster: Seq
-    roster_hash: Hash
-    version: Seq
-    proposal: Hash
-    value: Line
-    yes: bool
-    voter: Key
-    sig: Signature
-
-
-@record(kw_only=True)
 class Escalation:
     """The body of a report to a steward about a problem that needs a person.
 
@@ -390,49 +348,6 @@ class TaskRequest:
     check: Text = ""
 
 
-@record(kw_only=True)
-class TaskCommits:
-    """The body of a request for all exchanged commits of a repository, or of the response.
-
-    Attributes:
-        coordinator: The coordinator of the repository's tasks.
-        submitter: The repository's owner.
-        repository: The repository's id, as in its merge queues.
-        is_response: Whether the commits are attached.
-    """
-
-    kind: ClassVar[str] = "task-commits"
-    coordinator: AddressText
-    submitter: AddressText
-    repository: ItemId
-    is_response: bool = False
-
-
-Body = (
-    Note
-    | Question
-    | Research
-    | Answer
-    | Insight
-    | Announcement
-    | Alert
-    | Endorsement
-    | Dispute
-    | Retraction
-    | Erasure
-    | Proposal
-    | Vote
-    | Escalation
-    | Request
-    | Digest
-    | Relay
-    | TaskRequest
-    | TaskSubmission
-    | TaskState
-    | TaskEvent
-    | TaskCommits
-    | TaskNotifier
-)
 BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
     kind.kind: kind
     for kind in (
@@ -447,18 +362,11 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Dispute,
         Retraction,
         Erasure,
-        Proposal,
-        Vote,
         Escalation,
         Request,
         Digest,
         Relay,
         TaskRequest,
-        TaskSubmission,
-        TaskState,
-        TaskEvent,
-        TaskCommits,
-        TaskNotifier,
     )
 }
 
@@ -578,10 +486,6 @@ def build_item(head: ItemHead, body: Body) -> Item:
     data = canonical.encode(fields | {"body": wire.dump(body)})
     if len(data) > limits.item_bytes_max:
         raise ValueError(f"the item has {len(data)} bytes; the limit is {limits.item_bytes_max}")
-    return _make_item(head, body, data)
-
-
-def _make_item(head: ItemHead, body: Body | None, data: bytes) -> Item:
     digest = item_hash(data)
     return Item(id_of_hash(digest), head, body, data, digest)
 
@@ -623,35 +527,21 @@ def parse_item(value: Any, data: bytes, digest: str, author: str) -> Item:
         raise RuleError(
             "ITEM-3", f"an item claims to be by {head.author}, but its page is signed by {author}"
         )
-    body = parse_body(head.kind, value.get("body"))
+    body = _validate_body(BODY_TYPES_BY_KIND.get(head.kind), value.get("body"))
     return Item(id_of_hash(digest), head, body, data, digest)
 
 
-def parse_body(kind: str, value: Any) -> Body | None:
+@memoized
+def parse_body(item: Item, body_type: type[Body] | None) -> Item:
+    """Return an item with its body parsed as `body_type`, or with none if it is invalid."""
+    return replace(item, body=_validate_body(body_type, canonical.decode(item.data).get("body")))
+
+
+def _validate_body(body_type: type[Body] | None, value: Any) -> Body | None:
     """Validate an item's body, or return None if it is invalid or of an unknown kind (ITEM-4)."""
-    body_type = BODY_TYPES_BY_KIND.get(kind)
     if body_type is None or not isinstance(value, dict):
         return None
     try:
         return wire.validate(body_type, canonical.encode_unchecked(value), "ITEM-4")
     except RuleError:
         return None
-
-
-def load_stored_item(data: bytes, understood: bool) -> Item:
-    """Parse an item that this home has already validated, without loading pydantic.
-
-    Args:
-        data: The item's canonical bytes.
-        understood: Whether its body was valid. If not, the result has no body.
-    """
-    return _load_stored_item(data, understood)
-
-
-@memoized
-def _load_stored_item(data: bytes, understood: bool) -> Item:
-    value = canonical.decode(data)
-    head = wire.trusted(ItemHead, value)
-    body_type = BODY_TYPES_BY_KIND.get(head.kind) if understood else None
-    body = None if body_type is None else wire.trusted(body_type, value["body"])
-    return _make_item(head, body, data)

@@ -21,6 +21,7 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.turns import tasks
 from peer.extensions.tasks.turns.task_records import list_ended_tasks
+from peer.extensions.tasks.wire.tasks import FINISHED_STATES
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.api.turn import run_turn_in_process
 from peer.interfaces.mcp import turn_tools
@@ -32,7 +33,6 @@ from peer.trust.stewards.charters import add_goal, retire_goal, sign_draft
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.governance.documents import Rule
-from soma_protocol.tasks import FINISHED_STATES
 from tests.support import homes
 from tests.support.tasks.network import run_ready_tasks
 from tests.support.turns import OWNER, Team

@@ -283,7 +283,7 @@ ALLOWED_GLOBAL_STATE = {
     },  # Caches of pure functions.
     "peer/knowledge/insights/curation/comparison.py": {"_parse"},
     "peer/extensions/tasks/lifecycle/leases.py": {"_decode_capacity"},
-    "protocol/soma_protocol/routing/sketch.py": {"_decode_filters", "_encode_word"},
+    "peer/extensions/collective/wire/sketch.py": {"_decode_filters", "_encode_word"},
     "peer/extensions/memory/embedding/__init__.py": {"load_embedder", "load_model"},
     "peer/extensions/memory/embedding/model.py": {"_build_gelu_table"},
     "peer/knowledge/questions/history.py": {"_analyze_question", "_find_objects"},

@@ -10,14 +10,14 @@ from itertools import product
 
 import pytest
 
-from soma_protocol import canonical
-from soma_protocol.voting import (
+from peer.extensions.collective.wire.voting import (
     Choice,
     Electorate,
     SignedBallot,
     Slot,
     tally_ballots,
 )
+from soma_protocol import canonical
 from tests.support.strategies import scaled_examples
 
 ORDERS = scaled_examples(10_000)

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from peer.extensions.tasks.wire.task_messages import Assignment
 from soma_protocol import limits
 from soma_protocol.canonical import decode, encode
 from soma_protocol.errors import RuleError
 from soma_protocol.records import record
-from soma_protocol.task_messages import Assignment
 from soma_protocol.wire import AtMost, Between, Length, Matches, dump, trusted, validate
 from tests.support.samples import (
     BODIES,

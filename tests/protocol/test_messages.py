@@ -10,6 +10,7 @@ from typing import Any, get_args
 
 import pytest
 
+from peer.kernel.item_kinds import load_stored_item
 from soma_protocol import limits
 from soma_protocol.canonical import decode, encode
 from soma_protocol.errors import RuleError
@@ -28,7 +29,6 @@ from soma_protocol.messages import (
     id_of_hash,
     item_hash,
     item_id,
-    load_stored_item,
 )
 from soma_protocol.page import verify_page
 from tests.support.samples import (

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from soma_protocol.errors import RuleError
-from soma_protocol.routing.branches import (
+from peer.extensions.collective.wire.branches import (
     MAX_BRANCHES,
     Branch,
     Claim,
@@ -14,7 +13,8 @@ from soma_protocol.routing.branches import (
     find_unreliable_branches,
     split_visits,
 )
-from soma_protocol.routing.sketch import build_sketch
+from peer.extensions.collective.wire.sketch import build_sketch
+from soma_protocol.errors import RuleError
 
 QUESTION = "why does the pump gasket leak?"
 PUMPS = build_sketch(["a dry pump gasket leaks"])

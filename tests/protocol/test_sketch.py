@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from soma_protocol.routing.sketch import (
+from peer.extensions.collective.wire.sketch import (
     SKETCH_BYTES,
     build_sketch,
     is_saturated,

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from soma_protocol import tasks
-from soma_protocol.tasks import FINISHED_STATES, TRANSITIONS
+from peer.extensions.engines.wire import escalate_level
+from peer.extensions.tasks.wire import tasks
+from peer.extensions.tasks.wire.tasks import FINISHED_STATES, TRANSITIONS
 
 
 def test_every_task_state_can_finish_and_reopens_only_for_the_user_or_a_rebuild() -> None:
@@ -44,7 +45,7 @@ def test_task_text_selects_a_builtin_method_only_if_the_whole_text_matches(
 def test_task_failures_increase_retry_delay_and_difficulty_level_up_to_a_cap() -> None:
     backoffs = [tasks.retry_backoff_ms(failures) for failures in (1, 2, 3, 4)]
     assert backoffs == [60_000, 300_000, 1_500_000, 1_500_000]
-    assert [tasks.escalate_level("light", failures) for failures in range(4)] == [
+    assert [escalate_level("light", failures) for failures in range(4)] == [
         "light",
         "normal",
         "hard",

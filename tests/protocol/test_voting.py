@@ -9,18 +9,14 @@ from typing import Any
 
 import pytest
 
-from soma_protocol import canonical, wire
-from soma_protocol.errors import RuleError
-from soma_protocol.governance.documents import Member, MemberKey, Roster
-from soma_protocol.messages import Vote, parse_body
-from soma_protocol.signing import Signer, sign_envelope
-from soma_protocol.voting import (
+from peer.extensions.collective.wire.voting import (
     TYPE,
     Ballot,
     Choice,
     Electorate,
     SignedBallot,
     Slot,
+    Vote,
     ballots_conflict,
     build_electorate,
     cast_vote,
@@ -33,6 +29,10 @@ from soma_protocol.voting import (
     tally_ballots,
     verify_vote,
 )
+from soma_protocol import canonical, wire
+from soma_protocol.errors import RuleError
+from soma_protocol.governance.documents import Member, MemberKey, Roster
+from soma_protocol.signing import Signer, sign_envelope
 from tests.support.samples import AT, CLUSTER, HASH, NETWORK, OTHER_NETWORK
 
 DIGEST = "d" * 64
@@ -116,9 +116,10 @@ class TestBallots:
     def test_vote_is_unchanged_after_being_encoded_in_a_message_and_parsed(self) -> None:
         """ITEM-4, VOTE-3."""
         vote = cast_vote(SLOT, SLOW, True, NETWORK, get_signer(1))
-        assert parse_body("vote", wire.dump(vote)) == vote
+        assert wire.validate(Vote, canonical.encode(wire.dump(vote)), "ITEM-4") == vote
         assert (get_slot(vote), get_choice(vote)) == (SLOT, SLOW)
-        assert parse_body("vote", wire.dump(vote) | {"yes": "yes"}) is None
+        with pytest.raises(RuleError, match="yes"):
+            wire.validate(Vote, canonical.encode(wire.dump(vote) | {"yes": "yes"}), "ITEM-4")
 
 
 class TestCounting:

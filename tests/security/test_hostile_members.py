@@ -12,12 +12,12 @@ from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.repository.repositories import name_queue
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.wire.task_messages import TaskEvent
+from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.kernel.base.config import settings
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol import limits
 from soma_protocol.records import replace
-from soma_protocol.task_messages import TaskEvent
-from soma_protocol.task_records import MergeQueueState, TaskCode
 from tests.support import homes
 from tests.support.links import make_linked_clusters, queue_forged_item, revoke_key, run_all_rounds
 from tests.support.network import Network, sign_halt

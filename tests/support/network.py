@@ -26,6 +26,7 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.shared_folder import open_share
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery.local_epochs import load_epoch_history, start_new_epoch
+from peer.kernel.item_kinds import list_item_kinds
 from peer.kernel.mail.send import Sent, send_items
 from peer.kernel.storage import Home
 from peer.kernel.storage.database import Database
@@ -68,7 +69,7 @@ from soma_protocol.governance.documents import (
 )
 from soma_protocol.governance.trust import ROLES, StewardBody
 from soma_protocol.governance.verify import StewardDocument
-from soma_protocol.messages import BODY_TYPES_BY_KIND, Body, Insight, ItemHead, Note, build_item
+from soma_protocol.messages import Body, Insight, ItemHead, Note, build_item
 from soma_protocol.page import ALL, PageHeader, build_page
 from soma_protocol.peer_documents import Card
 from soma_protocol.signing import Signer
@@ -743,7 +744,7 @@ def count_handler_calls() -> Iterator[Counter[tuple[str, str]]]:
 
     original_handlers = dict(routing.HANDLERS)
     routing.HANDLERS.update(
-        {kind: wrap(original_handlers.get(kind)) for kind in sorted(BODY_TYPES_BY_KIND)}
+        {kind: wrap(original_handlers.get(kind)) for kind in sorted(list_item_kinds())}
     )
     try:
         yield seen

@@ -9,7 +9,21 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from soma_protocol import canonical, peer_documents, voting, wire
+from peer.extensions.chat.wire import TaskNotifier
+from peer.extensions.collective.wire import voting
+from peer.extensions.collective.wire.summary import Summary, Totals
+from peer.extensions.collective.wire.voting import Proposal, Vote
+from peer.extensions.tasks.wire.task_messages import (
+    Assignment,
+    AttemptRecord,
+    NoteRecord,
+    TaskCommits,
+    TaskEvent,
+    TaskRecord,
+    TaskState,
+    TaskSubmission,
+)
+from soma_protocol import canonical, peer_documents, wire
 from soma_protocol.canonical import encode
 from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance import verify
@@ -48,18 +62,14 @@ from soma_protocol.messages import (
     Item,
     ItemHead,
     Note,
-    Proposal,
     Question,
     Relay,
     Request,
     Research,
     Retraction,
-    TaskCommits,
     TaskRequest,
-    Vote,
     build_item,
 )
-from soma_protocol.notifiers import TaskNotifier
 from soma_protocol.page import PageHeader, SignedPage, build_page
 from soma_protocol.peer_documents import (
     AnnouncedEdit,
@@ -73,16 +83,6 @@ from soma_protocol.peer_documents import (
     StreamReceipt,
 )
 from soma_protocol.signing import Signer, pre_auth_encode, sign_envelope
-from soma_protocol.summary import Summary, Totals
-from soma_protocol.task_messages import (
-    Assignment,
-    AttemptRecord,
-    NoteRecord,
-    TaskEvent,
-    TaskRecord,
-    TaskState,
-    TaskSubmission,
-)
 
 STEWARD = Signer(b"s" * 32)
 DEPUTY = Signer(b"d" * 32)  # may sign only orders

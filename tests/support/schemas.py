@@ -14,7 +14,10 @@ from typing import Any
 
 import orjson
 
-from soma_protocol import limits, page, voting, wire
+from peer.extensions.collective.wire import voting
+from peer.extensions.collective.wire.summary import Summary
+from peer.kernel.item_kinds import find_body_type, list_item_kinds
+from soma_protocol import limits, page, wire
 from soma_protocol.governance.documents import (
     Charter,
     Decision,
@@ -28,9 +31,8 @@ from soma_protocol.governance.documents import (
 from soma_protocol.governance.pools import LeaseList
 from soma_protocol.governance.tickets import Admission, JoinRequest
 from soma_protocol.governance.verify import NetworkMarker
-from soma_protocol.messages import BODY_TYPES_BY_KIND, ItemHead, Request
+from soma_protocol.messages import ItemHead, Request
 from soma_protocol.peer_documents import Card, Heartbeat, Receipt
-from soma_protocol.summary import Summary
 
 Schema = dict[str, Any]
 
@@ -146,7 +148,9 @@ def _item_schema() -> Schema:
     # An approval request contains an item. Its body is unconstrained, to avoid recursion.
     requested_item = {keyword: value for keyword, value in schema.items() if keyword != "$defs"}
     schema["allOf"] = []
-    for kind, body_type in BODY_TYPES_BY_KIND.items():
+    for kind in list_item_kinds():
+        body_type = find_body_type(kind)
+        assert body_type is not None
         body = _record_schema(body_type)
         name = _PUBLISHED_NAMES.get(body_type.__name__, body_type.__name__)
         schema["$defs"] |= body.pop("$defs", {}) | {name: body}

@@ -15,6 +15,7 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 
+from peer.extensions.collective.wire.voting import Proposal, Vote
 from soma_protocol import limits
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import Order
@@ -30,10 +31,8 @@ from soma_protocol.messages import (
     Item,
     ItemHead,
     Note,
-    Proposal,
     Question,
     Retraction,
-    Vote,
     build_item,
 )
 from soma_protocol.page import PageHeader

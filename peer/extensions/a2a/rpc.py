@@ -20,11 +20,11 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.wire.tasks import AGENT
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base.text import Row
 from peer.kernel.mail.send import build_message_body, send_items
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
-from soma_protocol.tasks import AGENT
 
 MAX_OPEN_TASKS = 20  # Each may take one of the places for requests to the stewards.
 _DEFAULT_PAGE_SIZE = 50

@@ -24,4 +24,5 @@ class Extension(Manifest):
 
     requires = ("tasks",)
     settings = {"notify": "settings:NOTIFY", "telegram": "settings:TELEGRAM"}
+    item_kinds = {"task-notifier": "wire:TaskNotifier"}
     commands = {"config test-notification": "command:command"}

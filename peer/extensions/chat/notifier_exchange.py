@@ -18,6 +18,14 @@ from functools import lru_cache
 from urllib.parse import unquote
 
 from peer.extensions.chat.settings import NOTIFY, TELEGRAM
+from peer.extensions.chat.wire import (
+    MAX_SENT,
+    MAX_TARGET_CHARS,
+    MAX_TARGETS,
+    NotifierState,
+    TaskNotifier,
+    TelegramBot,
+)
 from peer.extensions.tasks.lifecycle import leases, updates
 from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.policy.notifiers import is_own_machine, is_steward, is_unowned
@@ -38,14 +46,6 @@ from soma_protocol.file_encryption import (
     derive_decryption_key,
     derive_pairwise_key,
     encrypt_file,
-)
-from soma_protocol.notifiers import (
-    MAX_SENT,
-    MAX_TARGET_CHARS,
-    MAX_TARGETS,
-    NotifierState,
-    TaskNotifier,
-    TelegramBot,
 )
 from soma_protocol.records import replace
 

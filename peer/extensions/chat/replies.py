@@ -27,13 +27,13 @@ from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer.attempt_logs import MAX_ATTEMPT_BYTES, read_log_tail
 from peer.extensions.tasks.transfer.live_output import request_output
 from peer.extensions.tasks.views.tasks import describe_agent
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.storage import state_keys
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
-from soma_protocol.tasks import PLAN
 
 _OUTPUT_WAIT_MS = 3 * 60_000
 _MAX_TAIL_LINES = 20

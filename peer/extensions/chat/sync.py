@@ -20,6 +20,7 @@ from peer.extensions.chat.settings import NOTIFY
 from peer.extensions.chat.targets import list_url_channels
 from peer.extensions.chat.task_commands import is_acting_notifier
 from peer.extensions.chat.turns import Turns
+from peer.extensions.chat.wire import NotifierState, TelegramBot
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.policy.notifiers import is_steward
@@ -29,7 +30,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import UsageError
-from soma_protocol.notifiers import NotifierState, TelegramBot
 
 _LOCK = "notify.lock"
 _MAX_CONSECUTIVE_SCANS = 3

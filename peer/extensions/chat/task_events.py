@@ -20,14 +20,14 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.records import derive_plan_id
 from peer.extensions.tasks.views.progress import list_explaining_kinds
 from peer.extensions.tasks.views.task_items import list_task_items
+from peer.extensions.tasks.wire.task_messages import TaskRecord
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
-from soma_protocol.task_messages import TaskRecord
-from soma_protocol.tasks import PLAN
 
 _SHARED_KINDS = ("draft", "failed_baseline", "failed_task", "review", "task_question")
 

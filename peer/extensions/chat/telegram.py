@@ -28,8 +28,10 @@ from peer.extensions.chat.content import (
 from peer.extensions.chat.delivery import Channel, SendError
 from peer.extensions.chat.machine_commands import LABEL
 from peer.extensions.chat.notifier_exchange import identify_target, is_valid_token
+from peer.extensions.chat.wire import TelegramBot
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.report import build_report
+from peer.extensions.tasks.wire.task_messages import MAX_CHAT_MESSAGES
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.http import HttpRequestError, post_json
 from peer.kernel.base.local_peer import LocalPeer
@@ -40,8 +42,6 @@ from peer.kernel.storage import state_keys
 from peer.trust.governance.squads import list_own_machines
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
-from soma_protocol.notifiers import TelegramBot
-from soma_protocol.task_messages import MAX_CHAT_MESSAGES
 
 CHAT_CHANNEL = "telegram-chat"  # The subject of a problem with reading the chat.
 _MAX_MESSAGE_CHARS = 2_000  # Telegram allows 4,096, but counts some characters twice.

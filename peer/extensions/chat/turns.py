@@ -11,12 +11,12 @@ import hashlib
 from collections.abc import Collection, Mapping, Sequence
 
 from peer.extensions.chat.content import Notification
+from peer.extensions.chat.wire import NotifierState
 from peer.extensions.tasks.lifecycle.leases import coordinator_lease_ms
 from peer.extensions.tasks.policy.notifiers import is_own_machine
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol import HOUR_MS, canonical
-from soma_protocol.notifiers import NotifierState
 
 TURN_MS = 5 * 60_000
 _MAX_STEP_MS = 2 * 60_000  # A machine that wakes up must first have time to receive the reports.

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 from peer.extensions.tasks.api import TasksApi
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.tasks import PLAN
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import PLAN
 
 if TYPE_CHECKING:
     from peer.extensions.code.merging.commit_message import MessageOptions

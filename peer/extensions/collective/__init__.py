@@ -7,6 +7,7 @@ class Extension(Manifest):
     """The manifest of this extension."""
 
     tables = "schema.sql"
+    item_kinds = {"proposal": "wire.voting:Proposal", "vote": "wire.voting:Vote"}
     commands = {
         "charter vote": "commands.vote:command",
         "network clusters": "commands.clusters:command",

@@ -14,6 +14,15 @@ from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256
 
+from peer.extensions.collective.wire.summary import (
+    MAX_CLOCK_LEAD_MS,
+    MAX_RENEWAL_MS,
+    BundleEntry,
+    Summary,
+    SummaryBundle,
+    check_summary_signer,
+    verify_summary,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
@@ -35,15 +44,6 @@ from soma_protocol.governance.documents import Roster
 from soma_protocol.records import record, replace
 from soma_protocol.relay import linked_clusters
 from soma_protocol.signing import root_fingerprint
-from soma_protocol.summary import (
-    MAX_CLOCK_LEAD_MS,
-    MAX_RENEWAL_MS,
-    BundleEntry,
-    Summary,
-    SummaryBundle,
-    check_summary_signer,
-    verify_summary,
-)
 from soma_registry import layout
 
 RENEWAL_TICKS = 4

@@ -17,6 +17,7 @@ from peer.extensions.engines.selection.status import (
 )
 from peer.extensions.engines.selection.usage_windows import list_windows, release_reserves
 from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.wire import LEVELS
 from peer.extensions.tasks.dispatch import select_engine
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.dispatch.select_engine import is_engine_available
@@ -27,7 +28,6 @@ from peer.kernel.base.text import format_timestamp
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import find_owner_squad, find_squad_coordinator
-from soma_protocol.tasks import LEVELS
 
 
 def clear_cooldowns(peer: LocalPeer) -> None:

@@ -19,13 +19,13 @@ from peer.extensions.tasks.progress.machines import reports_sandbox
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.destination import describe_obstacle
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.wire.tasks import AGENT
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.between_ticks import refresh_heartbeats
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.squads import list_own_machines
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import AGENT
 
 
 def choose_destination(

@@ -34,6 +34,7 @@ from peer.extensions.tasks.submission.request import SHELL_CHANNELS, Channel, Ne
 from peer.extensions.tasks.submission.submit import SubmittedTasks, submit_tasks
 from peer.extensions.tasks.task_paths import CONVERSATION
 from peer.extensions.tasks.transfer.submissions import send_submissions
+from peer.extensions.tasks.wire.tasks import AGENT
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, one_line
@@ -42,7 +43,6 @@ from peer.trust.governance.squads import list_own_machines
 from soma_protocol import wire
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import AGENT
 
 _KEY_PREFIX = "handoff:"
 _LIMIT_NOTICES = tuple(map(describe_error, ("rate_limit", "billing_error", "usage_limit_exceeded")))

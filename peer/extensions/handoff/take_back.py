@@ -42,6 +42,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command, submit_command
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer.artifacts import unpack_received
+from peer.extensions.tasks.wire.tasks import SETTLED_STATES
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
@@ -49,7 +50,6 @@ from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.paths import make_private_folder, write_private
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.records import record, replace
-from soma_protocol.tasks import SETTLED_STATES
 
 _JOURNAL = "taking-back"  # The commits before and after an unfinished update of the files.
 

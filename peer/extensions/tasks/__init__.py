@@ -14,6 +14,12 @@ class Extension(Manifest):
     requires = ("sessions",)
     tables = "schema.sql"
     settings = {"methods": "settings:CUSTOM_METHODS"}
+    item_kinds = {
+        "task-commits": "wire.task_messages:TaskCommits",
+        "task-event": "wire.task_messages:TaskEvent",
+        "task-state": "wire.task_messages:TaskState",
+        "task-submit": "wire.task_messages:TaskSubmission",
+    }
     commands = {
         "do": "commands.do:command",
         "status report": "commands.report:command",

@@ -11,13 +11,13 @@ from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
+from peer.extensions.tasks.wire.tasks import PLAN, SETTLED_STATES
 from peer.interfaces.api.runtime import RuntimeApi
 from peer.kernel.base.caller import Caller, get_agent_name, require_user
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.storage import state_keys
 from soma_protocol.errors import ShareError, SomaError, TimedOutError
 from soma_protocol.records import replace
-from soma_protocol.tasks import PLAN, SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.extensions.code.merging.results import FetchResult

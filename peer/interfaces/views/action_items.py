@@ -34,6 +34,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import call_with_timeout
 from peer.kernel.base.text import format_count, format_timestamp, one_line
 from peer.kernel.delivery import key_state
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.mailbox import POLL_TIMEOUT_S
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import diagnose_unwritable_disk
@@ -46,7 +47,7 @@ from peer.trust.stewards.requests import list_approval_requests
 from peer.trust.stewards.verify import list_signed_halts
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.effective import RUN_EFFECT
-from soma_protocol.messages import Escalation, load_stored_item
+from soma_protocol.messages import Escalation
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:

@@ -11,12 +11,13 @@ from peer.kernel.base.caller import TURN_PROGRAM, format_author
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import format_count, format_timestamp, one_line
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.trusted_peers import is_trusted_peer
 from soma_protocol import DAY_MS
-from soma_protocol.messages import Question, load_stored_item
+from soma_protocol.messages import Question
 
 _MAX_LISTED_MESSAGES = 5  # Further direct questions are summarized in one item.
 _MAX_EXAMINED_MESSAGES = 200

@@ -11,6 +11,7 @@ from typing import Any
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.encryption.keyring import find_cluster_key
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.item_kinds import load_stored_item
 from peer.trust.governance.document_texts import decrypt_body
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol import canonical, limits, wire
@@ -29,7 +30,6 @@ from soma_protocol.errors import (
 from soma_protocol.file_encryption import build_context, decrypt_parts
 from soma_protocol.governance.texts import TextBody, dump_texts, has_texts
 from soma_protocol.governance.trust import BODY_TYPES
-from soma_protocol.messages import load_stored_item
 from soma_protocol.peer_documents import HEARTBEAT
 from soma_protocol.signing import parse_decoded_envelope
 from soma_registry.interface import check_folder

@@ -10,6 +10,7 @@ from peer.extensions.collective.regions.formatting import (
     format_figures,
     list_sections,
 )
+from peer.extensions.collective.wire.summary import SPENDING_DAYS, list_links
 from peer.extensions.pools.views import list_pools
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.status import describe_pool
@@ -24,7 +25,6 @@ from peer.kernel.storage.paths import get_home_root, list_identities
 from peer.knowledge.gossip.status import list_link_statuses
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.records import replace
-from soma_protocol.summary import SPENDING_DAYS, list_links
 
 MAX_LISTED_PEERS = 30
 _STATES_WORST_FIRST = ("dead", "suspect", "halted", "late", "unknown", "alive", "revoked")

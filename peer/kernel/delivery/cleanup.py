@@ -14,6 +14,7 @@ from collections.abc import Callable
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
+from peer.kernel.item_kinds import parse_extension_bodies
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits
@@ -104,7 +105,7 @@ def remove_if_foreign_page(
             from peer.kernel.delivery.renewal import recover_lasting_items  # Only after a restore.
 
             _apply_own_erasures(peer, name, page, data)
-            recover_lasting_items(peer, page)
+            recover_lasting_items(peer, parse_extension_bodies(page))
         return True
     except MissingError:
         return False

@@ -30,6 +30,7 @@ from peer.kernel.delivery.card import build_card
 from peer.kernel.delivery.read_receipts import apply_receipt
 from peer.kernel.delivery.send import build_pages, send_to_member
 from peer.kernel.delivery.store_pages import store_page
+from peer.kernel.item_kinds import load_stored_item, parse_extension_bodies
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.sent import SentPage
 from peer.trust.governance.authorization import get_authorization
@@ -42,15 +43,7 @@ from peer.trust.governance.remote_members import (
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.file_encryption import derive_decryption_key
-from soma_protocol.messages import (
-    Attachment,
-    EncryptedMail,
-    Item,
-    ItemHead,
-    Relay,
-    build_item,
-    load_stored_item,
-)
+from soma_protocol.messages import Attachment, EncryptedMail, Item, ItemHead, Relay, build_item
 from soma_protocol.page import Page
 from soma_protocol.peer_documents import find_predecessor_key
 from soma_protocol.relay import (
@@ -319,7 +312,7 @@ def ingest_remote_mail(peer: LocalPeer, mail: RelayedMail, relay: Item, bridge: 
         document = verify_decrypted_mail(mail, data)
         if isinstance(document, Page):
             _require_attachments(peer, document)
-            store_page(peer, document)
+            store_page(peer, parse_extension_bodies(document))
             ids = [item.id for item in document.items if isinstance(item, Item)]
             peer.home.relays.record_forwarded(
                 ids, mail.card.key, relay.id, relay.head.author, "", day

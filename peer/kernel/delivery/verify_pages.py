@@ -18,6 +18,7 @@ from collections.abc import Callable
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery import remote_epochs
 from peer.kernel.delivery.store_pages import PageFile, PageResult, PendingPage, store_page
+from peer.kernel.item_kinds import parse_extension_bodies
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import Authorization
 from peer.trust.governance.pool_rights import restrict_worker_page
@@ -61,6 +62,7 @@ def accept_page(
         page = parsed or _parse_page(peer, page_file, data)
         _check_location(peer, page, page_file)
         _check_author(peer, authorization, page)
+        page = parse_extension_bodies(page)
         if is_worker:
             page = restrict_worker_page(page)
     except RuleError as error:

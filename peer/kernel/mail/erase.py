@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Literal
 
+from peer.extensions.collective.wire.voting import Vote
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import upload
@@ -19,7 +20,7 @@ from peer.kernel.mail.send import check_may_send, send_items
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.paths import is_git_url
 from soma_protocol.errors import ShareError, UsageError
-from soma_protocol.messages import Erasure, Vote
+from soma_protocol.messages import Erasure
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 from soma_registry.batch import get_batching

@@ -365,9 +365,10 @@ def _select_known_fields(kind: str, body: object) -> Row:
         return {}
     names = _COMMON_KIND_FIELDS.get(kind)
     if names is None:
-        from soma_protocol.messages import BODY_TYPES_BY_KIND
+        from peer.kernel.item_kinds import find_body_type
 
-        names = field_names(BODY_TYPES_BY_KIND[kind]) if kind in BODY_TYPES_BY_KIND else ()
+        body_type = find_body_type(kind)
+        names = field_names(body_type) if body_type else ()
     return {name: body[name] for name in names if name in body}
 
 

@@ -14,11 +14,12 @@ from peer.kernel.base import ingest
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.send import publish_feed
 from peer.kernel.delivery.write_heartbeat import publish_heartbeat
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.send import ItemOptions, compose_item
 from peer.trust.governance import approval_requests, policy
 from peer.trust.governance.secret_screening import screen_body
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError
-from soma_protocol.messages import Dispute, Endorsement, Insight, Retraction, load_stored_item
+from soma_protocol.messages import Dispute, Endorsement, Insight, Retraction
 from soma_protocol.page import ALL
 from soma_registry.batch import get_batching
 

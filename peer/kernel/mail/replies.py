@@ -11,6 +11,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.validation import check_utf8, validate_text
 from peer.kernel.delivery.read_receipts import read_receipt
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.cancel import Cancelled, cancel_message
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.recipients import SQUAD_PREFIX
@@ -27,15 +28,7 @@ from soma_protocol.errors import (
     TimedOutError,
     UsageError,
 )
-from soma_protocol.messages import (
-    Alert,
-    Answer,
-    Body,
-    Note,
-    Question,
-    Retraction,
-    load_stored_item,
-)
+from soma_protocol.messages import Alert, Answer, Body, Note, Question, Retraction
 from soma_protocol.names import to_short_name
 from soma_protocol.page import ALL
 

@@ -15,11 +15,12 @@ from collections.abc import Iterable, Iterator
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
 from peer.kernel.delivery.download import download_attachment
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.attachments import read_attachment
 from peer.kernel.platform.files import O_BINARY
 from peer.kernel.storage.mail.messages import StoredMessage
 from soma_protocol.errors import HomeError, NotFoundError, RuleError, ShareError, UsageError
-from soma_protocol.messages import Attachment, load_stored_item
+from soma_protocol.messages import Attachment
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 

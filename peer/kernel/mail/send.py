@@ -20,6 +20,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Literal
 
 from peer.extensions.collective.voting.store import VoteStore
+from peer.extensions.collective.wire.voting import Proposal, Vote
 from peer.extensions.sessions.runtime.sender import SenderFields, describe_sender, record_sent
 from peer.kernel.base.agent_config import exports_insights
 from peer.kernel.base.local_peer import LocalPeer
@@ -79,10 +80,8 @@ from soma_protocol.messages import (
     Item,
     ItemHead,
     Note,
-    Proposal,
     Question,
     Severity,
-    Vote,
     build_item,
 )
 from soma_protocol.page import ALL

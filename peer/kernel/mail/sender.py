@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage.mail.messages import StoredMessage
-from soma_protocol.messages import ItemHead, load_stored_item
+from soma_protocol.messages import ItemHead
 
 
 def load_readable_head(message: StoredMessage) -> ItemHead | None:

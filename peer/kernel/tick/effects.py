@@ -19,6 +19,7 @@ from collections import deque
 
 from peer.extensions.collective.voting import store as votes
 from peer.extensions.collective.voting.store import VoteStore
+from peer.extensions.collective.wire.voting import Proposal, Vote
 from peer.kernel.base import ingest
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
@@ -43,16 +44,7 @@ from soma_protocol.effect import (
     StoreKnowledge,
 )
 from soma_protocol.handler import Received, is_direct_question
-from soma_protocol.messages import (
-    Answer,
-    Body,
-    Item,
-    ItemHead,
-    Proposal,
-    Question,
-    Vote,
-    build_item,
-)
+from soma_protocol.messages import Answer, Body, Item, ItemHead, Question, build_item
 from soma_protocol.page import ALL
 
 MAX_AUTO_DEPTH = 4

@@ -14,6 +14,7 @@ from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.tick_report import TickReport
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage.mail.received import UnprocessedItem
 from peer.kernel.tick import effects
 from peer.kernel.tick.fair_queue import iter_fair_order
@@ -29,7 +30,7 @@ from soma_protocol.errors import RuleError
 from soma_protocol.expertise import ExpertCandidate
 from soma_protocol.governance.documents import Goal
 from soma_protocol.handler import FoundInsight, Received
-from soma_protocol.messages import Answer, Item, Question, Relay, load_stored_item
+from soma_protocol.messages import Answer, Item, Question, Relay
 from soma_protocol.page import ALL
 
 MAX_BATCH_ITEMS = 100

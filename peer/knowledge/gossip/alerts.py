@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from functools import cached_property
 
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
 from peer.knowledge.gossip.link import Link
 from peer.knowledge.insights.visibility import is_blocked_by_charter
@@ -17,7 +18,7 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import is_muted
 from peer.trust.governance.remote_members import ForwardedAuthors
 from soma_protocol import DAY_MS
-from soma_protocol.messages import Alert, Item, load_stored_item
+from soma_protocol.messages import Alert, Item
 from soma_protocol.relay import cluster_of
 
 MAX_ALERT_AGE_MS = 7 * DAY_MS

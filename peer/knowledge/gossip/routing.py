@@ -15,6 +15,7 @@ from collections.abc import Iterable
 from hashlib import sha256
 
 from peer.kernel.delivery import cross_cluster
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
 from peer.knowledge.gossip.link import Link
 from peer.trust.governance.authorization import get_authorization
@@ -22,7 +23,7 @@ from peer.trust.governance.muting import is_muted
 from peer.trust.governance.remote_members import fetch_remote_roster
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError
-from soma_protocol.messages import Item, Note, Relay, load_stored_item
+from soma_protocol.messages import Item, Note, Relay
 from soma_protocol.relay import RelayedMail, cluster_of, route_sort_key
 
 MAX_RELAYS_PER_TICK = 1_000

@@ -19,6 +19,7 @@ from collections.abc import Iterable, Mapping
 from functools import cache, cached_property, lru_cache, partial
 
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.knowledge.insights.relevance import extract_content_words
@@ -29,7 +30,7 @@ from peer.trust.governance.remote_members import ForwardedAuthors
 from peer.trust.governance.squads import list_own_squads
 from peer.trust.governance.trusted_peers import is_trusted_name
 from soma_protocol import HOUR_MS, limits
-from soma_protocol.messages import Answer, Insight, Item, Question, Research, load_stored_item
+from soma_protocol.messages import Answer, Insight, Item, Question, Research
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 from soma_protocol.relay import LOCAL_TOPIC

@@ -11,6 +11,7 @@ from dataclasses import replace
 from peer.kernel.base.encryption.keyring import get_writing_key
 from peer.kernel.delivery.write_heartbeat import build_heartbeat
 from peer.kernel.delivery.write_receipts import build_receipt
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
 from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
 from peer.simulation.faults.files import get_visible_store, write_as_insider, write_node
@@ -23,17 +24,7 @@ from soma_protocol import canonical, peer_documents, wire
 from soma_protocol.encrypted_fields import encrypt_heartbeat
 from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance.documents import HEAD, ORDER, ROSTER, DocumentHead
-from soma_protocol.messages import (
-    Alert,
-    Answer,
-    Body,
-    Insight,
-    Item,
-    Note,
-    Question,
-    Relay,
-    load_stored_item,
-)
+from soma_protocol.messages import Alert, Answer, Body, Insight, Item, Note, Question, Relay
 from soma_protocol.page import ALL, PageHeader, build_page
 from soma_protocol.peer_documents import (
     Card,

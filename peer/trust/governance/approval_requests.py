@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.policy import (
@@ -44,7 +45,6 @@ from soma_protocol.messages import (
     TaskRequest,
     build_item,
     item_hash,
-    load_stored_item,
 )
 from soma_protocol.page import ALL
 

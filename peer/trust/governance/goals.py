@@ -16,12 +16,13 @@ from peer.kernel.base.effective_documents import (
     parse_readable_body,
 )
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import Home, state_keys
 from peer.kernel.storage.mail.messages import StoredMessage
 from soma_protocol.errors import NotFoundError
 from soma_protocol.governance.documents import CHARTER, Charter, scope_contains
 from soma_protocol.governance.effective import EffectiveDocuments, GoalWarning, Policy, build_policy
-from soma_protocol.messages import Announcement, load_stored_item
+from soma_protocol.messages import Announcement
 
 
 def load_effective_charters(

@@ -16,6 +16,7 @@ from itertools import chain
 from typing import Any, Final, NamedTuple, get_args
 
 from peer.kernel.base.text import collapse_whitespace, format_exact_duration
+from peer.kernel.item_kinds import list_item_kinds
 from peer.kernel.platform.dates import MAX_TIMESTAMP_MS, format_utc
 from soma_protocol.canonical import decode_base64
 from soma_protocol.effect import Effect
@@ -45,7 +46,6 @@ from soma_protocol.governance.effective import RUN_EFFECT, STRICTNESS, Verdict
 from soma_protocol.governance.texts import is_unreadable
 from soma_protocol.governance.trust import StewardBody, get_document_scope
 from soma_protocol.governance.verify import StewardDocument
-from soma_protocol.messages import BODY_TYPES_BY_KIND
 from soma_protocol.names import are_confusable, describe_scope
 from soma_protocol.records import replace
 from soma_protocol.signing import compute_fingerprint, format_fingerprint
@@ -541,7 +541,7 @@ def _warn_about_unknown_terms(body: StewardBody) -> Iterator[str]:
     terms = [(rule.effect, {"*", "forward", RUN_EFFECT, *effects}) for rule in body.policy]
     # The kind of a `run` rule is a task method, and users can define their own methods.
     terms += [
-        (rule.kind, {"*", "step", *BODY_TYPES_BY_KIND})
+        (rule.kind, {"*", "step", *list_item_kinds()})
         for rule in body.policy
         if rule.effect != RUN_EFFECT
     ]

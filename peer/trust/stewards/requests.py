@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_timestamp
+from peer.kernel.item_kinds import find_body_type, load_stored_item
 from peer.kernel.storage.governance.approvals import ApprovalRecord
 from peer.trust.governance.approval_requests import is_former_member
 from peer.trust.governance.authorization import get_authorization
@@ -14,7 +15,7 @@ from soma_protocol.errors import RuleError
 from soma_protocol.file_encryption import decrypted_parts_size
 from soma_protocol.governance.effective import RUN_EFFECT, effect_for_audience
 from soma_protocol.governance.request import ParsedRequest, get_policy_kind, parse_request
-from soma_protocol.messages import Item, Request, load_stored_item
+from soma_protocol.messages import Item, Request
 
 
 def list_approval_requests(peer: LocalPeer) -> list[Row]:
@@ -164,7 +165,9 @@ def load_mailbox_requests(
             continue
         parsed: ParsedRequest | RuleError
         try:
-            parsed = parse_request(message.body, peer.identity.network, message.head.author)
+            parsed = parse_request(
+                message.body, peer.identity.network, message.head.author, find_body_type
+            )
         except RuleError as error:
             parsed = error
         requests.append((message, message.body, parsed))

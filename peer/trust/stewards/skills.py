@@ -10,13 +10,14 @@ from __future__ import annotations
 import os
 import unicodedata
 
+from peer.extensions.tasks.wire import tasks
 from peer.kernel.base.secret_formats import find_secret
 from peer.kernel.base.skill_format import SKILL_FILE, SkillError, parse_skill
 from peer.kernel.platform.encoding import open_text
 from peer.trust.stewards.charters import get_base_charter, sign_skills
 from peer.trust.stewards.signing import SigningSession
 from peer.trust.stewards.squads import check_squad_name, describe_squads, load_draft_roster
-from soma_protocol import limits, tasks
+from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Charter, SquadSkill
 

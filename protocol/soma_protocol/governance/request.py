@@ -7,12 +7,22 @@ ignores any other claim in the request.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.effective import RUN_EFFECT, effect_for_audience
-from soma_protocol.messages import Item, Request, TaskRequest, item_hash, parse_item
+from soma_protocol.messages import (
+    BODY_TYPES_BY_KIND,
+    Body,
+    Item,
+    Request,
+    TaskRequest,
+    item_hash,
+    parse_body,
+    parse_item,
+)
 from soma_protocol.records import record
 from soma_protocol.signing import pre_auth_encode
 
@@ -49,19 +59,27 @@ def compute_request_hash(network: str, author: str, audience: str, digest: str) 
     return canonical.sha256_hex(pre_auth_encode(TYPE, canonical.encode(fields)))
 
 
-def parse_request(body: Request, network: str, author: str) -> ParsedRequest:
+def parse_request(
+    body: Request,
+    network: str,
+    author: str,
+    find_body_type: Callable[[str], type[Body] | None] = BODY_TYPES_BY_KIND.get,
+) -> ParsedRequest:
     """Validate an approval request and compute its hash.
 
     Args:
         body: The request.
         network: The network id.
         author: The requester's full address, taken from the verified page.
+        find_body_type: Returns the type of a kind's bodies, or None if the kind is unknown.
 
     Raises:
         RuleError: The enclosed item is invalid, unsupported or does not fit the audience.
     """
     data = canonical.encode_unchecked(body.item)
     item = parse_item(body.item, data, item_hash(data), author)
+    if item.body is None:
+        item = parse_body(item, find_body_type(item.head.kind))
     if item.body is None:
         raise RuleError("ASK-8", "the approval request contains an unsupported item")
     effect = effect_for_audience(body.audience, author)

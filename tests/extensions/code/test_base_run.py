@@ -15,7 +15,7 @@ from peer.extensions.code.verification.base_run import BaseRunner, Log
 from peer.extensions.code.workspace.checks import CheckResult
 from peer.extensions.engines.git.command import Git
 from peer.extensions.tasks.git.mirror import TaskMirror
-from soma_protocol.task_messages import CheckSummary
+from peer.extensions.tasks.wire.task_messages import CheckSummary
 
 pytestmark = pytest.mark.integration
 

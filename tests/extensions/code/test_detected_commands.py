@@ -13,7 +13,7 @@ from peer.extensions.code.submission.initialize import initialize_repository
 from peer.extensions.engines.git.command import Git
 from peer.extensions.tasks.repository import detection
 from peer.extensions.tasks.repository.repo_config import read_repository_config
-from soma_protocol.task_records import RepositoryConfig
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]

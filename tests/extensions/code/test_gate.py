@@ -21,10 +21,10 @@ from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.views.task_items import summarize_last_day
+from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.interfaces.api.peer import Peer
 from peer.kernel.storage.paths import select_identity
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.task_messages import CheckSummary
 from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 from tests.support.tasks.merges import add_task, call, land

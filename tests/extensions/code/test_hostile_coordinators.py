@@ -19,13 +19,7 @@ from peer.extensions.tasks.storage.rows import NO_METADATA, Task
 from peer.extensions.tasks.submission import commands, submit
 from peer.extensions.tasks.transfer import records
 from peer.extensions.tasks.views.tasks import summarize_task
-from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.stewards.requests import list_approval_requests
-from soma_protocol import limits
-from soma_protocol.messages import Body
-from soma_protocol.records import replace
-from soma_protocol.task_messages import (
+from peer.extensions.tasks.wire.task_messages import (
     Assignment,
     AttemptRecord,
     NoteRecord,
@@ -35,7 +29,13 @@ from soma_protocol.task_messages import (
     TaskState,
     UsageRecord,
 )
-from soma_protocol.task_records import MergeQueueState, TaskCode
+from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
+from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.stewards.requests import list_approval_requests
+from soma_protocol import limits
+from soma_protocol.messages import Body
+from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network

@@ -20,11 +20,11 @@ from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.transfer.records import build_record
+from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.extensions.tasks.worker.methods import reload_settings
 from peer.interfaces.api.peer import Peer
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import HumanNeededError, SomaError
-from soma_protocol.task_messages import CheckSummary
 from tests.support import homes
 from tests.support.polling import wait_until
 from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git, shop

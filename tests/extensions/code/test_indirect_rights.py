@@ -22,6 +22,7 @@ from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.tools import task_access, task_tools
 from peer.extensions.tasks.tools.team_tools import TaskController
+from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.prompt import build_opening_prompt
 from peer.interfaces.api.peer import Peer
@@ -29,7 +30,6 @@ from peer.kernel.base.caller import Caller
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import ForgeOrigin
 from tests.support import homes
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.merges import land

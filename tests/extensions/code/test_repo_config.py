@@ -12,8 +12,8 @@ from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.copies import list_copied_files
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from soma_protocol.errors import UsageError
-from soma_protocol.task_records import RepositoryConfig
 from tests.support.tasks.checks import write_config
 from tests.support.tasks.git_repositories import RepositoryPeer, repo, run_git, shop
 

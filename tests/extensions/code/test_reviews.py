@@ -20,6 +20,8 @@ from peer.extensions.tasks.submission.prepare import describe_limits
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer import records
 from peer.extensions.tasks.views.task_items import list_task_items
+from peer.extensions.tasks.wire.task_messages import TaskState, TaskSubmission
+from peer.extensions.tasks.wire.tasks import MAX_REVIEW_ROUNDS, SETTLED_STATES, parse_verdict
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.config.settings import build_settings
 from peer.kernel.base.config.settings_editor import update_settings
@@ -27,8 +29,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import wire
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import TaskState, TaskSubmission
-from soma_protocol.tasks import MAX_REVIEW_ROUNDS, SETTLED_STATES, parse_verdict
 from tests.support import homes
 from tests.support.harness.templates import reuse_network
 from tests.support.network import Network

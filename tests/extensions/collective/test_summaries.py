@@ -25,16 +25,8 @@ from peer.extensions.collective.voting.proposals import (
     list_proposals,
 )
 from peer.extensions.collective.voting.regional import RegionalVotes
-from peer.kernel.delivery.write_heartbeat import publish_heartbeat
-from peer.kernel.storage import state_keys
-from peer.trust.stewards.halts import sign_halt
-from soma_protocol import DAY_MS, canonical, limits, voting, wire
-from soma_protocol.cache import enable_cache
-from soma_protocol.governance.documents import Charter, Rule, VotableKey
-from soma_protocol.messages import Alert, Insight
-from soma_protocol.records import replace
-from soma_protocol.signing import Signer, sign_envelope
-from soma_protocol.summary import (
+from peer.extensions.collective.wire import voting
+from peer.extensions.collective.wire.summary import (
     SUMMARY,
     BundleEntry,
     ClusterBallots,
@@ -42,6 +34,15 @@ from soma_protocol.summary import (
     Totals,
     encode_bundle,
 )
+from peer.kernel.delivery.write_heartbeat import publish_heartbeat
+from peer.kernel.storage import state_keys
+from peer.trust.stewards.halts import sign_halt
+from soma_protocol import DAY_MS, canonical, limits, wire
+from soma_protocol.cache import enable_cache
+from soma_protocol.governance.documents import Charter, Rule, VotableKey
+from soma_protocol.messages import Alert, Insight
+from soma_protocol.records import replace
+from soma_protocol.signing import Signer, sign_envelope
 from soma_registry import layout
 from tests.support import homes
 from tests.support.governance.stewards import reset_stewards

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from peer.extensions.collective.voting import proposals
+from peer.extensions.collective.wire.voting import Proposal
 from peer.kernel.mail.erase import erase_item
 from peer.kernel.tick import routing
 from soma_protocol import DAY_MS, canonical
@@ -14,7 +15,7 @@ from soma_protocol.effect import Publish
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import Decision
-from soma_protocol.messages import Note, Proposal, Question
+from soma_protocol.messages import Note, Question
 from soma_registry import layout
 from tests.support import homes
 from tests.support.governance.votes import (

@@ -25,9 +25,9 @@ from peer.extensions.tasks.storage.options import TaskOrigin
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
+from peer.extensions.tasks.wire.task_messages import ForgeOrigin
+from peer.extensions.tasks.wire.task_records import TaskCode
 from peer.interfaces.views.action_items import list_action_items
-from soma_protocol.task_messages import ForgeOrigin
-from soma_protocol.task_records import TaskCode
 from tests.support import homes
 from tests.support.forge.fake import BOT, STRANGER, FakeForge
 from tests.support.network import sign_halt

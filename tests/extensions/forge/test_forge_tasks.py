@@ -23,6 +23,7 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.tools.task_tools import build_task_tools
+from peer.extensions.tasks.wire.task_messages import ForgeOrigin, TaskRecord
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.locator import Locator
 from peer.kernel.base.local_peer import LocalPeer
@@ -30,7 +31,6 @@ from peer.kernel.mail.send import build_insight, send_items
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import ForgeOrigin, TaskRecord
 from tests.support import homes
 from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, run_git, shop
 from tests.support.tasks.lessons import recall

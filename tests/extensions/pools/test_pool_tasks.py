@@ -29,6 +29,7 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import add_task, submit_tasks
 from peer.extensions.tasks.transfer.usage import list_usage_records, receive_late_usage
+from peer.extensions.tasks.wire.task_messages import TaskEvent, UsageRecord, WorkOffer
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.views.network import build_peer_rows
 from peer.interfaces.views.spending import collect_usage
@@ -43,7 +44,6 @@ from peer.trust.stewards.halts import sign_halt
 from peer.trust.stewards.squads import set_coordinator
 from soma_protocol import DAY_MS
 from soma_protocol.records import replace
-from soma_protocol.task_messages import TaskEvent, UsageRecord, WorkOffer
 from soma_registry.layout import heartbeat_path
 from tests.support import homes
 from tests.support.pools import add_worker, create_test_pool, request_lease

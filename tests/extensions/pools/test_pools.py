@@ -11,6 +11,7 @@ from peer.extensions.pools.pool_worker import LeaseEndedError, check_lease, leav
 from peer.extensions.pools.signing import cancel_pool, parse_token
 from peer.extensions.pools.views import list_pools
 from peer.extensions.tasks.heartbeat.cadence import is_ticking_often
+from peer.extensions.tasks.wire.task_messages import TaskEvent
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.base.effective_documents import load_lease_list
 from peer.kernel.base.encryption.keyring import find_cluster_key, get_writing_key
@@ -34,7 +35,6 @@ from soma_protocol.governance.verify_tickets import (
 )
 from soma_protocol.messages import Body, Note
 from soma_protocol.records import replace
-from soma_protocol.task_messages import TaskEvent
 from soma_registry import layout
 from tests.support import homes
 from tests.support.governance.stewards import reset_stewards

@@ -15,6 +15,7 @@ from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.wire.task_messages import TaskEvent, WorkOffer
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import commit_outcome, recover_task
 from peer.kernel.base.tick_report import TickReport
@@ -22,7 +23,6 @@ from peer.kernel.delivery.read_heartbeats import read_member_heartbeats
 from peer.kernel.delivery.write_heartbeat import publish_heartbeat
 from peer.kernel.tick.phases import run_tick
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol.task_messages import TaskEvent, WorkOffer
 from tests.support import homes
 from tests.support.harness.templates import reuse_network
 from tests.support.links import queue_forged_item

@@ -20,12 +20,12 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import retry_plan
 from peer.extensions.tasks.transfer import records
+from peer.extensions.tasks.wire.task_messages import Allowance, TaskEvent, TaskState, UsageRecord
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import canonical, limits
 from soma_protocol.governance.documents import Budget
 from soma_protocol.records import replace
-from soma_protocol.task_messages import Allowance, TaskEvent, TaskState, UsageRecord
 from tests.support import homes
 from tests.support.harness.templates import reuse_network
 from tests.support.links import queue_forged_item

@@ -12,13 +12,13 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands, submit
 from peer.extensions.tasks.transfer import publish
 from peer.extensions.tasks.views.tasks import summarize_task
+from peer.extensions.tasks.wire.task_messages import SharedOptions, TaskEvent
+from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol import limits, wire
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import SharedOptions, TaskEvent
-from soma_protocol.task_records import MergeQueueState
 from tests.support import homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network

@@ -18,11 +18,11 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.views.drafts import get_draft_details
 from peer.extensions.tasks.views.task_items import list_task_items
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.worker.work import MAX_REFUSALS
 from peer.kernel.base.config.settings import build_settings
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.tasks import PLAN
 from tests.support import homes
 from tests.support.network import make_trusting_network
 from tests.support.polling import wait_until

@@ -19,6 +19,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.eligibility import describe_blocker
 from peer.extensions.tasks.views.tasks import summarize_task
+from peer.extensions.tasks.wire.task_messages import SharedOptions
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.config import settings
 from peer.kernel.base.local_peer import LocalPeer, open_peer
@@ -26,7 +27,6 @@ from peer.kernel.storage import paths
 from peer.kernel.tick.phases import run_tick
 from soma_protocol import wire
 from soma_protocol.errors import RuleError
-from soma_protocol.task_messages import SharedOptions
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.agents.stub_programs import install_programs, list_calls, wait_for_task

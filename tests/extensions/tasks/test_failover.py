@@ -18,6 +18,8 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import checkpoints, records
 from peer.extensions.tasks.views.report import build_report
+from peer.extensions.tasks.wire.succession import Rank
+from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState, TaskSubmission
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.base.config import settings
@@ -26,8 +28,6 @@ from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.records import replace
-from soma_protocol.succession import Rank
-from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
 from tests.support import homes
 from tests.support.links import queue_forged_item
 from tests.support.network import DAY_MS

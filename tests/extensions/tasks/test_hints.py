@@ -11,14 +11,15 @@ import pytest
 
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.refusals import RefusalFinder
+from peer.extensions.engines.wire import Refusal, RefusalKind
 from peer.extensions.tasks.submission.submit import add_task
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.hints import describe_refusals, list_task_hints
 from peer.kernel.base.config.settings import resolve_settings
 from peer.kernel.base.config.settings_editor import extend_setting
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_records import Refusal, RefusalKind, RepositoryConfig
 from tests.support.tasks.network import make_squad_network
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses the paths and ports of Linux")

@@ -8,7 +8,7 @@ import pytest
 
 from peer.extensions.tasks.replication import promotion, standby
 from peer.extensions.tasks.storage.rows import Task
-from soma_protocol.task_messages import TaskEvent
+from peer.extensions.tasks.wire.task_messages import TaskEvent
 from tests.support import homes
 from tests.support.links import queue_forged_item
 from tests.support.tasks.network import submit_plan_file

@@ -13,6 +13,7 @@ from peer.extensions.tasks.dispatch import assign, claims, launcher
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.wire.task_messages import SharedOptions
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -24,7 +25,6 @@ from peer.service.scheduling import environment as user_environment
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import SharedOptions
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import make_network

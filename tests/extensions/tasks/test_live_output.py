@@ -13,9 +13,9 @@ from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.extensions.tasks.transfer import attempt_logs, live_output
 from peer.extensions.tasks.transfer.attempt_logs import GAP_LINE, Increment, LogFollower, Preview
 from peer.extensions.tasks.transfer.live_output import FAST_PACE, SLOW_PACE, OutputSender
+from peer.extensions.tasks.wire.task_messages import TaskEvent
 from soma_protocol.governance.documents import OWNER_ROLE
 from soma_protocol.records import replace
-from soma_protocol.task_messages import TaskEvent
 from soma_registry.batch import get_batching
 from tests.support import homes
 from tests.support.harness.templates import reuse_network

@@ -18,8 +18,8 @@ from peer.extensions.tasks.lifecycle.methods import list_skills
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.wire.tasks import MAX_SUBTASK_DEPTH
 from soma_protocol.errors import HumanNeededError, SomaError
-from soma_protocol.tasks import MAX_SUBTASK_DEPTH
 from tests.support import homes
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks import commands as task_commands

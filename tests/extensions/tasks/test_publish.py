@@ -28,8 +28,8 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.views.task_items import summarize_last_day
+from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
-from soma_protocol.task_messages import ForgeOrigin
 from tests.support import homes
 from tests.support.forge.fake import BOT, STRANGER, FakeForge
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from peer.extensions.engines.wire import Refusal
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.baselines import classify_failure
 from peer.extensions.tasks.progress.start import assess_start
@@ -17,9 +18,9 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.repair import submit_repair
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import add_task, submit_tasks
+from peer.extensions.tasks.wire.task_messages import CheckSummary
+from peer.extensions.tasks.wire.task_records import MergeQueueState, RepositoryConfig
 from soma_protocol.records import replace
-from soma_protocol.task_messages import CheckSummary
-from soma_protocol.task_records import MergeQueueState, Refusal, RepositoryConfig
 from tests.support import homes
 from tests.support.network import DAY_MS, Network
 from tests.support.tasks.network import dispatch_task, make_squad_network

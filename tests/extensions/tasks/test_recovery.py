@@ -13,9 +13,9 @@ from peer.extensions.tasks.replication.lost_tasks import list_lost_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.wire.task_messages import SharedOptions, TaskEvent, TaskState
 from peer.kernel.platform.deletion import delete_tree
 from soma_protocol.errors import UsageError
-from soma_protocol.task_messages import SharedOptions, TaskEvent, TaskState
 from tests.support import homes
 from tests.support.harness.templates import reuse_network
 from tests.support.links import queue_forged_item

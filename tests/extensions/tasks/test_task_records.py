@@ -10,9 +10,9 @@ from peer.extensions.tasks.lifecycle import merge_state, transitions
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import ResultMetadata
 from peer.extensions.tasks.transfer import records
+from peer.extensions.tasks.wire.task_messages import TaskRecord
+from peer.extensions.tasks.wire.tasks import ReasonCode
 from soma_protocol import canonical, wire
-from soma_protocol.task_messages import TaskRecord
-from soma_protocol.tasks import ReasonCode
 from tests.support import homes
 from tests.support.network import make_network
 from tests.support.tasks.network import dispatch_task, forge_record, make_squad_network, start_task

@@ -12,8 +12,8 @@ from peer.extensions.engines.connect.server_definitions import (
     read_owner_definitions,
 )
 from peer.extensions.tasks.tool_servers.offers import decode_repository_entries
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from soma_protocol.errors import UsageError
-from soma_protocol.task_records import RepositoryConfig
 from tests.support.tasks.tool_servers import TOKEN
 
 

@@ -21,6 +21,7 @@ from peer.interfaces.views.briefing import (
 )
 from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.item_kinds import load_stored_item
 from peer.trust.stewards.charters import add_goal
 from peer.trust.stewards.halts import sign_halt
 from soma_protocol.errors import UsageError
@@ -37,7 +38,6 @@ from soma_protocol.messages import (
     Note,
     Question,
     Retraction,
-    load_stored_item,
 )
 from tests.support import homes
 from tests.support.governance.votes import KEY, cast_votes, propose_value

@@ -9,6 +9,7 @@ import pytest
 
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.progress.assess import has_unsent_messages_for
+from peer.extensions.tasks.wire.task_messages import TaskEvent
 from peer.kernel.base.local_peer import load_announced_interval_ms
 from peer.kernel.base.push_turns import TURN_CYCLE_MS
 from peer.kernel.delivery import pushes
@@ -17,7 +18,6 @@ from peer.kernel.storage import state_keys
 from peer.knowledge.insights.feedback import record_feedback
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Insight
-from soma_protocol.task_messages import TaskEvent
 from tests.support import homes
 from tests.support.daemon_loop import MINUTE_MS, LoopHarness
 from tests.support.network import Network, make_network

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.collective.wire.voting import Proposal
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.base.secret_formats import MASK, find_secret, mask_secrets
 from peer.kernel.mail.attachments import AttachmentSource
@@ -20,7 +21,6 @@ from soma_protocol.messages import (
     Dispute,
     Insight,
     Note,
-    Proposal,
     Question,
     Retraction,
 )

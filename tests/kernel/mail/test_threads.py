@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.replies import send_reply
-from soma_protocol.messages import load_stored_item
 from tests.support import homes
 from tests.support.network import Network, make_network
 

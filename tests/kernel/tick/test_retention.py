@@ -17,13 +17,13 @@ from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.kernel.base.config import settings_editor
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.trace import trace_message
 from peer.kernel.storage import state_keys
 from peer.kernel.tick import retention
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import NotFoundError
-from soma_protocol.messages import load_stored_item
 from soma_protocol.page import ALL, Stream
 from soma_registry import layout
 from tests.support import homes

@@ -6,10 +6,11 @@ from typing import Any
 
 import pytest
 
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.attachments import AttachmentSource, join_attachments
 from peer.kernel.mail.pending import list_pending_messages
 from soma_protocol import canonical
-from soma_protocol.messages import Relay, load_stored_item
+from soma_protocol.messages import Relay
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.links import (

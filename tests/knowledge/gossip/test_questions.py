@@ -7,6 +7,8 @@ import pytest
 from peer.extensions.collective.routing import sketches
 from peer.extensions.collective.routing.answers import CACHE_DAYS
 from peer.extensions.collective.routing.branches import CLAIM_DUE_DAYS, CLAIM_KEPT_DAYS, Router
+from peer.extensions.collective.wire.branches import Branch, encode_sketches
+from peer.extensions.collective.wire.sketch import SKETCH_BYTES, build_sketch
 from peer.kernel.mail.erase import erase_item
 from peer.kernel.mail.send import send_items
 from peer.knowledge.gossip.link import Link
@@ -15,8 +17,6 @@ from soma_protocol import DAY_MS
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Answer, Dispute, Insight, Question, Relay, Retraction
 from soma_protocol.page import ALL
-from soma_protocol.routing.branches import Branch, encode_sketches
-from soma_protocol.routing.sketch import SKETCH_BYTES, build_sketch
 from soma_registry import layout
 from tests.support import homes
 from tests.support.links import (

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from peer.interfaces.formatting.output import describe_delivery
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.attachments import AttachmentSource, join_attachments
 from peer.kernel.mail.cancel import cancel_message
 from peer.kernel.mail.pending import list_pending_messages
@@ -16,7 +17,7 @@ from peer.kernel.mail.trace import trace_message
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Rule
-from soma_protocol.messages import Insight, Question, Relay, load_stored_item
+from soma_protocol.messages import Insight, Question, Relay
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 from soma_protocol.signing import root_fingerprint

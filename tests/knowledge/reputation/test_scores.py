@@ -16,6 +16,7 @@ from peer.interfaces.views.reputation import (
 )
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.health import liveness
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.replies import resolve_opinion_target, send_reply
 from peer.kernel.tick import effects
@@ -35,16 +36,7 @@ from soma_protocol.effect import Effect, Send
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.handler import Received
-from soma_protocol.messages import (
-    Answer,
-    Body,
-    Dispute,
-    Endorsement,
-    Insight,
-    Question,
-    Retraction,
-    load_stored_item,
-)
+from soma_protocol.messages import Answer, Body, Dispute, Endorsement, Insight, Question, Retraction
 from tests.support import homes
 from tests.support.network import (
     CLUSTER,

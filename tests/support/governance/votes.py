@@ -6,13 +6,13 @@ from collections.abc import Iterable
 
 from peer.extensions.collective.voting import proposals
 from peer.extensions.collective.voting.publishing import cast_vote, publish_proposal
+from peer.extensions.collective.wire import voting
+from peer.extensions.collective.wire.voting import Choice, Slot, Vote
 from peer.kernel.base.text import Row
 from peer.kernel.mail.send import Sent
-from soma_protocol import voting
 from soma_protocol.governance.documents import Decision
 from soma_protocol.governance.verify import StewardDocument
-from soma_protocol.messages import Vote, item_hash
-from soma_protocol.voting import Choice, Slot
+from soma_protocol.messages import item_hash
 from tests.support import homes
 from tests.support.network import CLUSTER, Network
 

@@ -28,9 +28,9 @@ from peer.extensions.tasks.storage.rows import (
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
+from peer.extensions.tasks.wire.tasks import Event, Outcome, State
 from peer.kernel.storage import statistics
 from soma_protocol.records import replace
-from soma_protocol.tasks import Event, Outcome, State
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
 
 

@@ -7,9 +7,9 @@ from typing import Any
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.tasks import State
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import replace
-from soma_protocol.tasks import State
 
 
 def get_task_queue(peer: LocalPeer, task: Task) -> MergeQueue:

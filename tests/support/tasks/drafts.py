@@ -7,8 +7,8 @@ from typing import Any
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.local_peer import LocalPeer
-from soma_protocol.tasks import PLAN
 from tests.support import homes
 from tests.support.tasks.cli import claim_next_task
 

@@ -12,7 +12,7 @@ from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import submit
-from soma_protocol.task_messages import CheckSummary
+from peer.extensions.tasks.wire.task_messages import CheckSummary
 from tests.support import homes
 from tests.support.tasks.cli import UNUSED_SLOT
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git

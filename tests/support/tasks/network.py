@@ -12,6 +12,13 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.plan_file import read_plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.wire.task_messages import (
+    Assignment,
+    SharedOptions,
+    TaskRecord,
+    TaskState,
+    TaskSubmission,
+)
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.config import settings
 from peer.kernel.base.local_peer import LocalPeer
@@ -20,13 +27,6 @@ from peer.trust.stewards.decisions import (
     sign_decision,
 )
 from soma_protocol.governance.documents import Budget, Rule
-from soma_protocol.task_messages import (
-    Assignment,
-    SharedOptions,
-    TaskRecord,
-    TaskState,
-    TaskSubmission,
-)
 from tests.support import homes
 from tests.support.harness.templates import reuse_network
 from tests.support.network import DAY_MS, Network, make_network

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from peer.extensions.tasks.lifecycle.evidence import Evidence
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.wire.task_messages import ChangeStat, CheckSummary
+from peer.extensions.tasks.wire.task_records import TaskCode
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import replace
-from soma_protocol.task_messages import ChangeStat, CheckSummary
-from soma_protocol.task_records import TaskCode
 from tests.support import homes
 from tests.support.tasks.network import start_task
 

@@ -155,7 +155,7 @@ class RemoteSquad:
 
 @pytest.fixture
 def squad(shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch) -> Iterator[RemoteSquad]:
-    monkeypatch.setattr("soma_protocol.tasks.RETRY_BACKOFF_MS", (0,))
+    monkeypatch.setattr("peer.extensions.tasks.wire.tasks.RETRY_BACKOFF_MS", (0,))
     monkeypatch.setattr("peer.extensions.tasks.lifecycle.merge_state.RETRY_DELAY_MS", 0)
     monkeypatch.setattr(
         "peer.extensions.tasks.dispatch.launcher._is_worker_needed", lambda _: False

@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from typing import Literal
 
 from peer.extensions.code.workspace.worktree import WorkspaceState
+from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import TaskAttempt
 from peer.kernel.base.untrusted import quote_untrusted
 from soma_protocol.records import replace
-from soma_protocol.tasks import MAX_QUESTION_CHARS
 
 Shortfall = Literal["no_change", "question", "cut_off", "stray_work"]
 

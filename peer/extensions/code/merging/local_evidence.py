@@ -17,9 +17,9 @@ from peer.extensions.tasks.policy.acceptance import record_local_check
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import project, replace
-from soma_protocol.task_messages import CheckSummary
 
 _PASSES = ("checked", "recovered")
 

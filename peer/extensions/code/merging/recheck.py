@@ -19,12 +19,12 @@ from peer.extensions.tasks.git.clone.manifest import load_manifest
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.hints import describe_refusals
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
-from soma_protocol.task_records import RepositoryConfig
 
 
 class Replay(NamedTuple):

@@ -22,6 +22,8 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.transfer import commit_transfer, records, submissions
+from peer.extensions.tasks.wire.task_messages import TaskEvent
+from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import identify_repository
@@ -29,8 +31,6 @@ from peer.trust.governance.squads import list_own_squads, list_squad_members
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import TaskEvent
-from soma_protocol.task_records import MergeQueueState, TaskCode
 
 _MAX_COMMANDS = 2**16  # A counter at its limit could never be raised.
 

@@ -49,6 +49,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command
+from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
@@ -56,7 +57,6 @@ from peer.kernel.storage import state_keys
 from soma_protocol import wire
 from soma_protocol.errors import HomeError, SomaError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_records import MergeQueueState
 
 _REFRESH_LOCK = "merge-refresh.lock"
 _MAX_SEARCHED_BRANCHES = 10

@@ -56,6 +56,8 @@ from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.extensions.tasks.transfer.result_files import locate_working_directory
+from peer.extensions.tasks.wire.task_messages import CheckSummary
+from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.extensions.tasks.worker.attempt import open_task_log
 from peer.extensions.tasks.worker.fault_handling import pause_queue_if_faulty
 from peer.extensions.tasks.worker.methods import reload_settings
@@ -71,8 +73,6 @@ from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage.paths import make_private_folder
 from soma_protocol.errors import MachineFaultError, SomaError, UsageError
 from soma_protocol.records import project, replace
-from soma_protocol.task_messages import CheckSummary
-from soma_protocol.tasks import ReasonCode
 
 _POLL_INTERVAL_MS = 250
 _HALT_CHECK_INTERVAL_MS = 1_000

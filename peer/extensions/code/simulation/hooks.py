@@ -9,12 +9,12 @@ from functools import partial
 from peer.extensions.code.simulation import faults, merge_queue, user, workers
 from peer.extensions.code.simulation.checkers import night, status, tasks
 from peer.extensions.code.simulation.state import ENGINE, TaskLedger
+from peer.extensions.engines.wire import LEVELS
 from peer.kernel.platform.shell import quote_posix
 from peer.simulation.hooks import SimulationHooks, TimedAction
 from peer.simulation.instance import Instance
 from peer.simulation.world import World
 from soma_protocol.governance.documents import COORDINATOR_ROLE_PREFIX, SQUAD_ROLE_PREFIX
-from soma_protocol.tasks import LEVELS
 
 REGISTERED_MODULES = (faults, night, status, tasks)
 

@@ -23,11 +23,11 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer import publish
+from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.kernel.base.local_peer import LocalPeer
 from peer.simulation.instance import Instance
 from peer.simulation.world import World
 from soma_protocol.records import replace
-from soma_protocol.task_messages import CheckSummary
 
 FILES = 10  # Fewer files cause more conflicts.
 FOLLOW_UP_PERMILLE = 700

@@ -33,6 +33,8 @@ from peer.extensions.tasks.submission import commands, submit
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.prepare import PreparedTasks
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.wire.task_records import MergeQueueState, RepositoryConfig
+from peer.extensions.tasks.wire.tasks import AGENT
 from peer.kernel.base.local_peer import LocalPeer
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
@@ -41,8 +43,6 @@ from soma_protocol import wire
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import item_id
 from soma_protocol.records import replace
-from soma_protocol.task_records import MergeQueueState, RepositoryConfig
-from soma_protocol.tasks import AGENT
 
 EVENING_ROUND = 1  # The first plan is submitted once the peers have seen each other.
 MAX_PLAN_TASKS = 5

@@ -23,6 +23,7 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.wire.tasks import AGENT
 from peer.extensions.tasks.worker import loop
 from peer.extensions.tasks.worker.adopted_work import find_adopted_outcome
 from peer.extensions.tasks.worker.agent_run import check_budget
@@ -32,7 +33,6 @@ from peer.simulation.faults.machines import make_kill_action
 from peer.simulation.instance import Instance
 from peer.simulation.world import World
 from soma_protocol.records import replace
-from soma_protocol.tasks import AGENT
 
 SQUAD = "dev"  # All initial peers belong to this squad.
 POLLS_PER_ROUND = 3

@@ -40,13 +40,13 @@ from peer.extensions.tasks.tool_servers.offers import (
     list_needed_keys,
     select_equipped_members,
 )
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
 from peer.kernel.platform.encoding import decode_losslessly
 from peer.kernel.platform.programs import find_program
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.task_records import RepositoryConfig
 
 _MAX_NAMED_PATHS = 3
 _MAX_PATH_CHARS = 100

@@ -25,6 +25,7 @@ from peer.extensions.tasks.repository.repo_config import (
 )
 from peer.extensions.tasks.repository.repositories import name_queue, prepare_submission
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.hints import describe_refusals
 from peer.extensions.tasks.workspace.runner import AccessNeededError, CheckBlockedError
 from peer.kernel.base.caller import require_user
@@ -33,7 +34,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.shell import join_command
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
-from soma_protocol.task_records import RepositoryConfig
 
 _TRIAL_TARGET = "task init"  # No branch can have this name, so no task joins the trial's queue.
 _HEADER = """\

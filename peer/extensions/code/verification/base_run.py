@@ -28,8 +28,8 @@ from peer.extensions.tasks.git.saved_work import limit_file_list
 from peer.extensions.tasks.git.trees import Tree, TreeEntry
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.wire.task_messages import CheckSummary
 from soma_protocol.records import replace
-from soma_protocol.task_messages import CheckSummary
 
 MAX_EARLIER_BASES = 4  # Each costs a run of the check: the oldest one, and the latest ones.
 _MAX_LINE_CHARS = 500

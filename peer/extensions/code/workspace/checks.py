@@ -24,6 +24,7 @@ from peer.extensions.code.workspace.check_slots import open_check_slot
 from peer.extensions.code.workspace.checkout import create_checkout, locate_checkout
 from peer.extensions.code.workspace.environments.prepare import SetupTarget, run_with_setup
 from peer.extensions.engines.sandbox.policy import SandboxMode
+from peer.extensions.engines.wire import Refusal
 from peer.extensions.tasks.lifecycle.baselines import CANNOT_RUN_STATUSES, TIMEOUT_STATUS
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.repository.copies import (
@@ -40,6 +41,7 @@ from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import FILES, WORKSPACE, get_task_dir
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.resources import ExceededLimit
 from peer.extensions.tasks.workspace.runner import (
     AccessNeededError,
@@ -54,7 +56,6 @@ from peer.kernel.storage.paths import make_private_folder, write_private
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError, UsageError
 from soma_protocol.records import record, replace
-from soma_protocol.task_records import Refusal, RepositoryConfig
 
 MAX_REMEMBERED_PASSES = 500  # Per repository.
 # A baseline also vouches for the machine, whose tools and services can change.

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from textwrap import wrap
 
+from peer.extensions.collective.wire.summary import SPENDING_DAYS
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.spending import format_cost
 from peer.kernel.base.text import Row, format_count, format_minute
 from soma_protocol.governance.documents import describe_halt
-from soma_protocol.summary import SPENDING_DAYS
 
 _WIDTH = 80
 _CONFIRMATION_LABELS = {

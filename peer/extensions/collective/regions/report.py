@@ -12,6 +12,7 @@ from typing import Literal
 
 from peer.extensions.collective.regions.summarize import build_summary, list_cluster_orders
 from peer.extensions.collective.summaries import ClusterDirectory, is_stale, iter_rejections
+from peer.extensions.collective.wire.summary import Summary, Totals, list_links
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp
 from peer.trust.governance.authorization import get_authorization, get_effective_documents
@@ -19,7 +20,6 @@ from peer.trust.governance.remote_members import MAX_REMOTE_CLUSTERS
 from soma_protocol import DAY_MS, wire
 from soma_protocol.governance.documents import Order, scope_contains
 from soma_protocol.records import record
-from soma_protocol.summary import Summary, Totals, list_links
 
 # A resume stays listed for this long, and for as long as a cluster still reports the halt.
 RESUME_LISTED_MS = DAY_MS

@@ -22,6 +22,12 @@ from peer.extensions.collective.summaries import (
     load_own_summary,
     select_reachable,
 )
+from peer.extensions.collective.wire.summary import (
+    MAX_CLOCK_LEAD_MS,
+    SUMMARY,
+    BundleEntry,
+    encode_bundle,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.knowledge.gossip.link import open_linked_identity
@@ -32,7 +38,6 @@ from soma_protocol import canonical, wire
 from soma_protocol.errors import HomeError, ShareError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.signing import sign_envelope
-from soma_protocol.summary import MAX_CLOCK_LEAD_MS, SUMMARY, BundleEntry, encode_bundle
 from soma_registry import layout, peer_folder
 from soma_registry.batch import get_batching
 

@@ -10,23 +10,7 @@ from collections import Counter
 from hashlib import sha256
 
 from peer.extensions.collective.summaries import RENEWAL_TICKS, ClusterDirectory, is_stale
-from peer.kernel.base.clock import read_clock
-from peer.kernel.base.effective_documents import parse_readable_body
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
-from peer.kernel.base.text import one_line
-from peer.kernel.delivery import spending
-from peer.kernel.delivery.heartbeat_age import measure_heartbeat_age_ms
-from peer.kernel.storage import state_keys, statistics
-from peer.knowledge.insights.visibility import filter_visible, is_blocked_by_charter
-from peer.trust.governance.authorization import get_authorization
-from soma_protocol import DAY_MS, HOUR_MS, limits
-from soma_protocol.failure_detector import classify_liveness
-from soma_protocol.governance.documents import ORDER, Order, Roster, scope_contains
-from soma_protocol.messages import Alert, Insight, Item, load_stored_item
-from soma_protocol.records import replace
-from soma_protocol.relay import LOCAL_TOPIC
-from soma_protocol.summary import (
+from peer.extensions.collective.wire.summary import (
     MAX_RENEWAL_MS,
     SPENDING_DAYS,
     OpenAlert,
@@ -36,6 +20,23 @@ from soma_protocol.summary import (
     add_totals,
     list_subclusters,
 )
+from peer.kernel.base.clock import read_clock
+from peer.kernel.base.effective_documents import parse_readable_body
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.text import one_line
+from peer.kernel.delivery import spending
+from peer.kernel.delivery.heartbeat_age import measure_heartbeat_age_ms
+from peer.kernel.item_kinds import load_stored_item
+from peer.kernel.storage import state_keys, statistics
+from peer.knowledge.insights.visibility import filter_visible, is_blocked_by_charter
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import DAY_MS, HOUR_MS, limits
+from soma_protocol.failure_detector import classify_liveness
+from soma_protocol.governance.documents import ORDER, Order, Roster, scope_contains
+from soma_protocol.messages import Alert, Insight, Item
+from soma_protocol.records import replace
+from soma_protocol.relay import LOCAL_TOPIC
 
 _ALERT_CHARS = 200
 _MAX_SAMPLED_INSIGHTS = 2_000

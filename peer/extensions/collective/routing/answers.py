@@ -16,6 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 
 from peer.extensions.collective.routing.branches import Router
+from peer.extensions.collective.wire.sketch import is_in_sketch
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.gossip.appraisal import filter_exportable
@@ -26,7 +27,6 @@ from peer.trust.governance.muting import is_muted
 from soma_protocol import canonical, limits
 from soma_protocol.messages import Insight
 from soma_protocol.relay import cluster_of
-from soma_protocol.routing.sketch import is_in_sketch
 
 MAX_QUESTIONS = 500  # The askers take turns if there are more.
 MAX_SEARCHES_PER_TICK = 100

@@ -12,6 +12,17 @@ from functools import cached_property
 from hashlib import sha256
 
 from peer.extensions.collective.summaries import list_bridge_links, list_summaries
+from peer.extensions.collective.wire.branches import (
+    Branch,
+    Claim,
+    Route,
+    decode_sketches,
+    find_unreliable_branches,
+    list_claim_filters,
+    split_visits,
+)
+from peer.extensions.collective.wire.sketch import is_saturated, merge_sketches
+from peer.extensions.collective.wire.summary import is_inside
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
@@ -29,17 +40,6 @@ from soma_protocol.errors import (
     UnknownKeyError,
 )
 from soma_protocol.relay import cluster_of
-from soma_protocol.routing.branches import (
-    Branch,
-    Claim,
-    Route,
-    decode_sketches,
-    find_unreliable_branches,
-    list_claim_filters,
-    split_visits,
-)
-from soma_protocol.routing.sketch import is_saturated, merge_sketches
-from soma_protocol.summary import is_inside
 from soma_registry import layout
 
 CLAIM_DUE_DAYS = 4  # The time that a branch has to deliver.

@@ -11,6 +11,8 @@ from hashlib import sha256
 
 from peer.extensions.collective.routing.branches import Router
 from peer.extensions.collective.summaries import list_summaries
+from peer.extensions.collective.wire.branches import encode_sketches
+from peer.extensions.collective.wire.sketch import build_sketch, merge_sketches
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys, statistics
 from peer.knowledge.gossip.appraisal import filter_exportable
@@ -19,8 +21,6 @@ from peer.knowledge.insights.visibility import is_blocked_by_charter
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS
 from soma_protocol.messages import Insight, Relay
-from soma_protocol.routing.branches import encode_sketches
-from soma_protocol.routing.sketch import build_sketch, merge_sketches
 
 MAX_SKETCHED_INSIGHTS = 20_000  # The authors take turns if a cluster has more.
 _BATCH_INSIGHTS = 1_000

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from peer.extensions.collective.wire.voting import Electorate, compute_region_digest
 from peer.kernel.base.effective_documents import parse_readable_body
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.governance.documents import DECISION, Decision, scope_contains
-from soma_protocol.voting import Electorate, compute_region_digest
 
 
 def get_regional_keys(peer: LocalPeer) -> dict[str, Electorate]:

@@ -14,17 +14,22 @@ from peer.extensions.collective.voting.tally import (
     get_round_state,
 )
 from peer.extensions.collective.voting.team import TeamVote, TeamVoteState, list_team_votes
+from peer.extensions.collective.wire.voting import (
+    Electorate,
+    Proposal,
+    compute_quorum,
+    tally_ballots,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp
 from peer.kernel.storage import statistics
 from peer.trust.governance.trusted_peers import is_trusted_name
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.messages import Proposal, id_of_hash
+from soma_protocol.messages import id_of_hash
 from soma_protocol.names import to_short_name
 from soma_protocol.page import ALL
 from soma_protocol.records import record, replace
-from soma_protocol.voting import Electorate, compute_quorum, tally_ballots
 
 ProposalState = RoundState | TeamVoteState | Literal["unverified"]
 RECENT_MS = 7 * DAY_MS  # A proposal that has failed is listed for this long.

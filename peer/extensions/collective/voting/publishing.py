@@ -14,16 +14,25 @@ from peer.extensions.collective.voting.regional import RegionalVotes
 from peer.extensions.collective.voting.store import StoredProposal, VoteStore
 from peer.extensions.collective.voting.tally import get_open_version
 from peer.extensions.collective.voting.team import MIN_VOTERS, list_team_votes, select_voters
+from peer.extensions.collective.wire import voting
+from peer.extensions.collective.wire.voting import (
+    Electorate,
+    Proposal,
+    SignedBallot,
+    Vote,
+    ballots_conflict,
+    verify_vote,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.key_state import NOT_A_DOCUMENT_ERRORS
+from peer.kernel.item_kinds import parse_extension_body
 from peer.kernel.mail.send import Sent, check_may_send, send_items
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol import canonical, limits, voting
+from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError
-from soma_protocol.messages import Item, Proposal, Vote
+from soma_protocol.messages import Item
 from soma_protocol.page import ALL, verify_page_allowing_erasures
-from soma_protocol.voting import Electorate, SignedBallot, ballots_conflict, verify_vote
 from soma_registry import outbox
 
 _MAX_REGIONAL_TEXT_BYTES = limits.regional_proposal_bytes_max - 1_024  # The rest is for the head.
@@ -190,7 +199,7 @@ def _extract_ballots(page: bytes, peer: LocalPeer) -> list[tuple[Item, SignedBal
     """Return the ballots in a page, each with the item that carries it."""
     network = peer.identity.network
     items = [
-        item
+        parse_extension_body(item)
         for item in verify_page_allowing_erasures(page, network).items
         if isinstance(item, Item)
     ]

@@ -18,21 +18,14 @@ from typing import Literal, NamedTuple
 from peer.extensions.collective.summaries import ClusterDirectory
 from peer.extensions.collective.voting.electorate import get_regional_keys
 from peer.extensions.collective.voting.store import StoredProposal, VoteStore, to_stored_proposal
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel
-from soma_protocol import canonical, wire
-from soma_protocol.errors import RuleError
-from soma_protocol.governance.documents import Roster
-from soma_protocol.messages import ItemHead, Proposal, item_hash, parse_item
-from soma_protocol.records import record, replace
-from soma_protocol.relay import cluster_of
-from soma_protocol.summary import (
+from peer.extensions.collective.wire.summary import (
     is_inside,
     list_subclusters,
     list_voting_clusters,
 )
-from soma_protocol.voting import (
+from peer.extensions.collective.wire.voting import (
     Electorate,
+    Proposal,
     SignedBallot,
     Slot,
     build_electorate,
@@ -41,6 +34,15 @@ from soma_protocol.voting import (
     compute_region_digest,
     tally_ballots,
 )
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import JsonModel
+from peer.kernel.item_kinds import parse_extension_body
+from soma_protocol import canonical, wire
+from soma_protocol.errors import RuleError
+from soma_protocol.governance.documents import Roster
+from soma_protocol.messages import ItemHead, item_hash, parse_item
+from soma_protocol.records import record, replace
+from soma_protocol.relay import cluster_of
 
 ClusterChoice = Literal["yes", "no", "undecided", "unknown"]
 
@@ -129,6 +131,7 @@ class RegionalVotes:
                     data = announced.item.encode()
                     author = wire.validate(ItemHead, data, "ITEM-2").author
                     item = parse_item(canonical.decode(data), data, item_hash(data), author)
+                    item = parse_extension_body(item)
                     is_from_region = cluster_of(author) == region.cluster
                     if isinstance(item.body, Proposal) and is_from_region:
                         yield RegionalVote(to_stored_proposal(item), region, announced.agreed)

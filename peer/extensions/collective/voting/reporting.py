@@ -12,13 +12,13 @@ from peer.extensions.collective.voting.proposals import list_proposals
 from peer.extensions.collective.voting.regional import ClusterTally, RegionalVotes
 from peer.extensions.collective.voting.store import VoteStore
 from peer.extensions.collective.voting.tally import get_round_state
+from peer.extensions.collective.wire.summary import ClusterBallots, RegionalProposal, Summary
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.remote_members import count_cluster_resets
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
-from soma_protocol.summary import ClusterBallots, RegionalProposal, Summary
 
 _ANNOUNCED_STATES = ("open", "agreed", "early", "rejected")  # In order of priority.
 

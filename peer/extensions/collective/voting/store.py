@@ -10,10 +10,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from peer.extensions.collective.wire.voting import (
+    Choice,
+    Proposal,
+    SignedBallot,
+    Slot,
+    Vote,
+    verify_vote,
+)
 from peer.kernel.storage.database import Store
 from soma_protocol.errors import RuleError
-from soma_protocol.messages import Item, Proposal, Vote, id_of_hash, item_hash
-from soma_protocol.voting import Choice, SignedBallot, Slot, verify_vote
+from soma_protocol.messages import Item, id_of_hash, item_hash
 
 
 class StoredProposal(NamedTuple):

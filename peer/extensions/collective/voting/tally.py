@@ -10,14 +10,14 @@ from typing import Literal
 
 from peer.extensions.collective.voting.electorate import get_regional_keys, get_vetoes
 from peer.extensions.collective.voting.store import StoredProposal, VoteStore
-from peer.kernel.base.local_peer import LocalPeer
-from soma_protocol.voting import (
+from peer.extensions.collective.wire.voting import (
     Choice,
     Slot,
     find_effective_decision,
     next_version,
     resolve_decisions,
 )
+from peer.kernel.base.local_peer import LocalPeer
 
 RoundState = Literal["open", "agreed", "vetoed", "void", "outdated", "early"]
 

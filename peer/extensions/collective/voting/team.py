@@ -15,6 +15,7 @@ from typing import Literal
 
 from peer.extensions.collective.voting.electorate import get_regional_keys, get_vetoes
 from peer.extensions.collective.voting.store import StoredProposal, VoteStore
+from peer.extensions.collective.wire.voting import Electorate, Slot, tally_ballots
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys, statistics
 from peer.kernel.storage.mail.messages import StoredMessage
@@ -22,7 +23,6 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.trusted_peers import is_trusted_name, is_trusted_peer
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.records import record, replace
-from soma_protocol.voting import Electorate, Slot, tally_ballots
 
 VOTING_PERIOD_MS = DAY_MS
 MIN_VOTERS = 2

@@ -6,8 +6,8 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from peer.extensions.engines.wire import AccessLevel
 from soma_protocol.records import field_names, record
-from soma_protocol.tasks import AccessLevel
 
 # The agent's variables include its login, so they travel in the driver's environment, under this
 # prefix. Other users of the machine can read a command line.

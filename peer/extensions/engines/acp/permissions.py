@@ -32,9 +32,9 @@ from typing import Literal
 from peer.extensions.engines.acp.job import Job
 from peer.extensions.engines.acp.tool_calls import ToolCall, describe_content, get_kind, list_paths
 from peer.extensions.engines.base.event_fields import Json, get_text
+from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.storage.rows import TaskNote
 from peer.kernel.base.untrusted import quote_untrusted
-from soma_protocol.tasks import MAX_QUESTION_CHARS
 
 Verdict = Literal["allow", "reject", "ask"]
 

@@ -11,8 +11,8 @@ from typing import Literal, NamedTuple, Protocol, runtime_checkable
 from peer.extensions.engines.base.transcript import TranscriptEntry
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.engines.sandbox.policy import Sandbox, SandboxMode
+from peer.extensions.engines.wire import AccessLevel
 from soma_protocol.records import record
-from soma_protocol.tasks import AccessLevel
 
 # The errors for which the engine is paused, and which do not count as a failed attempt of the task.
 # An empty string means that the engine has not classified the error.

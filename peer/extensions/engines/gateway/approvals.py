@@ -23,6 +23,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tool_servers import offers
+from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
@@ -30,7 +31,6 @@ from peer.kernel.base.text import one_line
 from peer.kernel.storage import state_keys
 from peer.service.scheduling.environment import load_account
 from soma_protocol.records import field_names, record, replace
-from soma_protocol.tasks import ReasonCode
 
 if TYPE_CHECKING:
     from peer.extensions.engines.connect.server_definitions import ServerDefinition

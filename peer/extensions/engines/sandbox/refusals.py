@@ -25,10 +25,10 @@ from peer.extensions.engines.sandbox.paths import find_innermost, has_prefix
 from peer.extensions.engines.sandbox.policy import Sandbox, list_private_paths
 from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS
 from peer.extensions.engines.sandbox.proxy_log import read_proxy_log
+from peer.extensions.engines.wire import MAX_REFUSALS, REFUSAL_SUBJECT, Refusal, RefusalKind
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.programs import find_program
 from peer.trust.governance.own_secrets import mask_own_secrets
-from soma_protocol.task_records import MAX_REFUSALS, REFUSAL_SUBJECT, Refusal, RefusalKind
 
 _MAX_LINES = 100
 _MAX_LINE_CHARS = 1_000

@@ -13,12 +13,12 @@ from peer.extensions.engines.selection.login_exposure import find_login_refusal
 from peer.extensions.engines.selection.ranking import is_model_name, list_candidates
 from peer.extensions.engines.selection.status import get_cooldown
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
+from peer.extensions.engines.wire import LEVELS
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.service.scheduling.environment import load_account, use_user_environment
 from soma_protocol.errors import UsageError
-from soma_protocol.tasks import LEVELS
 
 
 def list_model_offers(peer: LocalPeer, engines: Sequence[str]) -> list[str]:

@@ -16,6 +16,7 @@ from peer.extensions.engines.selection.candidate import Candidate, get_run_engin
 from peer.extensions.engines.selection.login_exposure import find_login_refusal
 from peer.extensions.engines.selection.status import get_cooldown, list_installed_engines
 from peer.extensions.engines.settings import WORK, WorkSettings
+from peer.extensions.engines.wire import LEVELS, escalate_level
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import AgentRun
 from peer.extensions.tasks.terminal.state import has_interface
@@ -23,7 +24,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol import limits
 from soma_protocol.names import engine_pattern, model_pattern
-from soma_protocol.tasks import LEVELS, escalate_level
 
 _DEFAULT_WORK = WorkSettings()
 

@@ -27,6 +27,7 @@ from peer.extensions.engines.turns.engine_options import (
     read_mcp_servers,
 )
 from peer.extensions.engines.turns.protection import Protection
+from peer.extensions.engines.wire import Refusal
 from peer.kernel.base.agent_config import find_host_folder, is_agent_home, load_agent_config
 from peer.kernel.base.caller import TURN_VARIABLE
 from peer.kernel.base.text import one_line
@@ -35,7 +36,6 @@ from peer.kernel.storage import open_home_in
 from peer.kernel.storage.paths import get_home_root, list_identities
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_records import Refusal
 
 _MAX_ERROR_CHARS = 200
 

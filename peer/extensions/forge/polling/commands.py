@@ -23,12 +23,12 @@ from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.wire.task_messages import ForgeOrigin
+from peer.extensions.tasks.wire.tasks import AGENT, PLAN
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import ForgeOrigin
-from soma_protocol.tasks import AGENT, PLAN
 
 _ISSUE = re.compile(r"(?:#|(https?://\S+)/issues/)?([1-9][0-9]{0,9})/?(?:[?#]\S*)?")
 _ACCOUNT = re.compile(r"[\w.-]{1,100}(?:\[bot\])?", re.ASCII)

@@ -32,11 +32,11 @@ from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command
+from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import wire
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import ForgeOrigin
 
 # A status gives no reasons, because they can name the team's machines and files.
 _OWNER = "the person who runs `peer`"

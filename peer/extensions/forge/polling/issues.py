@@ -20,12 +20,12 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.wire.task_messages import ForgeOrigin
+from peer.extensions.tasks.wire.tasks import AGENT
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import canonical, limits
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import ForgeOrigin
-from soma_protocol.tasks import AGENT
 
 _MAX_TEXT_BYTES = limits.relayed_bytes_max // 4  # The task must fit into a message to a worker.
 _OMISSION = "\n\n[The rest is omitted, because the issue is too long.]"

@@ -35,10 +35,10 @@ from peer.extensions.tasks.submission.commands import stage_command
 from peer.extensions.tasks.transfer.artifacts import unpack_queue, unpack_received
 from peer.extensions.tasks.transfer.commit_transfer import lock_transfers, open_staging
 from peer.extensions.tasks.transfer.submissions import store_own_queue
+from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_records import MergeQueueState, TaskCode
 
 
 class _Restart(NamedTuple):

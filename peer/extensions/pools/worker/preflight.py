@@ -12,12 +12,12 @@ from peer.extensions.engines.selection.engines import get_engine, lacks_login
 from peer.extensions.engines.selection.ranking import list_offered_engines
 from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, PROVIDERS, WORK
+from peer.extensions.engines.wire import LEVELS
 from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.kernel.base.config.settings import environment_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.programs import find_program
 from soma_protocol.errors import HumanNeededError
-from soma_protocol.tasks import LEVELS
 
 
 def check_machine(peer: LocalPeer) -> None:

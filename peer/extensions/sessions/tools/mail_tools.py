@@ -20,6 +20,7 @@ from peer.extensions.sessions.runtime.inbox import (
 )
 from peer.extensions.tasks.formatting.tasks import format_task_outcome
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.tasks import SETTLED_STATES
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message, format_quoted_text, is_urgent
@@ -33,7 +34,6 @@ from peer.trust.stewards.verify import list_signed_halts
 from soma_protocol.errors import UsageError
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
-from soma_protocol.tasks import SETTLED_STATES
 
 PREVIEW_CHARS = 2_000
 MAX_PART_CHARS = 20_000

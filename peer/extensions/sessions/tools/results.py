@@ -21,6 +21,7 @@ from peer.extensions.sessions.tools.mail_tools import (
 )
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tools.task_access import TaskAccess
+from peer.extensions.tasks.wire.tasks import SETTLED_STATES
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolRunner
@@ -30,7 +31,6 @@ from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.stewards.verify import list_signed_halts
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.page import ALL
-from soma_protocol.tasks import SETTLED_STATES
 
 
 class ResultReader:

@@ -15,10 +15,10 @@ import json
 from fractions import Fraction
 from typing import NamedTuple
 
+from peer.extensions.tasks.wire.succession import Rank
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol import canonical, wire
-from soma_protocol.succession import Rank
 
 QUARTERS = 4
 _MAX_ACCOUNTS = 5_000  # Per submitter. The oldest belong to finished work.

@@ -5,8 +5,8 @@ from __future__ import annotations
 from peer.extensions.tasks.budgets.limits import may_spend
 from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.wire.task_messages import Allowance
 from peer.kernel.base.local_peer import LocalPeer
-from soma_protocol.task_messages import Allowance
 
 
 def get_terms(peer: LocalPeer, coordinator: str) -> Allowance | None:

@@ -30,15 +30,15 @@ from peer.extensions.tasks.budgets.portions import (
 from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, StoredAllowance
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.succession import Rank
+from peer.extensions.tasks.wire.task_messages import Carryover
+from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL, ReasonCode
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_usd
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.records import record
-from soma_protocol.succession import Rank
-from soma_protocol.task_messages import Carryover
-from soma_protocol.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL, ReasonCode
 
 MAX_BUDGET_DOLLARS = 1_000_000
 RESOURCES = ("tokens", "money")  # In the order of `Amounts`.

@@ -26,10 +26,9 @@ from peer.extensions.tasks.formatting.tasks import describe_task_state, format_t
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.drafts import record_shown
 from peer.extensions.tasks.submission.plan_file import TASK_KEYS, read_plan
-from peer.extensions.tasks.submission.prepare import (
-    prepare_tasks,
-)
+from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.wire.tasks import FINISHED_STATES
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.progress import Progress
@@ -37,7 +36,6 @@ from peer.interfaces.formatting import output
 from peer.kernel.base.text import format_count
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
-from soma_protocol.tasks import FINISHED_STATES
 
 _PLAN_DEFAULTS = ("on", "squad", "check")
 

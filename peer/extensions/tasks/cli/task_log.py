@@ -17,12 +17,12 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import LOG
 from peer.extensions.tasks.transfer import live_output
 from peer.extensions.tasks.transfer.attempt_logs import LogFollower, load_preview
+from peer.extensions.tasks.wire.tasks import SETTLED_STATES
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.platform.terminal import is_terminal
-from soma_protocol.tasks import SETTLED_STATES
 
 _INITIAL_LINES = 20
 _POLL_INTERVAL_MS = 250

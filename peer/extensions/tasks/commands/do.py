@@ -36,6 +36,7 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.turns.tasks import add_task
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.questions import describe_early_acceptance
+from peer.extensions.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.arguments import TextCommand, number_option, parse_path, text_options
 from peer.interfaces.cli.invocation import Invocation
@@ -48,7 +49,6 @@ from peer.kernel.base.caller import TURN_PROGRAM, Caller, get_agent_name
 from peer.kernel.base.text import one_line
 from peer.kernel.base.validation import validate_timeout
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
-from soma_protocol.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
 
 _USER_OPTIONS = ("plan_path", "issue", "wait", "priority", "after", "key", "attach")
 _PROGRESS_COLUMNS = 77  # This leaves room for the echo of Ctrl-C.

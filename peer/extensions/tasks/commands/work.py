@@ -10,6 +10,7 @@ import click
 from peer.extensions.tasks.dispatch.idle_workers import wait_for_reuse
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.worker.crash_log import log_crash
 from peer.extensions.tasks.worker.loop import TaskRunner, run_worker
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -21,7 +22,6 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import format_count
 from peer.kernel.storage.paths import Identity, read_identity
 from peer.service.scheduling.environment import use_user_environment
-from soma_protocol.tasks import BUILTIN_METHODS
 
 
 @click.command(cls=PeerCommand, examples=["peer work", "peer work --as core"])

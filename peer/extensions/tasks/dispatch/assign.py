@@ -48,6 +48,13 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys, select_equipped_members
 from peer.extensions.tasks.transfer import borrowing, checkpoints, publish, settlement, submissions
+from peer.extensions.tasks.wire.task_messages import TaskSubmission
+from peer.extensions.tasks.wire.tasks import (
+    BUILTIN_METHODS,
+    LOCAL_ONLY_METHODS,
+    ReasonCode,
+    is_method_name,
+)
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.departure import DEPARTURE_REASON
@@ -68,8 +75,6 @@ from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import Capacity
-from soma_protocol.task_messages import TaskSubmission
-from soma_protocol.tasks import BUILTIN_METHODS, LOCAL_ONLY_METHODS, ReasonCode, is_method_name
 from soma_registry.batch import get_batching
 
 # The rest of a message is for the task's notes, its context and its result.

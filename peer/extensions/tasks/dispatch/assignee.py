@@ -29,6 +29,9 @@ from peer.extensions.tasks.tool_servers.offers import (
     POOL_REMEDY,
     list_needed_keys,
 )
+from peer.extensions.tasks.wire.task_messages import Assignment, TaskEvent, TaskRecord
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
+from peer.extensions.tasks.wire.tasks import WORK_VERSION, ReasonCode
 from peer.kernel.base.departure import DEPARTURE_REASON, is_departing
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -38,9 +41,6 @@ from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.peer_documents import Capacity
 from soma_protocol.records import replace
-from soma_protocol.task_messages import Assignment, TaskEvent, TaskRecord
-from soma_protocol.task_records import RepositoryConfig
-from soma_protocol.tasks import WORK_VERSION, ReasonCode
 
 
 def start_assignment(

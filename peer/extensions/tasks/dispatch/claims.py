@@ -24,6 +24,7 @@ from peer.extensions.tasks.policy.workers import accepts_tasks
 from peer.extensions.tasks.storage.rows import Task, TaskAttempt
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.wire.task_messages import TaskEvent
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -33,7 +34,6 @@ from peer.trust.governance.squads import list_squad_members
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import ItemHead, Note, build_item
-from soma_protocol.task_messages import TaskEvent
 
 MAX_ADVERTISED_TASKS = 10  # Each one costs a message to every member of the squad.
 _SESSION_ENDED = "the agent session that had claimed the task ended"

@@ -34,6 +34,7 @@ from peer.extensions.tasks.storage.worker_files import (
     slot_lock_name,
 )
 from peer.extensions.tasks.task_paths import get_task_dir
+from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.workspace.in_use import list_tasks_with_workspace
 from peer.kernel.base import lock
 from peer.kernel.base.caller import TASK_VARIABLE
@@ -48,7 +49,6 @@ from peer.service.scheduling.demand import update_service_demand
 from peer.service.scheduling.environment import start_user_process
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError
-from soma_protocol.tasks import BUILTIN_METHODS
 
 MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are due after this.
 _WORKER_REQUEST = "worker.request"  # In the identity's directory.

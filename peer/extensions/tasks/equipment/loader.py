@@ -24,6 +24,7 @@ from peer.extensions.memory.markdown.references import (
     list_references,
 )
 from peer.extensions.tasks.repository.repo_config import find_path_problem
+from peer.extensions.tasks.wire.task_messages import Lack
 from peer.kernel.base.config.json_editor import JsonError, parse_json
 from peer.kernel.base.skill_format import (
     DIRECTORY_PLACEHOLDER,
@@ -38,7 +39,6 @@ from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.platform.encoding import decode_text
 from soma_protocol.records import record
-from soma_protocol.task_messages import Lack
 
 MAX_SOURCE_BYTES = 32 << 20
 MAX_TEXT_FILES = 500  # Per source.

@@ -26,13 +26,13 @@ from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
+from peer.extensions.tasks.wire.task_messages import Lack
+from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SHELL
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.paths import make_private_folder, write_private
 from peer.service.scheduling.environment import load_account
 from peer.trust.governance.own_secrets import mask_own_secrets
 from peer.trust.governance.squads import list_own_machines
-from soma_protocol.task_messages import Lack
-from soma_protocol.tasks import BUILTIN_METHODS, SHELL
 
 MAX_SENT_BYTES = 4 << 20
 NOT_SENT = Lack(

@@ -12,6 +12,7 @@ from peer.extensions.tasks.lifecycle.evidence import (
     describe_evidence,
     describe_result,
 )
+from peer.extensions.tasks.wire.tasks import PLAN, SETTLED_STATES
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import (
     ID_CHARS,
@@ -31,7 +32,6 @@ from peer.kernel.base.text import (
     one_line,
 )
 from soma_protocol.records import replace
-from soma_protocol.tasks import PLAN, SETTLED_STATES
 
 if TYPE_CHECKING:
     from peer.extensions.code.merging.merge import MergeOutcome, Publication

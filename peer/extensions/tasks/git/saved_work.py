@@ -21,12 +21,12 @@ from peer.extensions.tasks.git.message_text import (
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import ChangeStat
+from peer.extensions.tasks.wire.task_records import MAX_LANDED_COMMITS
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import find_secret, mask_secrets
 from peer.trust.governance.own_secrets import mask_own_secrets
 from soma_protocol.records import record, replace
-from soma_protocol.task_messages import ChangeStat
-from soma_protocol.task_records import MAX_LANDED_COMMITS
 
 MAX_LISTED_FILES = 500
 FOLLOW_UP = " (follow-up)"

@@ -12,8 +12,8 @@ from typing import Literal
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.kernel.base.local_peer import LocalPeer
-from soma_protocol.task_messages import CheckSummary
 
 Cause = Literal["tests", "setup", "refusal", "program", "timeout", "detection", "task_check"]
 

@@ -12,10 +12,10 @@ from collections.abc import Iterable
 
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import MAX_INCIDENTS, Incident, IncidentKind
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from soma_protocol.records import replace
-from soma_protocol.task_messages import MAX_INCIDENTS, Incident, IncidentKind
 
 _MAX_TEXT_CHARS = 160
 

@@ -18,12 +18,12 @@ from peer.extensions.tasks.lifecycle import offers, updates
 from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import UNASSIGNED, ResultMetadata, Task, TaskAttempt
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import AttemptRecord, TaskEvent, TaskRecord, WorkOffer
+from peer.extensions.tasks.wire.task_records import TaskCode
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol import wire
 from soma_protocol.records import record, replace
-from soma_protocol.task_messages import AttemptRecord, TaskEvent, TaskRecord, WorkOffer
-from soma_protocol.task_records import TaskCode
 
 _DELIVERED_OUTCOMES = ("landed", "done", "question")
 

@@ -14,9 +14,9 @@ from peer.extensions.tasks.lifecycle.leases import (
     update_ages,
 )
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.tasks import SHELL
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
-from soma_protocol.tasks import SHELL
 
 
 def expire_leases(peer: LocalPeer) -> list[str]:

@@ -28,19 +28,20 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import NO_METADATA, ResultMetadata, Task, TaskChanges
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import quote_untrusted
-from soma_protocol import limits, tasks
-from soma_protocol.records import replace
-from soma_protocol.task_messages import CheckSummary
-from soma_protocol.task_records import (
+from peer.extensions.tasks.wire import tasks
+from peer.extensions.tasks.wire.task_messages import CheckSummary
+from peer.extensions.tasks.wire.task_records import (
     MAX_FAILED_WORK,
     MAX_LANDED_COMMITS,
     MergeQueueState,
     TaskCode,
 )
-from soma_protocol.tasks import Event, ReasonCode
+from peer.extensions.tasks.wire.tasks import Event, ReasonCode
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import one_line
+from peer.kernel.base.untrusted import quote_untrusted
+from soma_protocol import limits
+from soma_protocol.records import replace
 
 MAX_CONFLICTS = 5
 MAX_FAILED_CHECKS = 3

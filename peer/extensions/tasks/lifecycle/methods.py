@@ -16,6 +16,8 @@ from typing import NamedTuple
 from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import get_skills_dir
+from peer.extensions.tasks.wire import tasks
+from peer.extensions.tasks.wire.tasks import AGENT, BUILTIN_METHODS, SHELL
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.skill_format import (
     MAX_SKILL_BYTES,
@@ -28,8 +30,6 @@ from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.platform.encoding import decode_text
 from peer.trust.governance.goals import load_effective_charters
 from peer.trust.governance.squads import list_common_squads, list_own_squads
-from soma_protocol import tasks
-from soma_protocol.tasks import AGENT, BUILTIN_METHODS, SHELL
 
 _BUILTIN_SKILLS = os.path.join(os.path.dirname(__file__), "builtin_skills")
 

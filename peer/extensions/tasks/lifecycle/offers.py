@@ -15,11 +15,11 @@ from typing import Literal
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.storage.rows import Task, TaskAttempt
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import AttemptRecord, WorkOffer
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol import wire
 from soma_protocol.records import record, replace
-from soma_protocol.task_messages import AttemptRecord, WorkOffer
 
 # These outcomes say nothing against an attempt's work.
 UNJUDGED_OUTCOMES = (None, "moved", "lease_expired", "declined")

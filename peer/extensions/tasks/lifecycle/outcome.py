@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Literal
 
 from peer.extensions.tasks.storage.rows import NO_METADATA, ResultMetadata
+from peer.extensions.tasks.wire.tasks import ReasonCode
 from soma_protocol.records import record
-from soma_protocol.tasks import ReasonCode
 
 
 @record(kw_only=True)

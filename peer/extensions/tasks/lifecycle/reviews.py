@@ -18,14 +18,14 @@ from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import UNASSIGNED, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.wire.task_messages import ReviewSummary, TaskRecord
+from peer.extensions.tasks.wire.task_records import TaskCode
+from peer.extensions.tasks.wire.tasks import AGENT, MAX_REVIEW_ROUNDS, parse_verdict
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import quote_untrusted
 from soma_protocol import canonical, limits
 from soma_protocol.records import replace
-from soma_protocol.task_messages import ReviewSummary, TaskRecord
-from soma_protocol.task_records import TaskCode
-from soma_protocol.tasks import AGENT, MAX_REVIEW_ROUNDS, parse_verdict
 
 RESULT_FILE_PREFIX = "result-"  # Marks a reviewed result's files among a review's input files.
 _MAX_FILES = limits.attachments_max - 4  # The other attachments are for commits and attributes.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.storage.rows import Task
-from soma_protocol.tasks import State
+from peer.extensions.tasks.wire.tasks import State
 
 PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
 OPEN_STATES: tuple[State, ...] = (

@@ -4,7 +4,7 @@ Each change is one transaction. The outcome of an attempt that is no longer curr
 If another peer coordinates the task, the outcome is reported to that peer, which calls the same
 function there.
 
-`soma_protocol.tasks` defines the state machine, `submit` adds tasks, and `commands` applies the
+`wire.tasks` defines the state machine, `submit` adds tasks, and `commands` applies the
 user's commands.
 """
 
@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Unpack
 
+from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.lifecycle import kept_work, merge_state, offers
 from peer.extensions.tasks.lifecycle.credit import credit_verified_result
@@ -29,16 +30,17 @@ from peer.extensions.tasks.storage.rows import (
     TaskChanges,
 )
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire import tasks
+from peer.extensions.tasks.wire.tasks import Event, ReasonCode, State
 from peer.kernel.base.departure import DEPARTURE_REASON
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.schedule import Timetable, check_cron
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.trust.governance.squads import is_pool_worker
-from soma_protocol import DAY_MS, tasks
+from soma_protocol import DAY_MS
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import Event, ReasonCode, State
 
 _EMPTY_LESSONS = ("", "-", "n/a", "no", "none", "nothing", "nothing new", "null")
 _DECLINE_DELAY_STEP_MS = 2 * 60_000
@@ -284,7 +286,7 @@ def pause_for_answer(
     Returns:
         False if the attempt is no longer current.
     """
-    question = question[: tasks.MAX_QUESTION_CHARS]
+    question = question[:MAX_QUESTION_CHARS]
     if _keep_outcome(peer, task, question, metadata, is_question=True):
         return True
     if task.is_replica:

@@ -15,6 +15,8 @@ from peer.extensions.tasks.git.message_text import limit_proposal
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import Lack, SharedMetadata, TaskEvent
+from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -28,8 +30,6 @@ from peer.trust.governance.refresh import refresh_documents
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, ShareError
 from soma_protocol.messages import Attachment, Body
-from soma_protocol.task_messages import Lack, SharedMetadata, TaskEvent
-from soma_protocol.tasks import ReasonCode
 from soma_registry.batch import get_batching
 
 # A worker reports these fields with its result. The coordinator determines all others.

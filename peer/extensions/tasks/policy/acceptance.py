@@ -17,13 +17,13 @@ from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
 from peer.kernel.storage import state_keys
 from soma_protocol import wire
 from soma_protocol.records import record, replace
-from soma_protocol.task_messages import CheckSummary
 
 STRANGER_DESCRIPTION = "an untrusted person wrote the issue"
 _REVIEW_REQUEST = r"(please )?review (it|my|our|the|this|these|uncommitted)\b"

@@ -8,6 +8,7 @@ targets and passes on no replies, but it tells its own targets about the tasks o
 from __future__ import annotations
 
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.wire.task_messages import MAX_NOTIFIERS, TaskRecord
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import (
@@ -18,7 +19,6 @@ from peer.trust.governance.squads import (
     list_squads_of,
 )
 from soma_protocol.governance.documents import STEWARD_ROLE
-from soma_protocol.task_messages import MAX_NOTIFIERS, TaskRecord
 
 
 def choose_notifiers(peer: LocalPeer, coordinator: str) -> tuple[str, ...]:

@@ -20,6 +20,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.wire import AccessLevel
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.provenance import (
@@ -39,6 +40,15 @@ from peer.extensions.tasks.storage.options import (
 )
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.tasks import (
+    AGENT,
+    BUILTIN_METHODS,
+    LOCAL_ONLY_METHODS,
+    MAX_SUBTASK_DEPTH,
+    PLAN,
+    SHELL,
+    is_method_name,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.trust.governance import approval_requests
@@ -50,16 +60,6 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.governance.effective import RUN_EFFECT
 from soma_protocol.messages import TaskRequest
 from soma_protocol.records import replace
-from soma_protocol.tasks import (
-    AGENT,
-    BUILTIN_METHODS,
-    LOCAL_ONLY_METHODS,
-    MAX_SUBTASK_DEPTH,
-    PLAN,
-    SHELL,
-    AccessLevel,
-    is_method_name,
-)
 
 
 def authorize_task(

@@ -10,11 +10,11 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.wire.tasks import SHELL
 from peer.kernel.base.caller import TASK_VARIABLE
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HumanNeededError
-from soma_protocol.tasks import SHELL
 
 
 def get_calling_task(peer: LocalPeer) -> Task | None:

@@ -11,6 +11,8 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.wire.succession import MAX_RANKS, Rank, Succession
+from peer.extensions.tasks.wire.task_messages import TaskSubmission
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.policy import evaluate_policy
@@ -22,8 +24,6 @@ from peer.trust.governance.squads import (
 )
 from soma_protocol import canonical
 from soma_protocol.records import replace
-from soma_protocol.succession import MAX_RANKS, Rank, Succession
-from soma_protocol.task_messages import TaskSubmission
 
 
 def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:

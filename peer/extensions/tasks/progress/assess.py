@@ -34,6 +34,7 @@ from peer.extensions.tasks.tool_servers.offers import (
     POOL_REMEDY,
     list_needed_keys,
 )
+from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.kernel.base import lock
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
@@ -42,7 +43,6 @@ from peer.kernel.delivery.heartbeat_age import estimate_silence_ms
 from peer.kernel.storage import state_keys
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.records import replace
-from soma_protocol.tasks import ReasonCode
 
 _MIN_REPLY_MS = 10 * 60_000  # A submission can include a large repository.
 _WORKER_START_MS = 60_000

@@ -12,6 +12,7 @@ from peer.extensions.tasks.policy.workers import accepts_tasks, list_possible_wo
 from peer.extensions.tasks.progress.model import Progress, ProgressState
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_duration, one_line
@@ -28,7 +29,6 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker, list_squad_pools
 from soma_protocol.failure_detector import classify_liveness
 from soma_protocol.records import replace
-from soma_protocol.tasks import BUILTIN_METHODS
 
 
 def find_absence(peer: LocalPeer, name: str, submitter: str = "") -> Progress | None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Literal
 
+from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.kernel.base.text import JsonModel
 from soma_protocol.records import record
-from soma_protocol.tasks import ReasonCode
 
 ProgressState = Literal["progressing", "needs_user", "stalled", "unknown", "finished"]
 AbsenceCode = Literal["silent", "halted", "removed", "fault", "not_joined", "not_worker"]

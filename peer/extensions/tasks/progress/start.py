@@ -29,6 +29,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tool_servers import offers
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.workspace.hints import list_task_hints
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
@@ -39,7 +40,6 @@ from peer.kernel.storage.statistics import is_watching
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import find_home_peers, open_home_peer
 from soma_protocol.records import record, replace
-from soma_protocol.tasks import PLAN
 
 StoppedStage = Literal["baseline_failed", "failed", "blocked", "offline"]
 PendingStage = Literal["sending", "unknown", "accepting", "baseline", "assigning"]

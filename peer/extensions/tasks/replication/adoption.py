@@ -20,12 +20,12 @@ from peer.extensions.tasks.storage.spending import SpendingStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import usage
+from peer.extensions.tasks.wire.task_messages import MAX_RECORD_ATTEMPTS, TaskEvent, WorkOffer
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker, list_squad_members, list_squad_workers
 from soma_protocol.records import replace
-from soma_protocol.task_messages import MAX_RECORD_ATTEMPTS, TaskEvent, WorkOffer
 
 ANSWER_WAIT_MS = 90_000  # A message takes up to 40 seconds each way over git.
 

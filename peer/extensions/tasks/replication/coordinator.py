@@ -30,15 +30,16 @@ from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import allowances, artifacts, records, usage
 from peer.extensions.tasks.transfer.commit_transfer import list_bundle_parts
+from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskSubmission
+from peer.extensions.tasks.wire.tasks import State
 from peer.kernel.base.caller import format_author, to_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.messages import Item, load_stored_item
+from soma_protocol.messages import Item
 from soma_protocol.records import project, replace
-from soma_protocol.task_messages import TaskEvent, TaskSubmission
-from soma_protocol.tasks import State
 
 _MAX_INCOMPLETE_BATCHES = 4
 _PROGRESS_ACTIONS = ("note", "hold", "start")

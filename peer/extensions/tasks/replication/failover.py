@@ -18,11 +18,11 @@ from peer.extensions.tasks.replication import promotion, standby, takeover
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.succession import Rank
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.squads import list_squads_of
 from soma_protocol.errors import ShareError
-from soma_protocol.succession import Rank
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
 

@@ -26,17 +26,23 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.transfer import commit_transfer, records
+from peer.extensions.tasks.wire.task_messages import (
+    MAX_BATCH_TASKS,
+    TaskEvent,
+    TaskRecord,
+    TaskState,
+)
+from peer.extensions.tasks.wire.task_records import MergeQueueState
+from peer.extensions.tasks.wire.tasks import LOCAL_ONLY_METHODS
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad, list_common_squads, list_squads_of
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.messages import Item, load_stored_item
+from soma_protocol.messages import Item
 from soma_protocol.records import replace
-from soma_protocol.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskRecord, TaskState
-from soma_protocol.task_records import MergeQueueState
-from soma_protocol.tasks import LOCAL_ONLY_METHODS
 
 _MIN_RECALL_INTERVAL_MS = 60_000
 

@@ -20,13 +20,13 @@ from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import allowances, artifacts, borrowing
+from peer.extensions.tasks.wire.task_messages import TaskSubmission
+from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_own_squads
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import TaskSubmission
-from soma_protocol.task_records import MergeQueueState
 
 
 def is_left_behind(peer: LocalPeer, entry: StandbyEntry) -> bool:

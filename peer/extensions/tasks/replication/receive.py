@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.chat import notifier_exchange as notifiers
+from peer.extensions.chat.wire import TaskNotifier
 from peer.extensions.tasks.dispatch import assignee, claims
 from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.replication import (
@@ -27,12 +28,16 @@ from peer.extensions.tasks.transfer import (
     settlement,
     usage,
 )
+from peer.extensions.tasks.wire.task_messages import (
+    TaskCommits,
+    TaskEvent,
+    TaskState,
+    TaskSubmission,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol.messages import Item, TaskCommits, TaskRequest
-from soma_protocol.notifiers import TaskNotifier
-from soma_protocol.task_messages import TaskEvent, TaskState, TaskSubmission
+from soma_protocol.messages import Item, TaskRequest
 
 # These actions are valid even if the task is unknown here.
 _REQUEST_HANDLERS = {

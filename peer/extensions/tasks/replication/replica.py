@@ -26,6 +26,8 @@ from peer.extensions.tasks.storage.rows import LOCAL_PEER, UNASSIGNED, Task, Tas
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import artifacts, records, settlement, submissions, usage
+from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord, TaskState
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.storage import state_keys
@@ -33,8 +35,6 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol.messages import Item
 from soma_protocol.names import address_pattern
 from soma_protocol.records import replace
-from soma_protocol.task_messages import TaskEvent, TaskRecord, TaskState
-from soma_protocol.tasks import PLAN
 
 _MAX_EARLY_TERMS = 500
 

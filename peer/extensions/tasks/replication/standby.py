@@ -18,18 +18,19 @@ from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.transfers import PendingTransfer, TransferStore
 from peer.extensions.tasks.transfer import commit_transfer, records
 from peer.extensions.tasks.transfer.artifacts import release_items
-from peer.kernel.base.local_peer import LocalPeer
-from soma_protocol.messages import Item, load_stored_item
-from soma_protocol.records import field_names, replace
-from soma_protocol.task_messages import (
+from peer.extensions.tasks.wire.task_messages import (
     ForgeOrigin,
     TaskProgress,
     TaskRecord,
     TaskState,
     TaskSubmission,
 )
-from soma_protocol.task_records import MergeQueueState
-from soma_protocol.tasks import PLAN
+from peer.extensions.tasks.wire.task_records import MergeQueueState
+from peer.extensions.tasks.wire.tasks import PLAN
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.item_kinds import load_stored_item
+from soma_protocol.messages import Item
+from soma_protocol.records import field_names, replace
 
 ACTIVE_STATES = ("submitted", "waiting", "open", "running", "merging", "reviewing")
 _MAX_ENTRIES = 10_000  # Per submitter.

@@ -11,12 +11,12 @@ from peer.extensions.tasks.policy.succession import is_genuine, may_coordinate
 from peer.extensions.tasks.replication import adoption, coordinator, replica, takeover
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.succession import Succession
+from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord, TaskState
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.squads import list_squads_of
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Item
-from soma_protocol.succession import Succession
-from soma_protocol.task_messages import TaskEvent, TaskRecord, TaskState
 
 
 def receive_announcement(peer: LocalPeer, author: str, event: TaskEvent) -> str | None:

@@ -27,6 +27,9 @@ from peer.extensions.tasks.storage.rows import LOCAL_PEER, LOCAL_WORKERS, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import artifacts, settlement, submissions
+from peer.extensions.tasks.wire.succession import Succession, start_next_block
+from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord
+from peer.extensions.tasks.wire.tasks import State
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.recipients import resolve_recipient
@@ -35,9 +38,6 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker, list_common_squads, list_squad_workers
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.succession import Succession, start_next_block
-from soma_protocol.task_messages import TaskEvent, TaskRecord
-from soma_protocol.tasks import State
 
 _MAX_RESIGNED_TERM = 2**39  # Half the range of a term, so that the tasks can still be moved.
 

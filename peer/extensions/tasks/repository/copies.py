@@ -20,6 +20,7 @@ from peer.extensions.tasks.repository.repository_data import COPIES, locate_repo
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.deletion import delete_tree, is_real_directory
 from peer.kernel.platform.files import replace_file
@@ -27,7 +28,6 @@ from peer.kernel.platform.untrusted_files import open_untrusted_file, write_untr
 from peer.kernel.storage.paths import make_private_folder
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
-from soma_protocol.task_records import RepositoryConfig
 
 MAX_COPIED_FILES = 1_000
 MAX_COPIED_BYTES = 62 << 20  # With its index, their archive must fit into an encrypted attachment.

@@ -25,6 +25,7 @@ from peer.extensions.tasks.repository.repository_data import name_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -33,7 +34,6 @@ from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import record, replace
-from soma_protocol.tasks import ReasonCode
 
 _ID_CHARS = 16
 _COMMAND = "peer task allow"

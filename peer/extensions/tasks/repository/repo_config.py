@@ -13,6 +13,7 @@ from difflib import get_close_matches
 from typing import Any
 
 from peer.extensions.engines.git.command import Git
+from peer.extensions.engines.wire import MAX_TOOL_SERVERS, SERVER_NAME_PATTERN
 from peer.extensions.tasks.git.objects import list_tree, read_blob
 from peer.extensions.tasks.repository.config_rules import (
     CONFIG_FILE,
@@ -21,16 +22,14 @@ from peer.extensions.tasks.repository.config_rules import (
     find_port_problem,
 )
 from peer.extensions.tasks.repository.detection import detect_in_commit
+from peer.extensions.tasks.wire.task_records import (
+    MAX_CHECK_MINUTES,
+    MAX_CONFIG_ENTRIES,
+    RepositoryConfig,
+)
 from peer.kernel.base.config.toml_source import decode_source, find_line, parse_toml
 from soma_protocol.errors import UsageError
 from soma_protocol.records import field_names, replace
-from soma_protocol.task_records import (
-    MAX_CHECK_MINUTES,
-    MAX_CONFIG_ENTRIES,
-    MAX_TOOL_SERVERS,
-    SERVER_NAME_PATTERN,
-    RepositoryConfig,
-)
 
 MAX_CONFIG_BYTES = 16 * 1024
 

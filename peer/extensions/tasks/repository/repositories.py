@@ -28,11 +28,11 @@ from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_records import MergeQueueState, RepositoryConfig
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import identify_repository
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_records import MergeQueueState, RepositoryConfig
 
 
 def prepare_submission(

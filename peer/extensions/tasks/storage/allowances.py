@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from peer.extensions.tasks.wire.task_messages import Allowance
 from peer.kernel.storage.database import Store
 from soma_protocol import canonical, wire
-from soma_protocol.task_messages import Allowance
 
 Amounts = tuple[int, int]  # Tokens, and millionths of a dollar.
 

@@ -6,9 +6,9 @@ A field that is declared here is stored and shown, but never sent, and no other 
 
 from __future__ import annotations
 
+from peer.extensions.tasks.wire.task_messages import Lack, SharedOptions, SharedOrigin
+from peer.extensions.tasks.wire.tasks import Event
 from soma_protocol.records import record
-from soma_protocol.task_messages import Lack, SharedOptions, SharedOrigin
-from soma_protocol.tasks import Event
 
 
 @record(kw_only=True)

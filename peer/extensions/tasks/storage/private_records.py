@@ -16,9 +16,9 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.kernel.storage.database import Store
 from peer.kernel.storage.tokenizer import STEMMING_TOKENIZER
-from soma_protocol.tasks import BUILTIN_METHODS
 from soma_protocol.words import expand_for_index
 
 RESULT: Final = "result"

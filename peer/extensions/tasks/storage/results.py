@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, Outcome
 from peer.kernel.storage.database import Store
 from peer.kernel.storage.key_value import KeyValueStore
-from soma_protocol.tasks import BUILTIN_METHODS, Outcome
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task

@@ -17,13 +17,14 @@ from peer.extensions.tasks.storage.options import (
     TaskOptions,
     TaskOrigin,
 )
-from soma_protocol import canonical, tasks, wire
+from peer.extensions.tasks.wire import tasks
+from peer.extensions.tasks.wire.succession import Succession
+from peer.extensions.tasks.wire.task_messages import Incident, SharedMetadata
+from peer.extensions.tasks.wire.task_records import TaskCode
+from peer.extensions.tasks.wire.tasks import Lifecycle, Outcome, ReasonCode, State
+from soma_protocol import canonical, wire
 from soma_protocol.messages import Attachment
 from soma_protocol.records import record
-from soma_protocol.succession import Succession
-from soma_protocol.task_messages import Incident, SharedMetadata
-from soma_protocol.task_records import TaskCode
-from soma_protocol.tasks import Lifecycle, Outcome, ReasonCode, State
 
 LOCAL_PEER: Final = ""  # Stands for the local peer's address as a submitter or coordinator.
 # The values of `Task.assignee` other than an address.
@@ -79,7 +80,7 @@ class Task(NamedTuple):
         options: The user's request.
         origin: The facts about its creation.
         priority: The urgency; 0 is the most urgent.
-        state: The state, as defined in `soma_protocol.tasks`.
+        state: The state, as defined in `peer.extensions.tasks.wire.tasks`.
         open_dependencies: The number of tasks that it is still waiting for.
         awaiting_approval: 1 while it needs a steward's approval.
         not_before_ms: The earliest time at which it may start.

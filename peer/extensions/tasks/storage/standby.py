@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from peer.extensions.tasks.wire.succession import Succession
 from peer.kernel.storage.database import Store
 from soma_protocol import canonical, wire
-from soma_protocol.succession import Succession
 
 
 class StandbyEntry(NamedTuple):

@@ -1,6 +1,6 @@
 """Store the task queue: tasks, their states and their dependencies.
 
-State changes follow `soma_protocol.tasks` and use compare-and-swap: a caller whose copy of the task
+State changes follow `wire.tasks` and use compare-and-swap: a caller whose copy of the task
 is stale changes nothing and gets False. Finishing a task and updating its dependents are one
 transaction.
 
@@ -30,10 +30,10 @@ from peer.extensions.tasks.storage.rows import (
     encode_column,
     load_task,
 )
-from soma_protocol import tasks
+from peer.extensions.tasks.wire import tasks
+from peer.extensions.tasks.wire.task_records import TaskCode
+from peer.extensions.tasks.wire.tasks import Event, ReasonCode, State
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.task_records import TaskCode
-from soma_protocol.tasks import Event, ReasonCode, State
 
 _CLOCK_SKEW_MS = 60_000  # A larger backward jump means that the clock was set back.
 _SHORT_ID_CHARS, _ID_CHARS = 8, 26
@@ -533,7 +533,7 @@ class TaskStore(TaskHistory):
 
         Args:
             task: The task, as the caller last read it.
-            event: The event, as defined in `soma_protocol.tasks`.
+            event: The event, as defined in `peer.extensions.tasks.wire.tasks`.
             now_ms: The current time.
             **changes: Further columns to set.
 

@@ -6,8 +6,8 @@ import json
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from peer.extensions.tasks.wire.tasks import State
 from peer.kernel.storage.database import Store
-from soma_protocol.tasks import State
 
 NEVER_SENT = -1
 

@@ -22,12 +22,12 @@ from peer.extensions.tasks.lifecycle.methods import list_automatic_skills
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.plan_file import Plan, parse_plan
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.wire.tasks import AGENT, PLAN
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.squads import list_squads_of
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import AGENT, PLAN
 
 MAX_AGENT_PLAN_TASKS = 30
 MAX_DRAFT_BYTES = 23_000  # As JSON. A message between peers would shorten a longer result.

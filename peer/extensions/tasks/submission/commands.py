@@ -23,6 +23,9 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer import artifacts, submissions
+from peer.extensions.tasks.wire.task_messages import MAX_CHAT_MESSAGES
+from peer.extensions.tasks.wire.task_records import MergeQueueState
+from peer.extensions.tasks.wire.tasks import PLAN, Event
 from peer.kernel.base.caller import format_author, get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import parse_label, validate_text
@@ -33,9 +36,6 @@ from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HomeError, HumanNeededError, UsageError
 from soma_protocol.messages import Attachment
 from soma_protocol.records import replace
-from soma_protocol.task_messages import MAX_CHAT_MESSAGES
-from soma_protocol.task_records import MergeQueueState
-from soma_protocol.tasks import PLAN, Event
 
 _EVENTS: dict[str, Event] = {
     "answer": "answered",

@@ -30,6 +30,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.tool_notes import find_unoffered_server
 from peer.extensions.tasks.tool_servers.offers import NO_SERVERS_IN_POOLS
+from peer.extensions.tasks.wire.tasks import LOCAL_ONLY_METHODS, PLAN
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.delivery.between_ticks import refresh_heartbeats
@@ -41,7 +42,6 @@ from peer.trust.governance.squads import (
 )
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
-from soma_protocol.tasks import LOCAL_ONLY_METHODS, PLAN
 
 _LINKED = "it is linked to a task that runs elsewhere or needs this machine"
 

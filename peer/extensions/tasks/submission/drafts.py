@@ -28,6 +28,7 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import SubmittedTasks, submit_tasks
 from peer.extensions.tasks.task_paths import FILES, get_task_dir
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.untrusted import quote_untrusted
@@ -35,7 +36,6 @@ from peer.kernel.base.validation import validate_text
 from peer.kernel.storage.paths import make_private_folder, write_private
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import PLAN
 
 _REVIEW_FILE = "draft.json"  # In the task's directory.
 

@@ -43,13 +43,13 @@ from peer.extensions.tasks.policy.workers import accepts_tasks, list_possible_wo
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.tool_notes import list_server_lacks
+from peer.extensions.tasks.wire.task_messages import Lack
+from peer.extensions.tasks.wire.tasks import AGENT, PLAN, is_method_name
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.temporary import open_temporary_directory
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import Lack
-from soma_protocol.tasks import AGENT, PLAN, is_method_name
 
 _KINDS = ("rules", "skills", "commands", "subagents", "settings")
 

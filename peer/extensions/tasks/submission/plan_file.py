@@ -17,6 +17,7 @@ from difflib import get_close_matches
 from graphlib import CycleError, TopologicalSorter
 from typing import Annotated, Any, ClassVar, NamedTuple
 
+from peer.extensions.engines.wire import Level
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.extensions.tasks.storage.options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.extensions.tasks.submission.request import NewTask
@@ -25,7 +26,6 @@ from peer.kernel.base.validation import validate_text, validate_topics
 from peer.trust.governance.own_secrets import refuse_closed_path
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import field_names, replace
-from soma_protocol.tasks import Level
 from soma_protocol.wire import AtMost, Between, Matches
 
 MAX_PLAN_BYTES = 1 << 20

@@ -25,6 +25,7 @@ from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
 from peer.extensions.engines.selection.ranking import list_candidates
 from peer.extensions.engines.selection.status import list_installed_engines
+from peer.extensions.engines.wire import Level
 from peer.extensions.tasks.dispatch.assign import select_coordinator
 from peer.extensions.tasks.dispatch.engine_offers import check_tool_choice
 from peer.extensions.tasks.dispatch.select_engine import predict_engine
@@ -53,6 +54,8 @@ from peer.extensions.tasks.submission.equipment import EquipmentPreview
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
 from peer.extensions.tasks.terminal.tmux import require_tmux
+from peer.extensions.tasks.wire.task_messages import Lack
+from peer.extensions.tasks.wire.tasks import PLAN, SHELL, infer_method
 from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name, is_called_by_agent, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
@@ -71,8 +74,6 @@ from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.names import get_worker_pool
 from soma_protocol.records import record, replace
-from soma_protocol.task_messages import Lack
-from soma_protocol.tasks import PLAN, SHELL, Level, infer_method
 
 
 @record(frozen=False)

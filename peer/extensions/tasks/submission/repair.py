@@ -10,12 +10,12 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
+from peer.extensions.tasks.wire.task_records import MergeQueueState
+from peer.extensions.tasks.wire.tasks import AGENT
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_records import MergeQueueState
-from soma_protocol.tasks import AGENT
 
 _TEXT = """Repair the failing check
 

@@ -38,17 +38,18 @@ from peer.extensions.tasks.submission.prepare import PreparedTasks, describe_lim
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, NewTask
 from peer.extensions.tasks.task_paths import FILES, get_task_dir
 from peer.extensions.tasks.transfer import checkpoints, submissions
+from peer.extensions.tasks.wire import tasks
+from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
+from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import validate_text, validate_topics
 from peer.kernel.storage.paths import make_private_folder
 from peer.service.scheduling.environment import encode_shell_account
 from peer.trust.governance.policy import PolicyDecision
-from soma_protocol import canonical, tasks
+from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_records import MergeQueueState, TaskCode
-from soma_protocol.tasks import BUILTIN_METHODS
 from soma_registry.batch import get_batching
 
 PrepareQueue = Callable[[str, str, TreeSnapshot | None], MergeQueueState]

@@ -17,10 +17,10 @@ from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol import canonical
-from soma_protocol.task_records import RepositoryConfig
 
 NO_SERVERS_IN_POOLS = "pool workers run no MCP servers"  # No owner can approve one (POOL-53).
 POOL_REMEDY = "submit the task to a permanent member with --on NAME"

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
+from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.memory.embedding.postgres import open_shared_index
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
@@ -66,7 +67,6 @@ from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy
 from peer.knowledge.insights.visibility import filter_visible
 from soma_protocol.errors import SecretError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import MAX_QUESTION_CHARS
 
 if TYPE_CHECKING:
     from mcp.server.mcpserver.tools import Tool

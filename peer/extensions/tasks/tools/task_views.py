@@ -27,6 +27,7 @@ from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay, request_output
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.tasks import list_tasks, summarize_task
+from peer.extensions.tasks.wire.tasks import SETTLED_STATES, State
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_text
@@ -35,7 +36,6 @@ from peer.kernel.base.text import format_count, one_line
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import SETTLED_STATES, State
 
 MAX_PAGE_LINES = 600
 LOG_PAGE_BYTES = 6_000

@@ -37,6 +37,7 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.tools.overlap import OverlapGuard
 from peer.extensions.tasks.tools.task_access import NO_REPOSITORY, TaskAccess
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.wire.tasks import AGENT, PLAN, infer_method
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.kernel.base.local_peer import LocalPeer
@@ -45,7 +46,6 @@ from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.squads import list_own_machines, list_squad_members
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import AGENT, PLAN, infer_method
 
 
 @dataclass(frozen=True)

@@ -24,9 +24,9 @@ from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.wire.task_messages import Allowance, TaskEvent
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import limits
-from soma_protocol.task_messages import Allowance, TaskEvent
 
 
 def is_open(peer: LocalPeer, coordinator: str) -> bool:

@@ -59,6 +59,7 @@ from peer.extensions.tasks.transfer.commit_verification import (
     is_inherited,
     verify_claims,
 )
+from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.mail.attachments import (
@@ -76,7 +77,6 @@ from soma_protocol import limits
 from soma_protocol.errors import MachineFaultError, SomaError
 from soma_protocol.messages import Attachment, Item
 from soma_protocol.records import replace
-from soma_protocol.task_records import MergeQueueState, TaskCode
 
 Purpose = Literal["submission", "rebase", "assignment", "result", "replica"]
 

@@ -9,9 +9,9 @@ from peer.extensions.tasks.lifecycle import leases, updates
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import TaskEvent
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import replace
-from soma_protocol.task_messages import TaskEvent
 
 _MAX_NAME_CHARS = 32
 

@@ -18,6 +18,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import artifacts, publish, records, submissions
+from peer.extensions.tasks.wire.task_messages import MAX_STANDBY_COMMANDS, TaskState, TaskSubmission
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
@@ -25,7 +26,6 @@ from peer.trust.governance.squads import list_squad_members
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Attachment
 from soma_protocol.records import replace
-from soma_protocol.task_messages import MAX_STANDBY_COMMANDS, TaskState, TaskSubmission
 
 
 def list_due_updates(peer: LocalPeer) -> list[tuple[Task, str]]:

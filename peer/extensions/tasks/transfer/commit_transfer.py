@@ -32,6 +32,7 @@ from peer.extensions.tasks.storage.transfers import (
     SentBundle,
     TransferStore,
 )
+from peer.extensions.tasks.wire.task_messages import TaskCommits
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.attachments import (
@@ -44,7 +45,7 @@ from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import make_private_folder
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.errors import HomeError, RuleError, SomaError, UsageError
-from soma_protocol.messages import Attachment, Item, TaskCommits
+from soma_protocol.messages import Attachment, Item
 
 MAX_PART_BYTES = MAX_FILE_BYTES
 

@@ -23,6 +23,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer import attempt_logs
 from peer.extensions.tasks.transfer.publish import THROTTLE_PAGES
+from peer.extensions.tasks.wire.task_messages import TaskEvent
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.tick_lock import SHARE_TIMEOUT_MS
 from peer.kernel.mail.attachments import AttachmentSource, join_attachments, store_attachments
@@ -31,7 +32,6 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.policy import evaluate_policy
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Item
-from soma_protocol.task_messages import TaskEvent
 from soma_registry.batch import get_batching
 
 ACTIONS = ("watch", "output")

@@ -25,6 +25,12 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import artifacts, records
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
+from peer.extensions.tasks.wire.task_messages import (
+    Assignment,
+    CheckSummary,
+    SharedMetadata,
+    TaskState,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.delivery import pushes
@@ -35,7 +41,6 @@ from soma_protocol import limits
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Attachment
 from soma_protocol.records import replace
-from soma_protocol.task_messages import Assignment, CheckSummary, SharedMetadata, TaskState
 
 THROTTLE_PAGES = limits.stream_pages_unreceipted_max // 2
 THROTTLED_INTERVAL_MS = 30 * 60_000

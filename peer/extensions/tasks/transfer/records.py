@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any, TypeVar, cast
 
+from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.budgets.portions import set_local_portion
 from peer.extensions.tasks.lifecycle.incidents import add_incidents
 from peer.extensions.tasks.lifecycle.updates import truncate_for_message
@@ -25,13 +26,7 @@ from peer.extensions.tasks.storage.rows import (
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import WORKSPACE, get_task_dir
 from peer.extensions.tasks.transfer import disclosures, usage
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.mail.save_attachments import sanitize_filename
-from soma_protocol import canonical, limits, wire
-from soma_protocol.errors import UsageError
-from soma_protocol.records import field_names, project, replace
-from soma_protocol.task_messages import (
+from peer.extensions.tasks.wire.task_messages import (
     MAX_RECORD_ATTEMPTS,
     MAX_RECORD_NOTES,
     Assignment,
@@ -45,7 +40,12 @@ from soma_protocol.task_messages import (
     TaskState,
     TaskSubmission,
 )
-from soma_protocol.tasks import MAX_QUESTION_CHARS
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import one_line
+from peer.kernel.mail.save_attachments import sanitize_filename
+from soma_protocol import canonical, limits, wire
+from soma_protocol.errors import UsageError
+from soma_protocol.records import field_names, project, replace
 
 _HEAD_BYTES = 5 * 1024  # Room for an item's head and its list of attachments.
 _MAX_COUNTER_STEP = 2**16  # Between two records. A counter at its limit could never be raised.

@@ -21,19 +21,19 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import allowances, records, usage
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
-from peer.trust.governance.authorization import get_authorization
-from soma_protocol import wire
-from soma_protocol.records import replace
-from soma_protocol.succession import Rank
-from soma_protocol.task_messages import (
+from peer.extensions.tasks.wire.succession import Rank
+from peer.extensions.tasks.wire.task_messages import (
     MAX_RECORD_USAGE,
     BudgetPool,
     Carryover,
     TaskEvent,
     UsageRecord,
 )
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import wire
+from soma_protocol.records import replace
 
 _MAX_REQUESTS = 1_000  # Per submitter.
 

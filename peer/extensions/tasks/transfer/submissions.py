@@ -22,6 +22,9 @@ from peer.extensions.tasks.storage.rows import UNASSIGNED, PendingCommand, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import allowances, artifacts, records
+from peer.extensions.tasks.wire.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskSubmission
+from peer.extensions.tasks.wire.task_records import MergeQueueState
+from peer.extensions.tasks.wire.tasks import State
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.storage import state_keys
@@ -30,9 +33,6 @@ from soma_protocol import canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Attachment
 from soma_protocol.records import project, replace
-from soma_protocol.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskSubmission
-from soma_protocol.task_records import MergeQueueState
-from soma_protocol.tasks import State
 
 
 def mark_submitted(peer: LocalPeer, task: Task, coordinator: str, state: State = "waiting") -> None:

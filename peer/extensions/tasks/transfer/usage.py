@@ -22,9 +22,9 @@ from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts
 from peer.extensions.tasks.storage.rows import MAX_USAGE, AgentRun, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.wire.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.squads import is_pool_worker
-from soma_protocol.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord
 
 
 def list_usage_records(peer: LocalPeer, task: Task) -> tuple[UsageRecord, ...]:

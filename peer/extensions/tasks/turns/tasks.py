@@ -29,6 +29,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
+from peer.extensions.tasks.wire.tasks import AGENT, PLAN, infer_method
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
@@ -48,7 +49,6 @@ from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.trusted_peers import is_trusted_name
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
-from soma_protocol.tasks import AGENT, PLAN, infer_method
 
 MAX_OPEN_TASKS = 5  # Both counts include subtasks.
 MAX_DAILY_TASKS = 20  # The budget alone would not stop an engine that costs nothing.

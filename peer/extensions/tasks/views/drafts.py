@@ -8,10 +8,10 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import drafts
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.wire.tasks import AGENT
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row
 from soma_protocol.errors import UsageError
-from soma_protocol.tasks import AGENT
 
 
 def get_draft_details(peer: LocalPeer, task: Task) -> Row:

@@ -19,6 +19,7 @@ from peer.extensions.tasks.views.tasks import (
     describe_runner,
     get_displayed_state,
 )
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.workspace.hints import prepend_hints
 from peer.interfaces.views.models import ActionItem, ActionKind, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
@@ -26,7 +27,6 @@ from peer.kernel.base.text import Row, one_line
 from peer.kernel.storage import statistics
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import DAY_MS
-from soma_protocol.tasks import PLAN
 
 
 def summarize_last_day(peer: LocalPeer) -> Row:

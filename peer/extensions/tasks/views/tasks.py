@@ -25,6 +25,7 @@ from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, AgentR
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.wire.tasks import Lifecycle, State
 from peer.extensions.tasks.workspace.hints import list_task_hints
 from peer.kernel.base.caller import format_author
 from peer.kernel.base.local_peer import LocalPeer
@@ -35,7 +36,6 @@ from peer.trust.governance.squads import describe_squad
 from peer.trust.governance.trusted_peers import is_hidden_from_caller
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError
-from soma_protocol.tasks import Lifecycle, State
 
 HIDDEN_STATES = ("done", "cancelled")  # `peer task list` omits these, unless they need the user.
 MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.

@@ -10,13 +10,13 @@ from peer.extensions.tasks.submission.drafts import edit_draft
 from peer.extensions.tasks.web.task_list import build_task_row
 from peer.extensions.tasks.web.tasks import build_task_page
 from peer.extensions.tasks.web.timeline import build_timeline
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import filters
 from peer.interfaces.web.graphs import Edge, Node, draw_graph
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from peer.kernel.base.text import format_count
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.tasks import PLAN
 
 
 def build_plan_page(peer: Peer, request: PageRequest) -> Page:

@@ -15,12 +15,12 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import list_tasks, summarize_task
 from peer.extensions.tasks.web.tasks import list_targets
+from peer.extensions.tasks.wire.task_messages import ChangeStat
+from peer.extensions.tasks.wire.tasks import SETTLED_STATES
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import filters
 from peer.interfaces.web.models import Page, PageRequest
 from peer.kernel.base.text import format_count
-from soma_protocol.task_messages import ChangeStat
-from soma_protocol.tasks import SETTLED_STATES
 
 MAX_LISTED_TASKS = 100
 MAX_SEARCHED_TASKS = 1_000

@@ -9,6 +9,7 @@ from typing import cast
 from peer.extensions.code.web import decisions, merging
 from peer.extensions.code.web.changes import build_changes
 from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.wire import Level
 from peer.extensions.tasks.dispatch.assignee import holds_attempt
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.overlap import find_overlaps_before_submission
@@ -33,7 +34,6 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad, list_own_machines
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
-from soma_protocol.tasks import Level
 
 MAX_LOG_BYTES = 40_000
 USAGE_DAYS = 30

@@ -8,8 +8,8 @@ from typing import Literal, NamedTuple
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, describe_evidence
 from peer.extensions.tasks.storage.rows import Task, TaskAttempt
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.tasks import Outcome
 from peer.kernel.base.local_peer import LocalPeer
-from soma_protocol.tasks import Outcome
 
 MAX_BARS = 300
 _MIN_WIDTH_PERCENT = 0.8

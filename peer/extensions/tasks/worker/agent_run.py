@@ -48,6 +48,7 @@ from peer.extensions.tasks.storage.rows import ResultMetadata, Task, TaskNote
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import AGENT_STATE
 from peer.extensions.tasks.views.task_notes import format_note, is_from_submitter
+from peer.extensions.tasks.wire.tasks import Lifecycle
 from peer.extensions.tasks.worker.attempt import Attempt, follow_output
 from peer.extensions.tasks.worker.equipment import EquipmentError, install_equipment, list_subagents
 from peer.extensions.tasks.worker.prompt import build_opening_prompt, build_prompt, join_sections
@@ -61,7 +62,6 @@ from peer.kernel.base.text import one_line
 from peer.kernel.base.version import PEER_COMMAND
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import Lifecycle
 
 _COMPACTED = "Your context was compacted. Here is your task again; continue where you left off."
 _RESTARTED = "An earlier session may have begun this task. Check its files before you repeat work."

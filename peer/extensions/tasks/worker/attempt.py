@@ -20,6 +20,7 @@ from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox, of
 from peer.extensions.engines.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxMode, open_sandbox
 from peer.extensions.engines.sandbox.refusals import RefusalFinder
 from peer.extensions.engines.sandbox.spawn import build_unconfined_environment, start_process
+from peer.extensions.engines.wire import Refusal
 from peer.extensions.tasks.dispatch.launcher import start_requested_worker
 from peer.extensions.tasks.equipment.loader import Equipment
 from peer.extensions.tasks.equipment.selection import load_task_equipment
@@ -36,6 +37,8 @@ from peer.extensions.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.extensions.tasks.task_paths import FILES, INPUTS, LOG, get_task_dir
 from peer.extensions.tasks.transfer.live_output import OutputSender
 from peer.extensions.tasks.transfer.result_files import locate_working_directory
+from peer.extensions.tasks.wire.task_messages import Lack
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.worker.open_attempts import record_attempt, record_directory
 from peer.extensions.tasks.workspace.resources import ResourceMonitor
 from peer.extensions.tasks.workspace.runner import (
@@ -58,9 +61,6 @@ from peer.kernel.storage.paths import get_home_root, make_private_folder
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import Lack
-from soma_protocol.task_records import Refusal
-from soma_protocol.tasks import PLAN
 
 SKILL_INPUT = "skill"  # In the inputs directory.
 SETUP_OUTPUT = "setup-output.txt"  # Also there, if setup has failed.

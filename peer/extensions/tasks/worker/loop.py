@@ -52,6 +52,7 @@ from peer.extensions.tasks.storage.worker_files import (
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.transfer import artifacts
+from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.worker.adopted_work import find_adopted_outcome
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.fault_handling import repeat_after_faults
@@ -67,7 +68,6 @@ from peer.kernel.base.departure import DEPARTURE_REASON, is_departing
 from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
 from peer.kernel.platform.sleep import SleepInhibitor
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol.tasks import BUILTIN_METHODS
 from soma_registry.batch import get_batching
 
 TaskRunner = Callable[[LocalPeer, Task], AttemptOutcome]

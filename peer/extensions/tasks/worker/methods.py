@@ -24,6 +24,7 @@ from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import FILES
+from peer.extensions.tasks.wire.tasks import AGENT, SHELL, parse_sleep_seconds
 from peer.extensions.tasks.worker.agent_run import run_agent
 from peer.extensions.tasks.worker.attempt import Attempt, follow_output, open_attempt
 from peer.extensions.tasks.worker.fault_handling import pausing_on_full_disk, release_if_faulty
@@ -38,7 +39,6 @@ from peer.kernel.platform.shell import build_shell_command, split_command
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.tasks import AGENT, SHELL, parse_sleep_seconds
 
 _SLEEP_STEP_MS = 500
 _SLOT_BUSY = "a process of an earlier task is still running and cannot be killed"

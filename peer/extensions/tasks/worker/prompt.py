@@ -48,6 +48,8 @@ from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.submission.agent_plan import MAX_AGENT_PLAN_TASKS, MAX_DRAFT_BYTES
 from peer.extensions.tasks.task_paths import CONVERSATION, FILES
 from peer.extensions.tasks.views.task_notes import LIMITS_REMINDER, format_note
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
 from peer.extensions.tasks.worker.equipment import describe_equipment
 from peer.kernel.base.skill_format import DIRECTORY_PLACEHOLDER
@@ -56,8 +58,6 @@ from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_request, quote_un
 from peer.knowledge.insights.relevance import build_scope
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.records import replace
-from soma_protocol.task_records import RepositoryConfig
-from soma_protocol.tasks import PLAN
 
 PROMPT_FILE = "brief.md"
 REVIEWED_DIFF = "reviewed-change.diff"  # In the inputs directory of a review.

@@ -23,6 +23,7 @@ from peer.extensions.code.attempts.unfinished import (
 from peer.extensions.code.merging.diff import read_commit_patch
 from peer.extensions.code.workspace import worktree
 from peer.extensions.code.workspace.setup import list_modified_paths
+from peer.extensions.engines import wire as engine_wire
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.read_only import ChangeRefusedError
 from peer.extensions.tasks.git.saved_work import add_changes, limit_file_list, summarize_changes
@@ -43,6 +44,8 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.task_paths import RESULT_DIR
 from peer.extensions.tasks.transfer import artifacts, attempt_logs
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
+from peer.extensions.tasks.wire.task_messages import MAX_LACKS, Lack
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.worker.adopted_work import deliver_adopted_work
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.fault_handling import (
@@ -60,11 +63,9 @@ from peer.extensions.tasks.workspace.cleanup import make_room_for_workspace
 from peer.kernel.base.text import one_line
 from peer.kernel.storage.paths import make_private_folder, write_private
 from peer.trust.governance.own_secrets import mask_own_secrets
-from soma_protocol import HOUR_MS, task_records
+from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
-from soma_protocol.task_messages import MAX_LACKS, Lack
-from soma_protocol.tasks import PLAN
 
 MAX_REFUSALS = 3  # Per attempt. The task then fails.
 _FULL_RESULT_FILE = "whole-result.txt"  # Attached if the result is too long for a message.
@@ -114,7 +115,7 @@ def _add_refusals(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     """Add an attempt's refusals to its metadata. After a success, only refused hosts matter."""
     has_failed = outcome.error or outcome.question or outcome.metadata.gave_up
     relevant = [refusal for refusal in attempt.refusals if has_failed or refusal.kind == "host"]
-    refusals = tuple(dict.fromkeys(relevant))[: task_records.MAX_REFUSALS]
+    refusals = tuple(dict.fromkeys(relevant))[: engine_wire.MAX_REFUSALS]
     if outcome.error:  # The metadata of such an outcome is not stored.
         task = attempt.peer.home[TaskStore].get_by_row_id(attempt.task.row_id)
         if refusals != task.result_metadata.refusals:

@@ -13,6 +13,7 @@ import re
 from collections.abc import Sequence
 
 from peer.extensions.engines.sandbox.paths import has_prefix
+from peer.extensions.engines.wire import Refusal
 from peer.extensions.tasks.repository.config_rules import (
     CONFIG_FILE,
     find_host_problem,
@@ -21,9 +22,9 @@ from peer.extensions.tasks.repository.config_rules import (
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.shell import quote_argument
-from soma_protocol.task_records import Refusal, RepositoryConfig
 
 # Loopback and link-local addresses are left out: they lead to local services and cloud credentials.
 _ADDRESS = r"(?!127\.|169\.254\.)[1-9]\d{0,2}(\.(0|[1-9]\d{0,2})){3}"

@@ -24,6 +24,7 @@ from peer.extensions.engines.sandbox.policy import (
 from peer.extensions.engines.sandbox.probe import update_sandbox_problem
 from peer.extensions.engines.sandbox.refusals import RefusalFinder
 from peer.extensions.engines.sandbox.spawn import build_unconfined_environment, start_process
+from peer.extensions.engines.wire import Refusal
 from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.policy.confinement import describe_missing_sandbox
@@ -34,7 +35,6 @@ from peer.kernel.base.text import one_line
 from peer.kernel.platform.shell import build_shell_command, find_posix_shell, join_posix
 from soma_protocol.errors import HumanNeededError, MachineFaultError, SomaError
 from soma_protocol.records import record
-from soma_protocol.task_records import Refusal
 
 MAX_OUTPUT_LINES = 80
 MAX_OUTPUT_CHARS = 8_000

@@ -17,20 +17,13 @@ from dataclasses import field
 from typing import NamedTuple
 
 from peer.extensions.memory.storage import vectors
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage.database import Database, Store, make_placeholders, split_batches
 from peer.kernel.storage.knowledge.index import remove_from_index
 from peer.kernel.storage.lasting_sql import LASTING_NODE_SQL
 from soma_protocol import canonical
 from soma_protocol.knowledge import EDGE_KINDS, EdgeKind, IncomingEdge, extract_edges
-from soma_protocol.messages import (
-    Dispute,
-    Endorsement,
-    Insight,
-    Item,
-    Question,
-    Retraction,
-    load_stored_item,
-)
+from soma_protocol.messages import Dispute, Endorsement, Insight, Item, Question, Retraction
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 

@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage.database import Database, Store, make_placeholders, split_batches
 from peer.kernel.storage.problems import ProblemKind
-from soma_protocol.messages import Item, load_stored_item
+from soma_protocol.messages import Item
 from soma_protocol.page import ALL
 
 WITHDRAWN_RELAY = "withdrawn"  # Replaces a withdrawn relay's id once `collect_orphans` has seen it.

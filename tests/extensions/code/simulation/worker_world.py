@@ -30,6 +30,7 @@ from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import NO_METADATA, Task
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.wire.tasks import AGENT, BUILTIN_METHODS, FINISHED_STATES, MAX_ATTEMPTS
 from peer.extensions.tasks.worker import loop
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -43,7 +44,6 @@ from peer.simulation.rng import SeededRng
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
-from soma_protocol.tasks import AGENT, BUILTIN_METHODS, FINISHED_STATES, MAX_ATTEMPTS
 from tests.support import homes
 from tests.support.network import Network
 from tests.support.tasks import commands

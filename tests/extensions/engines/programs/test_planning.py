@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from peer.extensions.tasks.storage.options import TaskOptions
-from soma_protocol.tasks import PLAN
+from peer.extensions.tasks.wire.tasks import PLAN
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import (

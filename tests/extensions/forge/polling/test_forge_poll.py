@@ -30,12 +30,12 @@ from peer.extensions.tasks.submission import prepare
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
+from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.interfaces.views.action_items import list_action_items
 from peer.simulation.drive import Killed
 from peer.trust.membership.join import leave_network
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.task_records import MergeQueueState
 from tests.support import homes
 from tests.support.daemon_loop import LoopHarness
 from tests.support.forge.fake import BOT, MAINTAINER, STRANGER, FakeForge

@@ -13,7 +13,7 @@ from peer.extensions.tasks.git.message_text import (
     parse_message,
 )
 from peer.extensions.tasks.lifecycle.updates import select_worker_metadata
-from soma_protocol.task_messages import SharedMetadata
+from peer.extensions.tasks.wire.task_messages import SharedMetadata
 
 SIGN_OFF = "Signed-off-by: Kay <kay@example.org>"
 TOKEN = "ghp_" + "a1" * 18

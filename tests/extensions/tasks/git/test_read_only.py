@@ -65,7 +65,7 @@ def test_plaintext_of_git_encrypted_file_is_never_committed_however_the_task_end
     script = f"{_ADD_SECRET}; git add .; git commit -qm secret; {first_ending}"
     if first_ending == "exit 1":
         # This worker runs in the test's process, so that it does not wait between tries.
-        monkeypatch.setattr("soma_protocol.tasks.RETRY_BACKOFF_MS", (0,))
+        monkeypatch.setattr("peer.extensions.tasks.wire.tasks.RETRY_BACKOFF_MS", (0,))
         shop.script.write_text(script)
         run_slot(shop.peer, 0, make_task_runner(0))
     else:
@@ -253,7 +253,7 @@ def test_remote_task_fails_if_it_adds_a_file_covered_by_a_git_filter(
 ) -> None:
     """TEAM-10, REPO-1: the worker learns the submitter's attributes and stores nothing."""
     (shop.repo / ".git" / "info" / "attributes").write_text(_RULE)
-    monkeypatch.setattr("soma_protocol.tasks.RETRY_BACKOFF_MS", (0,))
+    monkeypatch.setattr("peer.extensions.tasks.wire.tasks.RETRY_BACKOFF_MS", (0,))
     assert _run_remote_task(shop, f"{_ADD_SECRET}; {ending}").state == "failed"
     [remote_mirror] = _list_remote_mirrors(shop)
     assert_no_plaintext(shop.repo, *shop.list_mirrors(), remote_mirror)

@@ -19,6 +19,7 @@ from peer.extensions.engines.base.driver import decode_event
 from peer.extensions.engines.base.engine import EngineEvent
 from peer.extensions.engines.base.transcript import read_transcript
 from peer.extensions.engines.selection.status import get_cooldown
+from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
@@ -32,7 +33,6 @@ from peer.kernel.base.config import settings, settings_editor
 from peer.kernel.base.version import python_command
 from peer.kernel.platform.process_trees import find_recorded_groups
 from soma_protocol.records import replace
-from soma_protocol.tasks import MAX_QUESTION_CHARS
 from tests.support import homes
 from tests.support.agents.fake_acp_agent import FakeAcpAgent, Json
 from tests.support.network import FolderNetwork

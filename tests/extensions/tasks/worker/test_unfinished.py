@@ -19,6 +19,7 @@ from peer.extensions.engines.base.engine import EngineEvent
 from peer.extensions.engines.base.transcript import TranscriptEntry
 from peer.extensions.engines.base.turn_progress import TurnProgress
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
+from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -30,7 +31,6 @@ from peer.extensions.tasks.worker.loop import recover_orphaned_tasks
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.kernel.base.clock import SystemClock
 from soma_protocol.errors import UsageError
-from soma_protocol.tasks import MAX_QUESTION_CHARS
 from tests.support.agents.stub_engines import open_stub_worker, print_events
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import claim_next_task

@@ -10,13 +10,13 @@ import orjson
 from peer.extensions.code.simulation.repository import RepositoryModel
 from peer.extensions.code.simulation.state import TaskLedger, WorkerProcess
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState
 from peer.kernel.storage import Home, state_keys
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import strip_cluster
 from peer.simulation.world import World
 from soma_protocol.messages import Item
-from soma_protocol.task_messages import TaskEvent, TaskState
 
 _WORKER_ACTIONS = (
     "result",

@@ -38,6 +38,7 @@ from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.submission.current_repository import describe_uncommitted_files
 from peer.extensions.tasks.transfer.live_output import is_output_current
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.arguments import id_argument, require_text, text_options
 from peer.interfaces.cli.errors import print_error
@@ -49,7 +50,6 @@ from peer.interfaces.formatting.messages import format_quoted_text
 from peer.kernel.base.text import format_count
 from peer.kernel.platform.shell import quote_argument
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
-from soma_protocol.tasks import PLAN
 
 _into_option = click.option(
     "--into", default="", metavar="BRANCH", help="Use this branch instead of the tasks' own"

@@ -15,12 +15,12 @@ from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import drafts
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.wire.tasks import PLAN
 from peer.interfaces.cli.arguments import id_argument, require_text, text_options
 from peer.interfaces.cli.invocation import Invocation
 from peer.kernel.base.validation import validate_timeout
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
-from soma_protocol.tasks import PLAN
 
 _OPTIONS_OF_DO = (
     *("attach", "wait", "timeout", "budget", "private"),

@@ -12,6 +12,7 @@ from peer.extensions.tasks.replication.lost_tasks import LostTask, list_lost_tas
 from peer.extensions.tasks.repository.locations import find_current_worktree
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.tasks import summarize_task
+from peer.extensions.tasks.wire.tasks import AGENT
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes
 from peer.interfaces.cli.invocation import Invocation
@@ -19,7 +20,6 @@ from peer.interfaces.formatting import output
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.text import format_count
 from soma_protocol.errors import NotFoundError
-from soma_protocol.tasks import AGENT
 
 ANSWER_WAIT_MS = 45_000
 _POLL_INTERVAL_MS = 2_000

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import Annotated
 
+from peer.extensions.tasks.wire.task_records import Commit
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import RuleError
 from soma_protocol.records import record
 from soma_protocol.signing import pre_auth_encode, verify_signature
-from soma_protocol.task_records import Commit
 from soma_protocol.wire import AddressText, AtMost, Between, Count, Epoch, ItemId, Key, Signature
 
 MAX_RANKS = 3

@@ -8,6 +8,11 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
+from peer.extensions.engines.wire import (
+    MAX_TOOL_DEFINITION_CHARS,
+    MAX_TOOL_SERVERS,
+    SERVER_NAME_PATTERN,
+)
 from soma_protocol import limits
 from soma_protocol.records import record
 from soma_protocol.wire import AddressText, AtMost, Between, Count, ItemId, Line, Matches, Text
@@ -16,40 +21,9 @@ MAX_FAILED_WORK = 6
 MAX_LANDED_COMMITS = 64  # Per task: its first commit and its follow-ups.
 MAX_CONFIG_ENTRIES = 64
 MAX_CHECK_MINUTES = 720
-MAX_REFUSALS = 8
-# A subject appears in suggested commands, so it has no quotes, wildcards or control characters.
-REFUSAL_SUBJECT = r"[A-Za-z0-9/_][A-Za-z0-9 /._@+,:=\u00c0-\u052f\u3041-\ud7a3-]{0,199}"
-MAX_TOOL_SERVERS = 8
-MAX_TOOL_DEFINITION_CHARS = 8_000
-SERVER_NAME_PATTERN = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,39}"
 
 Commit = Annotated[str, Matches(r"[0-9a-f]{40}|[0-9a-f]{64}", 64)]
 Baseline = Literal["pending", "passed", "failed", "skipped", "repairing", "repaired"]
-RefusalKind = Literal[
-    "host", "unreachable", "program", "port", "path", "read_only", "direct", "private"
-]
-
-
-@record(kw_only=True)
-class Refusal:
-    """A host, port, path or program that a task's command could not use.
-
-    Attributes:
-        kind: A refused `host`, an allowed but `unreachable` one, a missing `program`, a local
-            `port`, a hidden `path`, a `read_only` one, a `direct` connection past the proxy, or a
-            `private` path that should stay hidden.
-        subject: Its name, number or absolute path.
-        machine: The peer that ran the command.
-        is_guess: Whether that peer has not checked that the path or port exists.
-    """
-
-    kind: RefusalKind
-    subject: Annotated[str, Matches(REFUSAL_SUBJECT, 200)]
-    machine: AddressText
-    is_guess: bool = False
-
-
-Refusals = Annotated[tuple[Refusal, ...], AtMost(MAX_REFUSALS)]
 
 
 @record(kw_only=True)

@@ -13,18 +13,72 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import field
 from hashlib import sha256
-from typing import Final, Literal, NamedTuple
+from typing import Annotated, ClassVar, Final, Literal, NamedTuple
 
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import STEWARD_ROLE, Roster
-from soma_protocol.messages import Vote
 from soma_protocol.records import record
 from soma_protocol.signing import Signer, pre_auth_encode, verify_signature
-from soma_protocol.wire import Hash, Line, NetworkId, Seq, Word
+from soma_protocol.wire import (
+    AtMost,
+    Hash,
+    Key,
+    Line,
+    NetworkId,
+    PeerName,
+    Seq,
+    Signature,
+    Text,
+    Word,
+)
 
 TYPE: Final = "soma/ballot/1"
 _SIGNATURE_BYTES = limits.signature_bytes
+
+
+@record(kw_only=True)
+class Proposal:
+    """The body of a proposal to set `key` to `value` by a vote.
+
+    Attributes:
+        roster: For a region's vote, the number that the charter gives the key. Otherwise 1.
+        version: For a region's vote, the sequence number of this decision on the key. Otherwise 1.
+        reason: The reason for the proposal.
+        voters: The names of the team's voters. A region's proposal has none.
+    """
+
+    kind: ClassVar[str] = "proposal"
+    key: Word
+    roster: Seq
+    version: Seq
+    value: Line
+    reason: Text = ""
+    voters: Annotated[tuple[PeerName, ...], AtMost(limits.members_max)] = ()
+
+
+@record(kw_only=True)
+class Vote:
+    """The body of a signed yes or no vote on a proposal.
+
+    Attributes:
+        roster: The proposal's `roster`.
+        roster_hash: The hash of a team's proposal, or the digest of the voting region.
+        version: The proposal's `version`.
+        proposal: The hash of the proposal item.
+        voter: The public key that signed the ballot.
+    """
+
+    kind: ClassVar[str] = "vote"
+    key: Word
+    roster: Seq
+    roster_hash: Hash
+    version: Seq
+    proposal: Hash
+    value: Line
+    yes: bool
+    voter: Key
+    sig: Signature
 
 
 @record(kw_only=True)

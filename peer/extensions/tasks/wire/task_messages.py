@@ -11,12 +11,13 @@ from __future__ import annotations
 from dataclasses import field
 from typing import Annotated, Any, ClassVar, Literal
 
+from peer.extensions.engines.wire import Level, Refusals
+from peer.extensions.tasks.wire.succession import Ranks, Succession
+from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
+from peer.extensions.tasks.wire.tasks import Outcome, ReasonCode, State, Verdict
 from soma_protocol import limits
 from soma_protocol.names import address_pattern, session_pattern
 from soma_protocol.records import record
-from soma_protocol.succession import Ranks, Succession
-from soma_protocol.task_records import MergeQueueState, Refusals, TaskCode
-from soma_protocol.tasks import Level, Outcome, ReasonCode, State, Verdict
 from soma_protocol.wire import (
     AddressText,
     AtMost,
@@ -624,3 +625,21 @@ class TaskEvent:
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     allowance: Allowance | None = None
     succession: Succession | None = None
+
+
+@record(kw_only=True)
+class TaskCommits:
+    """The body of a request for all exchanged commits of a repository, or of the response.
+
+    Attributes:
+        coordinator: The coordinator of the repository's tasks.
+        submitter: The repository's owner.
+        repository: The repository's id, as in its merge queues.
+        is_response: Whether the commits are attached.
+    """
+
+    kind: ClassVar[str] = "task-commits"
+    coordinator: AddressText
+    submitter: AddressText
+    repository: ItemId
+    is_response: bool = False

@@ -87,9 +87,6 @@ ReasonCode = Literal[
 ]
 # A reviewer's decision. `failed` means that the review did not finish.
 Verdict = Literal["accept", "reject", "unclear", "failed"]
-Level = Literal["light", "normal", "hard"]
-# An agent's access: it may use only its task's folder, or do whatever local tasks may.
-AccessLevel = Literal["folder", "own"]
 # An agent run has started, is working, has ended its turn, waits for a rate limit or halt to
 # end, has exited, has been inactive for long, or has had its context compacted.
 Lifecycle = Literal["warm", "busy", "idle", "paused", "dead", "stuck", "compacted"]
@@ -173,7 +170,6 @@ EVENT_OUTCOMES: Final[dict[Event, Outcome]] = {
 FINISHED_STATES: Final = ("done", "failed", "cancelled")
 # In these states nothing more happens to a task until the user acts.
 SETTLED_STATES: Final = (*FINISHED_STATES, "review", "needs_input")
-LEVELS: Final[tuple[Level, ...]] = ("light", "normal", "hard")
 
 # These methods need no agent. Users can define further methods as commands.
 BUILTIN_METHODS: Final = ("noop", "echo", "sleep", "aggregate")
@@ -185,7 +181,6 @@ PLAN = "plan"  # An agent drafts a plan, which the user can accept.
 LOCAL_ONLY_METHODS: Final = ("aggregate",)
 WORK_VERSION = 3  # The version of the task protocol that heartbeats announce.
 MAX_ATTEMPTS = 3
-MAX_QUESTION_CHARS = 4_000
 RETRY_BACKOFF_MS: Final = (60_000, 300_000, 1_500_000)  # The last value repeats.
 MAX_SUBTASK_DEPTH = 3
 MAX_REVIEW_ROUNDS = 3  # If the last of these reviews rejects the result too, the user decides.
@@ -228,11 +223,6 @@ def parse_sleep_seconds(text: str) -> int | None:
 def retry_backoff_ms(failed_attempts: int) -> int:
     """Return the delay before the next attempt, after at least one failed attempt."""
     return RETRY_BACKOFF_MS[min(failed_attempts, len(RETRY_BACKOFF_MS)) - 1]
-
-
-def escalate_level(level: Level, failed_attempts: int) -> Level:
-    """Raise a task's difficulty level by one step per failed attempt, up to `hard`."""
-    return LEVELS[min(LEVELS.index(level) + failed_attempts, len(LEVELS) - 1)]
 
 
 def parse_verdict(result: str) -> tuple[Verdict, str]:

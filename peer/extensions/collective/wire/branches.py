@@ -13,15 +13,15 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from hashlib import sha256
 from typing import Annotated, NamedTuple
 
-from soma_protocol import canonical, limits, wire
-from soma_protocol.errors import RuleError
-from soma_protocol.records import record
-from soma_protocol.routing.sketch import (
+from peer.extensions.collective.wire.sketch import (
     SKETCH_BYTES,
     find_matching_filters,
     is_in_filters,
     score_sketches,
 )
+from soma_protocol import canonical, limits, wire
+from soma_protocol.errors import RuleError
+from soma_protocol.records import record
 from soma_protocol.wire import AtMost, ClusterName
 
 MAX_BRANCHES = 4

@@ -1,0 +1,1 @@
+"""The wire types of tasks and their state machine, as pure functions."""

@@ -1,1 +1,0 @@
-"""Rules for routing questions: sketches of knowledge, and the choice among branches."""
