@@ -15,13 +15,6 @@ if TYPE_CHECKING:
 
     from peer.agents.turns.briefing import TurnBriefing as TurnBriefing
     from peer.agents.turns.briefing import TurnMessage as TurnMessage
-    from peer.extensions.collective.regions.report import ClusterReport as ClusterReport
-    from peer.extensions.collective.voting.proposals import ProposalStatus as ProposalStatus
-    from peer.extensions.sessions.listing import Session as Session
-    from peer.extensions.tasks.storage.options import TaskOptions as TaskOptions
-    from peer.extensions.tasks.submission.plan_file import Plan as Plan
-    from peer.extensions.tasks.submission.plan_file import read_plan as read_plan
-    from peer.extensions.tasks.views.models import TaskSummary as TaskSummary
     from peer.interfaces.api.peer import Peer as Peer
     from peer.interfaces.api.turn import Turn as Turn
     from peer.interfaces.views.activity import ActivityEntry as ActivityEntry
@@ -66,16 +59,13 @@ _MODULES = {
     "peer.kernel.mail.erase": ("Erased",),
     "peer.kernel.mail.message": ("Message",),
     "peer.interfaces.views.briefing": ("Briefing",),
-    "peer.extensions.collective.regions.report": ("ClusterReport",),
     "peer.interfaces.views.models": (
         "ActionItem",
         "AgentSummary",
         "Approval",
         "Goal",
         "Neighbour",
-        "Session",
         "Status",
-        "TaskSummary",
     ),
     "peer.kernel.mail.save_attachments": ("Saved",),
     "peer.kernel.mail.send": ("Sent",),
@@ -89,9 +79,6 @@ _MODULES = {
         "OwnerMessage",
         "Scenario",
     ),
-    "peer.extensions.tasks.storage.options": ("TaskOptions",),
-    "peer.extensions.tasks.submission.plan_file": ("Plan", "read_plan"),
-    "peer.extensions.collective.voting.proposals": ("ProposalStatus",),
     "peer.kernel.base.tick_report": ("TickReport",),
     "soma_protocol.errors": (
         "HomeError",

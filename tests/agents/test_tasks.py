@@ -13,6 +13,7 @@ from peer import Turn
 from peer.agents.turns.causes import MAX_CHAIN_TURNS
 from peer.agents.turns.launcher import is_tick_needed
 from peer.agents.turns.limits import compute_daily_cost, find_obstacle, resume_agent
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.storage.rows import Task
@@ -185,7 +186,7 @@ def test_invalid_task_is_refused_and_later_turns_see_that(team: Team, options) -
 
 
 def test_turn_cannot_submit_tasks_past_the_guards(team: Team) -> None:
-    assert isinstance(act(team, lambda turn: turn._peer.do("noop")), UsageError)
+    assert isinstance(act(team, lambda turn: Tasks(turn._peer).do("noop")), UsageError)
 
 
 def test_task_that_a_model_marks_as_risky_waits_for_a_steward(

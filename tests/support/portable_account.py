@@ -11,7 +11,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from peer import Peer, TaskSummary
+from peer import Peer
+from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.views.models import TaskSummary
 from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.platform.processes import KILL, find_processes_by_variable, signal_process
 from peer.kernel.platform.shell import join_posix
@@ -75,7 +77,7 @@ class PortableAccount:
         task_id = json.loads(self("do", "--json", *arguments).stdout)["id"]
         with Peer.open(home=self.env["PEER_HOME"], name="kay") as peer:
             for _ in range(400):
-                task = peer.task(task_id)
+                task = Tasks(peer).task(task_id)
                 if task.state in ("done", "failed") or (
                     task.state in ("waiting", "merging") and task.reason
                 ):

@@ -1,4 +1,4 @@
-"""`Peer` methods that review the code of tasks and merge it into the user's branch."""
+"""The Python API for reviewing the code of tasks and merging it into the user's branch."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.extensions.tasks.api import TasksApi
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import PLAN
@@ -18,11 +18,33 @@ if TYPE_CHECKING:
     from peer.extensions.code.merging.diff import TaskDiff
     from peer.extensions.code.merging.errors import QueueFailure
     from peer.extensions.code.merging.merge import MergeOutcome
+    from peer.extensions.code.merging.results import FetchResult
     from peer.extensions.tasks.views.models import TaskSummary
+    from peer.interfaces.api.peer import Peer
 
 
-class MergingApi(TasksApi):
-    """`Peer` methods that review the code of tasks and merge it into the user's branch."""
+class Code:
+    """Reviews the code of a peer's tasks, and merges it into the user's branch."""
+
+    def __init__(self, peer: Peer) -> None:
+        self.peer = peer
+
+    def fetch(self, task: str, into: str | None = None, branch: str | None = None) -> FetchResult:
+        """Copy a task's result: its git branch to a repository, or its files to a directory.
+
+        Args:
+            task: The task's id or a prefix of it.
+            into: The destination. By default, a branch stays in the repository where it was
+                created, and files go to the current directory.
+            branch: The name to give the fetched branch.
+
+        Raises:
+            NotFoundError: The task is unknown, or has produced neither files nor commits.
+            UsageError: A target file or branch already exists.
+        """
+        from peer.extensions.code.merging.results import fetch_result
+
+        return fetch_result(self.peer.local, task, into, branch)
 
     def task_diff(
         self, id: str = "", *, is_review: bool = True, path: str = "", into: str = ""
@@ -46,17 +68,19 @@ class MergingApi(TasksApi):
         if path and not id:
             raise UsageError("--path shows a file of one task; add the task's ID")
         if path:
-            return diff.read_file_diff(self.local, self.home[TaskStore].get(id), path)
+            return diff.read_file_diff(self.peer.local, self.peer.home[TaskStore].get(id), path)
         if id and not into:
             change = diff.read_task_diff(
-                self.local, self.home[TaskStore].get(id), is_review=is_review
+                self.peer.local, self.peer.home[TaskStore].get(id), is_review=is_review
             )
         else:
-            self.refresh_merges()
-            tasks, _ = merge.select_tasks(self.local, [id] if id else [], into)
-            change = diff.read_unmerged_diff(self.local, tasks, into=into, is_review=is_review)
-        shown = map(self.home[TaskStore].get, change.tasks)
-        messages = (message for task in shown for message in list_commit_messages(self.local, task))
+            Tasks(self.peer).refresh_results()
+            tasks, _ = merge.select_tasks(self.peer.local, [id] if id else [], into)
+            change = diff.read_unmerged_diff(self.peer.local, tasks, into=into, is_review=is_review)
+        shown = map(self.peer.home[TaskStore].get, change.tasks)
+        messages = (
+            message for task in shown for message in list_commit_messages(self.peer.local, task)
+        )
         return replace(change, messages=tuple(messages))
 
     def merge_tasks(
@@ -98,7 +122,7 @@ class MergingApi(TasksApi):
 
         deliver = publish_tasks if pull_request else merge_tasks
         outcome = deliver(
-            self.local,
+            self.peer.local,
             ids,
             into=into,
             recheck=recheck,
@@ -106,7 +130,7 @@ class MergingApi(TasksApi):
             messages=messages or MessageOptions(),
             log=log,
         )
-        self._start_worker_for_all(())
+        Tasks(self.peer).start_worker_for(())
         return outcome
 
     def rebase_tasks(
@@ -134,29 +158,33 @@ class MergingApi(TasksApi):
         """
         from peer.extensions.code.merging.rebase import rebase_queues
 
-        return self._start_worker_for_all(
-            rebase_queues(self.local, id, log, into=into, failures=failures)
+        return Tasks(self.peer).start_worker_for(
+            rebase_queues(self.peer.local, id, log, into=into, failures=failures)
         )
 
     def review_task(self, id: str) -> TaskSummary:
-        """Return a task as `task` does, after comparing its code with the user's branch.
+        """Return a task as `Tasks.task` does, after comparing its code with the user's branch.
 
         `more["conflicts"]` lists the files in which they conflict. This runs git.
         """
-        self.refresh_merges()
-        task = self.task(id)
-        queue = self.home[MergeQueueStore].find(self.home[TaskStore].get(task.id).code.queue)
+        Tasks(self.peer).refresh_results()
+        task = Tasks(self.peer).task(id)
+        queue = self.peer.home[MergeQueueStore].find(
+            self.peer.home[TaskStore].get(task.id).code.queue
+        )
         has_code = task.is_unmerged or (task.state == "review" and task.method != PLAN)
         if queue is None or not task.is_own or not has_code:
             return task
         from peer.extensions.code.merging.commit_message import list_commit_messages
         from peer.extensions.code.merging.unmerged import open_task_branch
 
-        stored = self.home[TaskStore].get(task.id)
+        stored = self.peer.home[TaskStore].get(task.id)
         conflicts = []
         with suppress(SomaError):  # The task is shown even if its repository is gone.
-            conflicts = open_task_branch(self.local, stored).find_conflicts(stored)
+            conflicts = open_task_branch(self.peer.local, stored).find_conflicts(stored)
         messages = []
         with suppress(SomaError):  # The commits may not have arrived.
-            messages = [message.to_json() for message in list_commit_messages(self.local, stored)]
+            messages = [
+                message.to_json() for message in list_commit_messages(self.peer.local, stored)
+            ]
         return replace(task, details=task.details | {"conflicts": conflicts, "messages": messages})

@@ -1,4 +1,4 @@
-"""`Peer` methods that hand an interactive session to a background task, and take it back."""
+"""The Python API for handing an interactive session to a background task, and taking it back."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
-from peer.extensions.code.api import MergingApi
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.storage.paths import expand_user_path
@@ -18,13 +18,17 @@ if TYPE_CHECKING:
     from peer.extensions.tasks.storage.options import TaskOptions
     from peer.extensions.tasks.storage.rows import Task
     from peer.extensions.tasks.views.models import TaskSummary
+    from peer.interfaces.api.peer import Peer
 
 STOP_WAIT_MS = 120_000
 _POLL_INTERVAL_MS = 1_000
 
 
-class HandoffApi(MergingApi):
-    """`Peer` methods that hand an interactive session to a background task, and take it back."""
+class Handoffs:
+    """Hands the interactive sessions of a peer to background tasks, and takes them back."""
+
+    def __init__(self, peer: Peer) -> None:
+        self.peer = peer
 
     def hand_off(
         self,
@@ -54,7 +58,7 @@ class HandoffApi(MergingApi):
         from peer.extensions.tasks.storage.options import DEFAULT_TASK_OPTIONS
 
         options = options or DEFAULT_TASK_OPTIONS
-        handoff = prepare_handoff(self.local, text, options, "script", session=session)
+        handoff = prepare_handoff(self.peer.local, text, options, "script", session=session)
         for line in (*handoff.steps, *handoff.warnings):
             on_warning(line)
         return self.submit_handoff(handoff, on_warning)[0]
@@ -70,8 +74,8 @@ class HandoffApi(MergingApi):
         """
         from peer.extensions.handoff.prepare import submit_handoff
 
-        submitted = submit_handoff(self.local, handoff)
-        [task] = self._start_worker_for_all(submitted.tasks)
+        submitted = submit_handoff(self.peer.local, handoff)
+        [task] = Tasks(self.peer).start_worker_for(submitted.tasks)
         for warning in submitted.warnings:
             on_warning(warning)
         return task, submitted.is_new
@@ -108,23 +112,23 @@ class HandoffApi(MergingApi):
         from peer.extensions.handoff.returned_turns import find_open_session, format_resume_command
         from peer.extensions.tasks.dispatch.launcher import start_worker
 
-        self.sync_tasks()
-        task = take_back.select_handoff(self.local, id.lower())
+        Tasks(self.peer).sync_tasks()
+        task = take_back.select_handoff(self.peer.local, id.lower())
         directory = worktree and os.path.abspath(expand_user_path(worktree))
         if was_active := not take_back.is_settled(task):
-            take_back.check_destination(self.local, task, directory)
+            take_back.check_destination(self.peer.local, task, directory)
         try:
             task = self._stop_handoff(task, log, may_wait=wait)
-            plan = take_back.plan_return(self.local, task, directory, with_markers=markers)
-            task = take_back.apply_return(self.local, plan, confirm(plan))
+            plan = take_back.plan_return(self.peer.local, task, directory, with_markers=markers)
+            task = take_back.apply_return(self.peer.local, plan, confirm(plan))
         except BaseException:  # After Ctrl-C too, the user must learn that the agent has stopped.
             if was_active:
                 log(f"the agent was told to stop; `peer task retry {task.id[:8]}` restarts it")
             raise
-        start_worker(self.local)
-        attempts = self.home[TaskStore].list_attempts(task)
+        start_worker(self.peer.local)
+        attempts = self.peer.home[TaskStore].list_attempts(task)
         is_lost = bool(attempts) and attempts[-1].outcome in ("lease_expired", "moved")
-        session = find_open_session(self.local, task)
+        session = find_open_session(self.peer.local, task)
         return take_back.ReturnOutcome(
             task=task.id,
             directory=plan.directory,
@@ -140,17 +144,17 @@ class HandoffApi(MergingApi):
         from peer.extensions.handoff import take_back
         from peer.extensions.tasks.dispatch.launcher import start_worker
 
-        task = take_back.request_stop(self.local, task)
-        start_worker(self.local)
+        task = take_back.request_stop(self.peer.local, task)
+        start_worker(self.peer.local)
         if take_back.is_settled(task) or not may_wait:
             return task
         log(f"stopping the agent; waiting up to {STOP_WAIT_MS // 1_000} s for its work")
-        deadline_ms = self.local.clock.monotonic_ms() + STOP_WAIT_MS
+        deadline_ms = self.peer.local.clock.monotonic_ms() + STOP_WAIT_MS
         while not take_back.is_settled(task):
-            if self.local.clock.monotonic_ms() >= deadline_ms:
-                if self.warning:
-                    log(self.warning)
-                summary = self.task(task.id)
+            if self.peer.local.clock.monotonic_ms() >= deadline_ms:
+                if self.peer.warning:
+                    log(self.peer.warning)
+                summary = Tasks(self.peer).task(task.id)
                 name = summary.coordinator if task.pending_action else summary.worker
                 choice = "take the last work received" if task.latest_commit else "go on without it"
                 raise SomaError(
@@ -159,6 +163,6 @@ class HandoffApi(MergingApi):
                     f"`peer handoff back {task.id[:8]} --no-wait`",
                 )
             sleep_ms(_POLL_INTERVAL_MS)
-            self.sync_tasks()
-            task = take_back.request_stop(self.local, task)
+            Tasks(self.peer).sync_tasks()
+            task = take_back.request_stop(self.peer.local, task)
         return task

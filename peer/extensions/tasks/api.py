@@ -1,4 +1,10 @@
-"""`Peer` methods that submit, inspect and control background tasks."""
+"""The Python API of background tasks.
+
+    with Peer.open() as peer:
+        task = Tasks(peer).do("Summarize the open incidents.", wait=600)
+
+The methods import their dependencies lazily, because `peer status` loads this module.
+"""
 
 from __future__ import annotations
 
@@ -9,10 +15,15 @@ from typing import TYPE_CHECKING
 from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.storage.options import (
+    DEFAULT_TASK_OPTIONS,
+    USER_ORIGIN,
+    TaskOptions,
+    TaskOrigin,
+)
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.wire.tasks import PLAN, SETTLED_STATES
-from peer.interfaces.api.runtime import RuntimeApi
 from peer.kernel.base.caller import Caller, get_agent_name, require_user
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.storage import state_keys
@@ -20,15 +31,16 @@ from soma_protocol.errors import ShareError, SomaError, TimedOutError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.extensions.code.merging.results import FetchResult
     from peer.extensions.tasks.policy.acceptance import Finding
     from peer.extensions.tasks.progress.start import StartStatus
-    from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
     from peer.extensions.tasks.storage.rows import Task
     from peer.extensions.tasks.submission.plan_file import Plan
     from peer.extensions.tasks.submission.prepare import PreparedTasks
     from peer.extensions.tasks.views.models import TaskSummary
+    from peer.interfaces.api.peer import Peer
     from peer.kernel.base.text import Row
+
+__all__ = ["TaskOptions", "Tasks"]
 
 _POLL_INTERVAL_MS = 250
 _RUNNING_TICK_WAIT_MS = 8_000
@@ -37,11 +49,14 @@ _SILENCE_CHECK_INTERVAL_MS = 30_000
 _WORKER_CHECK_INTERVAL_MS = 10_000
 
 
-class TasksApi(RuntimeApi):
-    """`Peer` methods that submit, inspect and control background tasks."""
+class Tasks:
+    """Submits, inspects and controls the background tasks of a peer."""
 
-    on_stall: Callable[[str], object] | None = None  # Gets a message while a wait is stalled.
-    _announced_stall: tuple[str, str] | None = None
+    def __init__(self, peer: Peer, on_stall: Callable[[str], object] | None = None) -> None:
+        """Wrap an open peer. `on_stall` gets a message whenever an awaited task stalls."""
+        self.peer = peer
+        self._on_stall = on_stall
+        self._announced_stall: tuple[str, str] | None = None
 
     def do(
         self,
@@ -83,14 +98,13 @@ class TasksApi(RuntimeApi):
             HumanNeededError: The caller is not permitted to submit this task.
             TimedOutError: The task did not finish within `wait` seconds. It keeps running.
         """
-        from peer.extensions.tasks.storage.options import DEFAULT_TASK_OPTIONS, USER_ORIGIN
         from peer.extensions.tasks.submission.prepare import prepare_tasks
         from peer.extensions.tasks.submission.request import NewTask
 
         options = options or DEFAULT_TASK_OPTIONS
         request = NewTask(text, method, options, priority, tuple(after), tuple(attach))
         origin = origin or USER_ORIGIN
-        prepared = prepare_tasks(self.local, request, "script", key=key, origin=origin)
+        prepared = prepare_tasks(self.peer.local, request, "script", key=key, origin=origin)
         [submitted], _ = self.submit_prepared(prepared, on_warning)
         return submitted if wait is None else self.wait_for(submitted, wait)
 
@@ -118,7 +132,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.submission.prepare import prepare_tasks
 
-        prepared = prepare_tasks(self.local, plan, "script", key=key)
+        prepared = prepare_tasks(self.peer.local, plan, "script", key=key)
         return self.submit_prepared(prepared, on_warning)
 
     def submit_prepared(
@@ -132,12 +146,12 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.submission.submit import submit_tasks
 
-        for line in prepared.describe_snapshots(self.local):
+        for line in prepared.describe_snapshots(self.peer.local):
             on_warning(line)
         if any(task.options.repo for task in prepared.tasks.values()):
-            self.refresh_merges()  # A submission rebuilds the unmerged tasks.
-        submitted = submit_tasks(self.local, prepared)
-        tasks = self._start_worker_for_all(submitted.tasks)
+            self.refresh_results()  # A submission rebuilds the unmerged tasks.
+        submitted = submit_tasks(self.peer.local, prepared)
+        tasks = self.start_worker_for(submitted.tasks)
         for warning in submitted.warnings:
             on_warning(warning)
         return tasks, submitted.is_new
@@ -152,8 +166,8 @@ class TasksApi(RuntimeApi):
         Raises:
             TimedOutError: The plan has not finished in time. It keeps running.
         """
-        store = self.home[TaskStore]
-        clock = self.local.clock
+        store = self.peer.home[TaskStore]
+        clock = self.peer.local.clock
         deadline_ms = clock.monotonic_ms() + seconds * 1000
         while True:
             rows = store.list_by_plan(tasks[0].plan or "")
@@ -192,8 +206,8 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.submission import commands
 
-        tasks = commands.cancel_plan(self.local, id, reason)
-        return self._start_worker_for_all([self._mark_seen(task) for task in tasks])
+        tasks = commands.cancel_plan(self.peer.local, id, reason)
+        return self.start_worker_for([self._mark_seen(task) for task in tasks])
 
     def retry_plan(self, id: str, *, budget: float | None = None) -> list[TaskSummary]:
         """Restart the failed and cancelled tasks of a plan, and return them.
@@ -209,7 +223,7 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.submission import commands
 
-        return self._start_worker_for_all(commands.retry_plan(self.local, id, budget))
+        return self.start_worker_for(commands.retry_plan(self.peer.local, id, budget))
 
     def wait_for(
         self,
@@ -243,7 +257,7 @@ class TasksApi(RuntimeApi):
             return _is_finished_or_blocked(row) or (row.state == "waiting" and not wait_if_deferred)
 
         task = self._wait_until(task, seconds, is_over)
-        self._update_user_branches([self.home[TaskStore].get(task.id)])
+        self._update_user_branches([self.peer.home[TaskStore].get(task.id)])
         return task
 
     def wait_for_start(
@@ -262,21 +276,21 @@ class TasksApi(RuntimeApi):
         from peer.extensions.tasks.dispatch.launcher import start_worker
         from peer.extensions.tasks.progress.start import assess_start
 
-        clock = self.local.clock
+        clock = self.peer.local.clock
         started_ms = clock.monotonic_ms()
-        is_remote = any(self.home[TaskStore].get(id).options.is_remote for id in ids)
+        is_remote = any(self.peer.home[TaskStore].get(id).options.is_remote for id in ids)
         refresh_at_ms = poll_at_ms = 0
         problem = None
         while True:
             elapsed_ms = clock.monotonic_ms() - started_ms
             if elapsed_ms >= refresh_at_ms:
                 refresh_at_ms = elapsed_ms + _WORKER_CHECK_INTERVAL_MS
-                start_worker(self.local)
+                start_worker(self.peer.local)
                 problem = self._try_tick() if is_remote else None  # This also reads heartbeats.
             elif is_remote and elapsed_ms >= poll_at_ms:
                 poll_at_ms = elapsed_ms + _MAIL_CHECK_INTERVAL_MS
                 self.sync_tasks()
-            status = assess_start(self.local, ids)
+            status = assess_start(self.peer.local, ids)
             if problem and (status.is_pending or status.stage == "offline"):
                 status = replace(status, detail=problem, remedy="see `peer status`")
             # A folder that has just come online may still hold an old heartbeat.
@@ -300,11 +314,11 @@ class TasksApi(RuntimeApi):
         """Poll a task until `is_over` holds."""
         from peer.extensions.tasks.dispatch.launcher import start_worker
 
-        clock = self.local.clock
+        clock = self.peer.local.clock
         started_ms = worker_checked_ms = clock.monotonic_ms()
         changes = None
         mail_checked_ms = started_ms - _MAIL_CHECK_INTERVAL_MS
-        while not is_over(row := self.home[TaskStore].get(task.id)):
+        while not is_over(row := self.peer.home[TaskStore].get(task.id)):
             now_ms = clock.monotonic_ms()
             if now_ms - started_ms >= seconds * 1000:
                 short_id = task.id[:8]
@@ -314,7 +328,7 @@ class TasksApi(RuntimeApi):
                     f"--follow {short_id}`"
                 )
             if now_ms - worker_checked_ms >= _WORKER_CHECK_INTERVAL_MS:
-                start_worker(self.local)
+                start_worker(self.peer.local)
                 self._announce_stall(row)
                 worker_checked_ms = now_ms
             if (
@@ -331,14 +345,14 @@ class TasksApi(RuntimeApi):
             from peer.extensions.code.merging.peer_branch import update_user_branch
 
             with suppress(OSError):  # The branch is only a convenience.
-                update_user_branch(self.local, self.home[MergeQueueStore].get(queue_id))
+                update_user_branch(self.peer.local, self.peer.home[MergeQueueStore].get(queue_id))
 
     def _mark_seen(self, task: Task) -> Task:
         """Return a task, and record that the calling session needs no notice if it has ended."""
         from peer.extensions.sessions.runtime.inbox import mark_tasks_seen
 
-        if self.caller.session_id and task.state in SETTLED_STATES:
-            mark_tasks_seen(self.local, self.caller.session_id, [task.id])
+        if self.peer.caller.session_id and task.state in SETTLED_STATES:
+            mark_tasks_seen(self.peer.local, self.peer.caller.session_id, [task.id])
         return task
 
     def _tick_if_changed(self, last_changes: object) -> object:
@@ -346,53 +360,68 @@ class TasksApi(RuntimeApi):
         from peer.kernel.mail.mailbox import poll_for_changes
 
         with suppress(ShareError):
-            changes = poll_for_changes(self.home, self.identity).changes
-            if (changes != last_changes or self._is_check_due()) and self.tick().state != "busy":
+            changes = poll_for_changes(self.peer.home, self.peer.identity).changes
+            if (
+                changes != last_changes or self._is_check_due()
+            ) and self.peer.tick().state != "busy":
                 return changes
         return last_changes
 
     def sync_tasks(self) -> None:
         """Tick if other peers have this peer's tasks and their stored state may be out of date.
 
-        If that fails, `self.warning` says that the tasks may be out of date.
+        If that fails, `peer.warning` says that the tasks may be out of date.
         """
-        self.warning = None
-        if not self.home[TaskStore].has_delegated():
+        self.peer.warning = None
+        if not self.peer.home[TaskStore].has_delegated():
             return
         from peer.kernel.mail.mailbox import poll_for_changes
 
         try:
-            poll = poll_for_changes(self.home, self.identity)
-            self.warning = poll.warning
-            has_input = poll.changes or self.home.received.count_ready_items()
+            poll = poll_for_changes(self.peer.home, self.peer.identity)
+            self.peer.warning = poll.warning
+            has_input = poll.changes or self.peer.home.received.count_ready_items()
             if not poll.warning and (has_input or self._is_check_due()):
                 self._complete_tick()
         except SomaError as error:
-            self.warning = f"tasks on other machines may be out of date: {error}"
+            self.peer.warning = f"tasks on other machines may be out of date: {error}"
+
+    def refresh_results(self) -> None:
+        """Notice changes of results that were made outside peer, such as a merge by hand."""
+        if not self.peer.home[MergeQueueStore].list_all():
+            return
+        from peer.extensions.code.merging.stamps import has_stale_queue
+
+        if has_stale_queue(self.peer.local):
+            from peer.extensions.code.merging.refresh import refresh_queues
+
+            refresh_queues(self.peer.local)
 
     def _is_check_due(self) -> bool:
         """Return whether to tick without new input, because a silent coordinator sends none."""
-        elapsed_ms = self.local.clock.wall_ms() - self.home.state.get(state_keys.LAST_WALL_MS)
+        elapsed_ms = self.peer.local.clock.wall_ms() - self.peer.home.state.get(
+            state_keys.LAST_WALL_MS
+        )
         return abs(elapsed_ms) > _SILENCE_CHECK_INTERVAL_MS and any(
             task.state not in SETTLED_STATES or task.pending_action not in (None, "merged")
-            for task in self.home[TaskStore].list_own_replicas()
+            for task in self.peer.home[TaskStore].list_own_replicas()
         )
 
     def _describe_obstacle(self, tasks: Sequence[Task]) -> str:
         """Explain why the first troubled task of several is not known to progress, or return ""."""
         from peer.extensions.tasks.views.progress import list_progress_items
 
-        item = next(list_progress_items(self.local, tasks), None)
+        item = next(list_progress_items(self.peer.local, tasks), None)
         return f"{item.text}; {item.remedy}" if item else ""
 
     def _announce_stall(self, task: Task) -> None:
         """Call `on_stall` once for each new cause that stalls an awaited task."""
         from peer.extensions.tasks.progress.assess import assess_progress
 
-        progress = assess_progress(self.local, task)
+        progress = assess_progress(self.peer.local, task)
         cause = (progress.code, progress.machine) if progress.state == "stalled" else None
-        if cause and cause != self._announced_stall and self.on_stall:
-            self.on_stall(f"task {task.id[:8]} is stalled: {progress.reason}; still waiting")
+        if cause and cause != self._announced_stall and self._on_stall:
+            self._on_stall(f"task {task.id[:8]} is stalled: {progress.reason}; still waiting")
         self._announced_stall = cause
 
     def _complete_tick(self) -> None:
@@ -401,35 +430,21 @@ class TasksApi(RuntimeApi):
         Raises:
             SomaError: The other tick takes too long, or this one could not process its input.
         """
-        clock = self.local.clock
+        clock = self.peer.local.clock
         deadline_ms = clock.monotonic_ms() + _RUNNING_TICK_WAIT_MS
-        caller, self.caller = self.caller, Caller()  # Items that a tick sends are no session's.
+        caller, self.peer.caller = (
+            self.peer.caller,
+            Caller(),
+        )  # Items that a tick sends are no session's.
         try:
-            while (state := self.tick().state) == "busy":
+            while (state := self.peer.tick().state) == "busy":
                 if clock.monotonic_ms() >= deadline_ms:
                     raise TimedOutError("a tick is still running; try again in a moment")
                 sleep_ms(_POLL_INTERVAL_MS)
         finally:
-            self.caller = caller
+            self.peer.caller = caller
         if state == "paused":
             raise SomaError("this peer is paused; see `peer status`")
-
-    def fetch(self, task: str, into: str | None = None, branch: str | None = None) -> FetchResult:
-        """Copy a task's result: its git branch to a repository, or its files to a directory.
-
-        Args:
-            task: The task's id or a prefix of it.
-            into: The destination. By default, a branch stays in the repository where it was
-                created, and files go to the current directory.
-            branch: The name to give the fetched branch.
-
-        Raises:
-            NotFoundError: The task is unknown, or has produced neither files nor commits.
-            UsageError: A target file or branch already exists.
-        """
-        from peer.extensions.code.merging.results import fetch_result
-
-        return fetch_result(self.local, task, into, branch)
 
     def tasks(
         self, *, everything: bool = False, label: str = "", limit: int = 20
@@ -445,7 +460,9 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.views.tasks import list_tasks
 
-        return [self._as_task(task) for task in list_tasks(self.local, everything, label, limit)]
+        return [
+            self._as_task(task) for task in list_tasks(self.peer.local, everything, label, limit)
+        ]
 
     def task(self, id: str) -> TaskSummary:
         """Return the task whose id starts with `id`, with all its details.
@@ -456,22 +473,22 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.views.task_details import get_task_details
 
-        row = self.home[TaskStore].get(id)
-        if self.home[TransferStore].has_pending():
+        row = self.peer.home[TaskStore].get(id)
+        if self.peer.home[TransferStore].has_pending():
             from peer.extensions.tasks.transfer.artifacts import unpack_pending
 
             # This completes the task's folder. Its record can be shown in any case.
             with suppress(OSError, SomaError):
-                row = unpack_pending(self.local, row)
-        if row.code.landed and row.code.queue in self.home[MergeQueueStore].list_changed():
-            self.refresh_merges()  # The worker has not yet published the branch that is shown.
-        details = get_task_details(self.local, row)
+                row = unpack_pending(self.peer.local, row)
+        if row.code.landed and row.code.queue in self.peer.home[MergeQueueStore].list_changed():
+            self.refresh_results()  # The worker has not yet published the branch that is shown.
+        details = get_task_details(self.peer.local, row)
         if row.method == PLAN and row.is_own and row.result is not None:
             from peer.extensions.tasks.submission.drafts import load_draft
             from peer.extensions.tasks.views.drafts import get_draft_details
 
-            details |= get_draft_details(self.local, row)
-            row = row._replace(result=load_draft(self.local, row).text)
+            details |= get_draft_details(self.peer.local, row)
+            row = row._replace(result=load_draft(self.peer.local, row).text)
         return self._as_task(row, **details)
 
     def tell_task(self, id: str, text: str) -> TaskSummary:
@@ -486,7 +503,7 @@ class TasksApi(RuntimeApi):
             UsageError: The task has finished.
             HumanNeededError: The caller is an agent that may not instruct this task.
         """
-        return self._start_worker_for(self._submit_command(id, "tell", text))
+        return self._finish_change(self._submit_command(id, "tell", text))
 
     def cancel_task(self, id: str, reason: str = "") -> TaskSummary:
         """Cancel an unfinished task or dismiss a failed one, and return the updated task.
@@ -499,10 +516,10 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: The task can no longer be cancelled.
         """
-        if self.home[TaskStore].get(id).code.landed:
-            self.refresh_merges()
+        if self.peer.home[TaskStore].get(id).code.landed:
+            self.refresh_results()
         task = self._submit_command(id, "cancel", reason)
-        return self._start_worker_for(self._mark_seen(task))
+        return self._finish_change(self._mark_seen(task))
 
     def attach_task(self, id: str) -> TaskSummary:
         """Join the tmux session of a task with the option `terminal`, until the user leaves.
@@ -520,9 +537,9 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.submission.attach import attach_task
 
-        task = self.home[TaskStore].get(id)
-        attach_task(self.local, task)
-        return self._start_worker_for(self.home[TaskStore].get_by_row_id(task.row_id))
+        task = self.peer.home[TaskStore].get(id)
+        attach_task(self.peer.local, task)
+        return self._finish_change(self.peer.home[TaskStore].get_by_row_id(task.row_id))
 
     def claim_task(self, id: str = "") -> TaskSummary:
         """Claim a task to do it manually, and return the updated task.
@@ -539,17 +556,17 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.dispatch import claims
 
-        return self._as_task(claims.claim_task(self.local, id))
+        return self._as_task(claims.claim_task(self.peer.local, id))
 
     def release_orphaned_tasks(self) -> None:
         """Release the tasks of agent sessions that have ended now, instead of in the next tick."""
-        if not self.home[AgentSessionStore].list_claims():
+        if not self.peer.home[AgentSessionStore].list_claims():
             return  # Skips a slow import.
         from peer.extensions.tasks.dispatch import assign, claims
 
-        if released := claims.release_orphaned_tasks(self.local):
-            assign.sync_tasks(self.local, released)
-            self._start_worker_for_all(released)
+        if released := claims.release_orphaned_tasks(self.peer.local):
+            assign.sync_tasks(self.peer.local, released)
+            self.start_worker_for(released)
 
     def move_tasks(self, source: str, destination: str) -> list[TaskSummary]:
         """Give all your unmerged tasks on one coordinator to another, and return them.
@@ -567,10 +584,10 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.replication import takeover
 
-        if not get_agent_name(self.caller):
+        if not get_agent_name(self.peer.caller):
             with suppress(ShareError):
-                self.tick()  # The shared folder may hold later records of the old coordinator.
-        return self._start_worker_for_all(takeover.move_tasks(self.local, source, destination))
+                self.peer.tick()  # The shared folder may hold later records of the old coordinator.
+        return self.start_worker_for(takeover.move_tasks(self.peer.local, source, destination))
 
     def finish_task(self, id: str, text: str) -> TaskSummary:
         """Submit the result of a task that was claimed with `claim_task`, and return the task.
@@ -585,8 +602,8 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.dispatch import claims
 
-        task = claims.submit_claimed_result(self.local, id, text)
-        return self._start_worker_for(self._mark_seen(task))
+        task = claims.submit_claimed_result(self.peer.local, id, text)
+        return self._finish_change(self._mark_seen(task))
 
     def fail_task(self, id: str, reason: str) -> TaskSummary:
         """Abandon a task that was claimed with `claim_task`, so that it can be reassigned.
@@ -604,8 +621,8 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.dispatch import claims
 
-        task = claims.abandon_claimed_task(self.local, id, reason)
-        return self._start_worker_for(self._mark_seen(task))
+        task = claims.abandon_claimed_task(self.peer.local, id, reason)
+        return self._finish_change(self._mark_seen(task))
 
     def retry_task(
         self, id: str, *, baseline: bool = True, budget: float | None = None
@@ -628,8 +645,8 @@ class TasksApi(RuntimeApi):
 
         data: dict[str, int] = {} if baseline else {"baseline": False}
         if budget is not None:
-            data["budget"] = validate_new_budget(self.local, budget)
-        return self._start_worker_for(self._submit_command(id, "retry", data=data))
+            data["budget"] = validate_new_budget(self.peer.local, budget)
+        return self._finish_change(self._submit_command(id, "retry", data=data))
 
     def repair_baseline(self, id: str) -> TaskSummary:
         """Submit a task that repairs a failing check before the waiting tasks start; return it.
@@ -643,7 +660,9 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.submission.repair import submit_repair
 
-        return self._start_worker_for(submit_repair(self.local, self.home[TaskStore].get(id)))
+        return self._finish_change(
+            submit_repair(self.peer.local, self.peer.home[TaskStore].get(id))
+        )
 
     def accept_task(self, id: str) -> TaskSummary:
         """Accept one task's result as `accept_results` does, and return the updated task."""
@@ -671,12 +690,12 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.code.merging.gate import accept_results
 
-        require_user(self.caller, "accept a result")
-        tasks = list(dict.fromkeys(map(self.home[TaskStore].get, ids)))
-        findings = accept_results(self.local, tasks, paths, shown)
+        require_user(self.peer.caller, "accept a result")
+        tasks = list(dict.fromkeys(map(self.peer.home[TaskStore].get, ids)))
+        findings = accept_results(self.peer.local, tasks, paths, shown)
         self._update_user_branches(tasks if paths else ())
         if not all(task.is_finished for task in tasks):
-            self._start_worker_for_all(())
+            self.start_worker_for(())
         return findings
 
     def accept_plan(
@@ -702,9 +721,9 @@ class TasksApi(RuntimeApi):
         """
         from peer.extensions.tasks.submission.drafts import accept_draft
 
-        self.refresh_merges()
-        submitted = accept_draft(self.local, id, shown_hash)
-        tasks = self._start_worker_for_all(submitted.tasks)
+        self.refresh_results()
+        submitted = accept_draft(self.peer.local, id, shown_hash)
+        tasks = self.start_worker_for(submitted.tasks)
         for warning in submitted.warnings:
             on_warning(warning)
         return tasks, submitted.is_new
@@ -723,19 +742,19 @@ class TasksApi(RuntimeApi):
             NotFoundError: The task is unknown.
             UsageError: The task has no such result.
         """
-        require_user(self.caller, "reject a result")
-        if self.home[TaskStore].get(id).method == PLAN:
+        require_user(self.peer.caller, "reject a result")
+        if self.peer.home[TaskStore].get(id).method == PLAN:
             from peer.extensions.tasks.submission.drafts import reject_draft
 
-            return self._start_worker_for(reject_draft(self.local, id, reason))
-        if self.home[TaskStore].get(id).code.landed:
-            self.refresh_merges()  # The user may have merged the task by hand.
-        task = self.home[TaskStore].get(id)
-        if self.home[PullRequestStore].find_by_task(task.id):
+            return self._finish_change(reject_draft(self.peer.local, id, reason))
+        if self.peer.home[TaskStore].get(id).code.landed:
+            self.refresh_results()  # The user may have merged the task by hand.
+        task = self.peer.home[TaskStore].get(id)
+        if self.peer.home[PullRequestStore].find_by_task(task.id):
             from peer.extensions.forge.pull_requests.rounds import return_task
 
-            return self._start_worker_for(return_task(self.local, task, reason))
-        return self._start_worker_for(self._submit_command(id, "reject", reason))
+            return self._finish_change(return_task(self.peer.local, task, reason))
+        return self._finish_change(self._submit_command(id, "reject", reason))
 
     def answer_task(self, id: str, text: str) -> TaskSummary:
         """Answer the question of a task in the state `needs_input`, so that its agent continues.
@@ -752,29 +771,32 @@ class TasksApi(RuntimeApi):
             UsageError: The task is not waiting for an answer.
             HumanNeededError: The caller is an agent that may not instruct this task.
         """
-        return self._start_worker_for(self._submit_command(id, "answer", text))
+        return self._finish_change(self._submit_command(id, "answer", text))
 
     def _submit_command(
         self, id: str, action: str, text: str = "", data: Row | None = None
     ) -> Task:
         from peer.extensions.tasks.submission.commands import submit_command
 
-        return submit_command(self.local, self.home[TaskStore].get(id), action, text, data)
+        return submit_command(
+            self.peer.local, self.peer.home[TaskStore].get(id), action, text, data
+        )
 
-    def _start_worker_for(self, task: Task) -> TaskSummary:
+    def _finish_change(self, task: Task) -> TaskSummary:
         """Start a worker for any runnable tasks, and return the API model of the changed task."""
-        return self._start_worker_for_all([task])[0]
+        return self.start_worker_for([task])[0]
 
-    def _start_worker_for_all(self, tasks: Sequence[Task]) -> list[TaskSummary]:
+    def start_worker_for(self, tasks: Sequence[Task]) -> list[TaskSummary]:
+        """Start a worker if any task can run, and return the summaries of some changed rows."""
         from peer.extensions.tasks.dispatch.launcher import start_worker
 
-        start_worker(self.local)
+        start_worker(self.peer.local)
         return [self._as_task(task) for task in tasks]
 
     def _as_task(self, task: Task, **details: object) -> TaskSummary:
         from peer.extensions.tasks.views.tasks import summarize_task
 
-        return summarize_task(self.local, task, details)
+        return summarize_task(self.peer.local, task, details)
 
 
 def _is_finished_or_blocked(task: Task) -> bool:

@@ -15,6 +15,8 @@ A `Peer` keeps no thread or process, and can only be used in the thread that cre
 of threads and processes may each open one for the same identity: sequence numbers stay unique, and
 only one tick runs at a time.
 
+An extension's API is a class in its module `api`, which wraps a `Peer`.
+
 The mixins import their dependencies lazily, because every command loads this module.
 """
 
@@ -23,17 +25,17 @@ from __future__ import annotations
 import os
 from typing import Self
 
-from peer.extensions.handoff.api import HandoffApi
 from peer.interfaces.api.inbox import InboxApi
 from peer.interfaces.api.knowledge import KnowledgeApi
 from peer.interfaces.api.outbox import OutboxApi
 from peer.interfaces.api.reputation import ReputationApi
+from peer.interfaces.api.runtime import RuntimeApi
 from peer.interfaces.locator import Locator
 from peer.kernel.base.caller import UNREGISTERED, Caller, get_agent_name
 
 
-class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, HandoffApi):
-    """A local identity that sends and receives messages, shares knowledge and runs tasks.
+class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, RuntimeApi):
+    """A local identity that sends and receives messages and shares knowledge.
 
     Attributes:
         warning: The reason why the last `inbox` call could not receive new messages, or None.

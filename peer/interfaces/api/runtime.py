@@ -128,8 +128,7 @@ class RuntimeApi(PeerBase):
 
         return summarize_activity(self.local, since_ms)
 
-    def refresh_merges(self) -> None:
-        """Make the merge state and the `peer/` branches follow git. Cheap if no ref has moved."""
+    def _refresh_views(self) -> None:
         if not self.home[MergeQueueStore].list_all():
             return
         from peer.extensions.code.merging.stamps import has_stale_queue
@@ -143,7 +142,7 @@ class RuntimeApi(PeerBase):
         """Return this peer's stored status, and check that the shared folder is available."""
         from peer.interfaces.views.status import build_status
 
-        self.refresh_merges()
+        self._refresh_views()
         return build_status(self.local)
 
     def approvals(self) -> list[Approval]:
@@ -184,7 +183,7 @@ class RuntimeApi(PeerBase):
         """Return the open problems, questions and requests, those that need the user first."""
         from peer.interfaces.views.action_items import list_action_items
 
-        self.refresh_merges()
+        self._refresh_views()
         return list_action_items(self.local)
 
     def spending(self, by: str = "model", *, days: float = 7, offline: bool = False) -> Row:

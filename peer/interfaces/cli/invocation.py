@@ -10,6 +10,7 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
+from peer.extensions.tasks.api import Tasks
 from peer.interfaces.locator import Locator
 from peer.kernel.base.caller import TURN_VARIABLE, Caller, get_agent_name
 from peer.kernel.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
@@ -66,10 +67,8 @@ class Invocation(Locator):
         With `defer_key`, the signing key is loaded only if the command signs something.
         """
         from peer.interfaces.api.peer import Peer
-        from peer.interfaces.formatting.output import print_warning
 
         peer = Peer(*self.identity(), exit_on_hang=True, defer_key=defer_key)
-        peer.on_stall = print_warning
         return self._bind_caller(peer)
 
     def open_outbox(self) -> OutboxApi:
@@ -125,7 +124,7 @@ def fetch_updates(peer: Peer) -> None:
     """
     from peer.kernel.tick.receiving import fetch_presence
 
-    peer.sync_tasks()
+    Tasks(peer).sync_tasks()
     if not peer.warning:
         with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
             fetch_presence(peer.local)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from peer.extensions.collective.api import Votes
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.team_work import list_active_work
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.network import build_peer_rows
@@ -53,6 +54,6 @@ JSON_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("recall", _search_knowledge),
     ("clusters", lambda peer, query: load_report(peer)),
     ("spending", _get_spending),
-    ("tasks", lambda peer, query: peer.tasks(everything="all" in query, limit=100)),
-    ("tasks/{id}", lambda peer, query, id: peer.task(id)),
+    ("tasks", lambda peer, query: Tasks(peer).tasks(everything="all" in query, limit=100)),
+    ("tasks/{id}", lambda peer, query, id: Tasks(peer).task(id)),
 )

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from threading import Thread
 
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.live_output import request_output
 from peer.interfaces.api.peer import Peer
@@ -79,7 +80,7 @@ class DashboardSync:
             is_due = self._started_ms >= self._tick_due_ms
             if is_due:
                 self._tick_due_ms = self._started_ms + MAX_PAUSE_MS
-            peer.refresh_merges()
+            Tasks(peer).refresh_results()
             for task_id in self._visible_tasks.copy():
                 self._visible_tasks.discard(task_id)
                 with suppress(NotFoundError, UsageError):

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from peer.extensions.code.api import Code
 from peer.extensions.code.commands import acceptance as prompts
 from peer.extensions.code.merging import diff, gate
 from peer.extensions.code.merging.merge import merge_tasks
@@ -204,7 +205,7 @@ def test_terminal_asks_about_each_finding_and_defaults_to_no(
         for answers, remaining in (("y\n\n", 2), ("y\ny\n", 0)):
             monkeypatch.setattr("sys.stdin", io.StringIO(answers))
             prompts.ask_about_findings(peer, ())
-            findings = peer.task_diff(task.id).findings
+            findings = Code(peer).task_diff(task.id).findings
             assert sum(not finding.is_accepted for finding in findings) == remaining
 
 

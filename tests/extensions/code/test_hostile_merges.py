@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from peer.extensions.code.api import Code
 from peer.extensions.code.merging import merge
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.gate import AcceptanceNeededError
@@ -82,7 +83,9 @@ class Coordinator:
 
     def show(self, task: Task | None = None) -> str:
         """Return the patches that the user sees for one task, or for all."""
-        return "".join(file.patch for file in self.user.task_diff(task.id if task else "").files)
+        return "".join(
+            file.patch for file in Code(self.user).task_diff(task.id if task else "").files
+        )
 
     def refuse_merge(self, *ids: str, **options: Any) -> None:
         head = run_git(self.shop.repo, "rev-parse", "main")

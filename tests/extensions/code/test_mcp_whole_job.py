@@ -8,17 +8,19 @@ from pathlib import Path
 
 import pytest
 
-from peer import Peer, TaskOptions
+from peer import Peer
 from peer.extensions.engines.connect.config_files import SkillFile
 from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
 from peer.extensions.sessions.hooks.hooks import handle_hook
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.policy.user_review import load_reviewed_commits
+from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.extensions.tasks.tools.task_views import LOG_PAGE_BYTES, format_page
 from peer.interfaces.views.briefing import MAX_TASKS
@@ -116,7 +118,7 @@ def test_report_fetches_remote_results_or_says_that_it_could_not(
     """MCP-7, SESS-46: the user submitted the task, so the worker's session does not see it."""
     monkeypatch.setattr("peer.extensions.tasks.api._RUNNING_TICK_WAIT_MS", 0)
     with Peer.open(home=str(cli.home), name="core") as user:
-        task = user.do("echo copper", options=TaskOptions(on="scout"))
+        task = Tasks(user).do("echo copper", options=TaskOptions(on="scout"))
         flush_outbox(user.local, dispatch_pending(user.local))
 
     async def scenario() -> None:
@@ -166,7 +168,7 @@ def test_session_tails_steers_answers_and_cancels_a_task(cli: PeerCli, tmp_path:
             await session("update_task", action="accept", id=task.id, fails=True)
             await session("update_task", action="cancel", fails=True)
             await session("update_task", action="cancel", id=task.id)
-            assert session.peer.task(task.id).state == "cancelled"
+            assert Tasks(session.peer).task(task.id).state == "cancelled"
 
     run_async(scenario)
 
@@ -182,8 +184,10 @@ def test_briefing_names_tasks_after_a_restart_before_the_session_is_registered(
 
     async def scenario() -> None:
         async with connect_session(cli, "core", tmp_path / "shop") as session:
-            tasks = [session.peer.do(f"Count to {number}.") for number in range(MAX_TASKS + 1)]
-            session.peer.cancel_task(tasks[-1].id)
+            tasks = [
+                Tasks(session.peer).do(f"Count to {number}.") for number in range(MAX_TASKS + 1)
+            ]
+            Tasks(session.peer).cancel_task(tasks[-1].id)
             [section] = [part for part in session.peer.briefing().sections if part.name == "tasks"]
         assert section.omitted == 1
         assert {entry.id for entry in section.entries} == {task.id for task in tasks[:-1]}
@@ -207,7 +211,7 @@ def test_gemini_is_briefed_once_after_each_compression(
             monkeypatch.setattr(
                 "peer.extensions.sessions.hooks.hooks._find_session", lambda *_: row
             )
-            task = session.peer.do("Count.")
+            task = Tasks(session.peer).do("Count.")
             assert "submit_plan" in str(handle_hook(session.peer, "SessionStart", payload).output)
             named = []
             for summary in ("", "first", "first", "second"):
@@ -240,20 +244,20 @@ def test_plan_is_submitted_whole_and_once_with_a_warning_about_its_specification
                 tasks = [*PLAN, {"name": "last", "text": "Finish.", **mistake}]
                 await session("submit_plan", tasks=tasks, fails=True)
             await session("submit_plan", tasks=[], fails=True)
-            assert not session.peer.tasks()
+            assert not Tasks(session.peer).tasks()
             text = await session("submit_plan", tasks=PLAN)
             assert "docs/spec.md" in text
             assert "keep this machine awake" in text
             await session("submit_plan", tasks=PLAN)
-            form, model = session.peer.tasks()
+            form, model = Tasks(session.peer).tasks()
             assert form.after == (model.id,)
             assert homes.get_task(shop.peer, form.id).origin.by_agent
             await session("update_task", action="cancel_plan", id=form.id)
-            assert not session.peer.tasks()
+            assert not Tasks(session.peer).tasks()
             assert "left out" not in await session("submit_plan", tasks=PLAN, uncommitted=True)
-            assert len(session.peer.tasks()) == len(PLAN)
+            assert len(Tasks(session.peer).tasks()) == len(PLAN)
             await session("add_task", text="Add gift cards.", plan=True)
-            assert session.peer.tasks()[0].method == "plan"
+            assert Tasks(session.peer).tasks()[0].method == "plan"
 
     run_async(scenario)
 

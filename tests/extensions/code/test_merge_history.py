@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
+from peer.extensions.code.api import Code
 from peer.extensions.code.git.containment import ChangeMatcher
 from peer.extensions.code.merging.errors import MergeError, StrandedError
 from peer.extensions.code.merging.merge import merge_tasks
@@ -309,7 +310,7 @@ def test_diff_in_another_repository_leaves_a_review_in_force(
     api = Peer("", shop.peer.identity, local=shop.peer)
     for directory in (shop.repo, shop.get_queue(other).path):
         monkeypatch.chdir(directory)
-        api.task_diff()
+        Code(api).task_diff()
     assert merge_tasks(shop.peer, ()).merged == (other.id,)
     land(shop, {"unseen": "1\n"})
     monkeypatch.chdir(shop.repo)

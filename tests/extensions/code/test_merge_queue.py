@@ -12,6 +12,7 @@ import pytest
 from peer import Peer
 from peer.extensions.code.merging import merge
 from peer.extensions.code.queue.merge_queue import run_merge_queues
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.transitions import interrupt_attempt
 from peer.extensions.tasks.policy.confinement import describe_missing_confinement
@@ -459,7 +460,7 @@ def test_shown_commit_and_branch_exist_before_the_worker_has_published_them(
     with pytest.raises(KeyboardInterrupt):
         shop.run_merge_queues()
     assert shop.peer.folder is not None
-    shown = Peer(shop.peer.folder, shop.peer.identity, local=shop.peer).task(task.id)
+    shown = Tasks(Peer(shop.peer.folder, shop.peer.identity, local=shop.peer)).task(task.id)
     assert run_git(shop.repo, "rev-parse", BRANCH) == shown.commit
 
 

@@ -10,6 +10,7 @@ from peer.extensions.chat.task_events import list_notifications
 from peer.extensions.code.merging.gate import accept_results
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.views.results import needs_acceptance
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import format_task_details, format_task_outcome
 from peer.extensions.tasks.learning.lessons import publish_lessons_now
 from peer.extensions.tasks.lifecycle.context_files import collect_context_files
@@ -52,9 +53,9 @@ def test_every_view_of_a_result_states_its_evidence(core: LocalPeer, evidence: E
     """REPORT-1."""
     task = add_result(core, evidence)
     api = Peer("", core.identity, local=core)
-    summary = api.task(task.id)
+    summary = Tasks(api).task(task.id)
     report = build_report(core, 24)
-    assert api.tasks()[0].to_json()["evidence"] == report.done[0]["evidence"] == evidence
+    assert Tasks(api).tasks()[0].to_json()["evidence"] == report.done[0]["evidence"] == evidence
     assert list_kinds(core) == ["merge" if evidence == "checked" else "unaccepted"]
     assert len(report.ready) == (evidence == "checked")
     dependant = submit.add_task(core, "echo next", after=[task.id])

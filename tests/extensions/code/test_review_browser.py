@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.interfaces.api.peer import Peer
 from tests.support import homes
@@ -165,7 +166,7 @@ def test_live_update_keeps_the_review_and_resets_only_the_changed_files(
         assert browser.driver.execute_script(measure, header) > 0
 
         with Peer.open(home=str(shop.cli.home), name="core") as peer:
-            peer.accept_task(task.id)
+            Tasks(peer).accept_task(task.id)
         browser.wait_until(lambda: browser.count(".acceptance") == 1)
         assert browser.count(".acceptance :checked") == browser.count(".file.is-viewed") == 1
         assert browser.driver.switch_to.active_element == comment

@@ -13,6 +13,7 @@ from peer import Peer
 from peer.extensions.code.merging import merge, retention
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.code.merging.results import fetch_result
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.git.rules import GitRules
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.rows import Task
@@ -474,4 +475,4 @@ def test_submitter_is_told_that_its_coordinator_cannot_run_the_baseline(
     [item] = [item for item in list_action_items(squad.submitter) if item.kind == "stalled"]
     assert "no sandbox" in item.text
     with Peer.open(home=str(squad.shop.cli.home), name="core") as peer:
-        assert peer.wait_for_start([task.id], 0).stage == "blocked"
+        assert Tasks(peer).wait_for_start([task.id], 0).stage == "blocked"

@@ -8,11 +8,13 @@ from typing import Any
 import pytest
 from anyio import create_task_group, fail_after
 
-from peer import Peer, TaskOptions
+from peer import Peer
 from peer.extensions.sessions.runtime.waking import record_user_prompt
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
+from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from tests.support import homes
@@ -360,7 +362,7 @@ def test_review_and_acceptance_are_each_reported_to_the_successor(
 
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as first:
-            task = first.peer.do("Count.", options=TaskOptions(review=True))
+            task = Tasks(first.peer).do("Count.", options=TaskOptions(review=True))
         async with connect_session(peer, "core", shop) as successor:
             await successor("read_result", id=task.id, wait_s=0)
             finish_next_task(peer, "Two tons.")
@@ -386,11 +388,11 @@ def test_outcome_that_the_session_awaited_or_caused_does_not_wake_it(
             assert "the end" not in await session("read_result", id=task_id)
             assert session.claim_wake_notice() is None
             assert "  | the end" in await session("read_result", id=task_id, start=20_000)
-            task = session.peer.do("Count again.", key="again")
+            task = Tasks(session.peer).do("Count again.", key="again")
             finish_next_task(peer, "Two tons.")
-            session.peer.wait_for(task, LONG_WAIT_S)
-            session.peer.do("Count again.", key="again")
-            session.peer.cancel_task(session.peer.do("Never mind.").id)
+            Tasks(session.peer).wait_for(task, LONG_WAIT_S)
+            Tasks(session.peer).do("Count again.", key="again")
+            Tasks(session.peer).cancel_task(Tasks(session.peer).do("Never mind.").id)
             assert session.claim_wake_notice() is None
 
     run_async(scenario)
@@ -449,7 +451,7 @@ def test_briefing_reports_the_predecessors_task_before_any_tick(peer: PeerCli, s
 
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as holder:
-            holder.peer.claim_task(task.id)
+            Tasks(holder.peer).claim_task(task.id)
             sections = {section.name: section for section in holder.peer.briefing().sections}
             assert [entry.id for entry in sections["tasks"].entries] == [task.id]
         with Peer.open(home=str(peer.home), name="core") as unregistered:

@@ -9,8 +9,10 @@ import click
 import pytest
 
 from peer import Peer
+from peer.extensions.code.api import Code
 from peer.extensions.engines.selection.ranking import record_connection
 from peer.extensions.sessions.hooks.hooks import describe_halt
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.interfaces.cli import cli as root_command
@@ -172,11 +174,11 @@ def test_stewards_peer_obeys_a_halt_and_must_confirm_it(
 
 
 _USER_ACTIONS: dict[str, Callable[[Peer, str], object]] = {
-    "accept": lambda peer, id: peer.accept_task(id),
-    "reject": lambda peer, id: peer.reject_task(id, "no"),
-    "merge": lambda peer, id: peer.merge_tasks(),
-    "rebase": lambda peer, id: peer.rebase_tasks(),
-    "move": lambda peer, id: peer.move_tasks("core", "scout"),
+    "accept": lambda peer, id: Tasks(peer).accept_task(id),
+    "reject": lambda peer, id: Tasks(peer).reject_task(id, "no"),
+    "merge": lambda peer, id: Code(peer).merge_tasks(),
+    "rebase": lambda peer, id: Code(peer).rebase_tasks(),
+    "move": lambda peer, id: Tasks(peer).move_tasks("core", "scout"),
     "mute": lambda peer, id: peer.mute("core"),
     "retract": lambda peer, id: peer.retract(id),
     "erase": lambda peer, id: peer.erase(id),

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.methods import list_automatic_skills
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.views.models import TaskSummary
@@ -49,15 +50,15 @@ def run_for_scout(cli: PeerCli, method: str) -> TaskSummary:
     cli("squad", "add", "dev", "core", "scout", "--as", "kay")
     cli.tick_all()
     with Peer.open(home=str(cli.home), name="scout") as scout:
-        task = scout.do("Sort the invoices.", method=method, options=TaskOptions(on="core"))
+        task = Tasks(scout).do("Sort the invoices.", method=method, options=TaskOptions(on="core"))
 
         def is_finished() -> bool:
             cli("tick")
             scout.tick()
-            return scout.task(task.id).state in ("done", "failed")
+            return Tasks(scout).task(task.id).state in ("done", "failed")
 
         wait_until(is_finished)
-        return scout.task(task.id)
+        return Tasks(scout).task(task.id)
 
 
 @pytest.mark.parametrize(

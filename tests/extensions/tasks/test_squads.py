@@ -10,6 +10,7 @@ import pytest
 from peer import Peer
 from peer.extensions.engines.selection import rate_limits
 from peer.extensions.engines.selection.status import ALL_PAUSED_REASON
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.dispatch.select_engine import select_engine
 from peer.extensions.tasks.lifecycle.context_files import collect_context_files
@@ -120,14 +121,14 @@ def test_remote_task_prompt_quotes_the_text_and_includes_the_skill(tmp_path: Pat
     kay("charter", "value", "add", "consent", "Never read @mail.")
     kay("tick", "--all")
     with Peer.open(home=str(kay.home), name="core") as core:
-        task = core.do("Tidy up.", method="tidy", options=TaskOptions(on="scout"))
+        task = Tasks(core).do("Tidy up.", method="tidy", options=TaskOptions(on="scout"))
         with Peer.open(home=str(kay.home), name="scout") as scout:
-            while not scout.tasks(everything=True):
+            while not Tasks(scout).tasks(everything=True):
                 kay("tick", "--as", "core")
                 kay("tick", "--as", "scout")
-            scout.wait_for(scout.tasks(everything=True)[0], 60)
+            Tasks(scout).wait_for(Tasks(scout).tasks(everything=True)[0], 60)
         kay("tick", "--as", "core")
-        prompt_text = core.task(task.id).result or ""
+        prompt_text = Tasks(core).task(task.id).result or ""
     assert prompt_text.startswith("core@lab ")
     assert "\n> Tidy up.\n" in prompt_text
     # PROMPT-1.

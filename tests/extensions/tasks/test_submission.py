@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from peer import Peer, TaskOptions
+from peer import Peer
 from peer.extensions.a2a import rpc
 from peer.extensions.a2a.requests import Submission
 from peer.extensions.chat import telegram
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.commands import do
+from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import prepare, submit
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.tools.task_access import TaskAccess
@@ -53,7 +55,7 @@ def core(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> P
 
 
 def count_tasks(api: Peer) -> int:
-    return len(api.tasks())
+    return len(Tasks(api).tasks())
 
 
 def use_command(api: Peer, *arguments: str, **options: str) -> str:
@@ -71,7 +73,7 @@ def use_plan(api: Peer, text: str, **options: str) -> str:
 
 def use_api(api: Peer, text: str, on: str = "", engine: str = "") -> str:
     warnings: list[str] = []
-    api.do(text, options=TaskOptions(on=on, engine=engine), on_warning=warnings.append)
+    Tasks(api).do(text, options=TaskOptions(on=on, engine=engine), on_warning=warnings.append)
     return "\n".join(warnings)
 
 
@@ -84,7 +86,7 @@ def use_session_tool(api: Peer, text: str, on: str = "", engine: str = "") -> st
 
 
 def use_task_tool(api: Peer, text: str, **options: str) -> str:
-    tools = AttemptTools(f"{api.tasks()[0].id}:1", lambda: api)
+    tools = AttemptTools(f"{Tasks(api).tasks()[0].id}:1", lambda: api)
     return "\n".join(tools.add_task(api, text, **options))
 
 
@@ -155,4 +157,4 @@ def test_agent_of_another_peers_task_is_told_nothing_about_this_machine(
 def test_agent_cannot_leave_the_sandbox(core: Peer) -> None:
     request = NewTask(TEXT, options=TaskOptions(no_sandbox=True))
     with pytest.raises(HumanNeededError):
-        core.submit_prepared(prepare.prepare_tasks(core.local, request, "agent"))
+        Tasks(core).submit_prepared(prepare.prepare_tasks(core.local, request, "agent"))

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from peer import TaskOptions
+from peer.extensions.tasks.storage.options import TaskOptions
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.api.runtime import RuntimeApi
 from peer.interfaces.views.models import Neighbour, Status

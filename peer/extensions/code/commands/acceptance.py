@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import click
 
+from peer.extensions.code.api import Code
 from peer.extensions.code.merging.gate import encode_path, list_findings
 from peer.extensions.code.merging.merge import list_mergeable_tasks, list_unaffected_tasks
 from peer.extensions.code.views.diff import (
@@ -17,6 +18,7 @@ from peer.extensions.code.views.diff import (
     format_task_command,
 )
 from peer.extensions.forge.pull_requests.selection import select_pull_requests
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import list_changed_tests
 from peer.extensions.tasks.policy.acceptance import Finding, record_shown
@@ -43,7 +45,7 @@ def ask_about_findings(
     """
     if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)) or get_agent_name(peer.caller):
         return
-    peer.refresh_merges()
+    Tasks(peer).refresh_results()
     if pull_request:
         selections, _ = select_pull_requests(peer.local, ids)
         tasks = [task for _, members in selections for task in members if task.state == "done"]
@@ -60,7 +62,7 @@ def ask_about_findings(
         if not all(_confirm_finding(peer, finding) for finding in shown):
             return
         paths = [encode_path(finding.path) for finding in shown if finding.path]
-        peer.accept_results([task.id], paths, shown=[finding.digest for finding in shown])
+        Tasks(peer).accept_results([task.id], paths, shown=[finding.digest for finding in shown])
 
 
 def _confirm_finding(peer: Peer, finding: Finding) -> bool:
@@ -70,7 +72,7 @@ def _confirm_finding(peer: Peer, finding: Finding) -> bool:
             names = output.sanitize_line(format_paths(paths))
             output.print_line(f"Changed tests or their setup: {names}", err=True)
         return click.confirm(f"Evidence: {finding.description}{detail}. Accept?", err=True)
-    lines = list(format_patches(peer.task_diff(finding.task, path=finding.path)))
+    lines = list(format_patches(Code(peer).task_diff(finding.task, path=finding.path)))
     if len(lines) > _MAX_PREVIEW_LINES or sum(map(len, lines)) > _MAX_PREVIEW_CHARS:
         command = format_task_command("diff", [finding.task], [finding.path])
         lines = [lines[0], "the change is long; read it with:", command]

@@ -12,6 +12,7 @@ from peer.extensions.code.merging.commit_message import edit_commit_message, lis
 from peer.extensions.code.merging.gate import encode_path, list_findings
 from peer.extensions.code.merging.unmerged import describe_target
 from peer.extensions.code.views.diff import escape_path, format_task_command
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.merge_records import get_target
 from peer.extensions.tasks.policy.acceptance import Finding
 from peer.extensions.tasks.policy.user_review import list_shown_commits
@@ -108,7 +109,7 @@ def accept_findings(peer: Peer, task_ids: Sequence[str], findings: Sequence[Find
     """Accept some tasks with exactly these findings, and return the equivalent command."""
     paths = [finding.path for finding in findings if finding.path]
     names = list(map(encode_path, paths))
-    peer.accept_results(task_ids, names, shown=[finding.digest for finding in findings])
+    Tasks(peer).accept_results(task_ids, names, shown=[finding.digest for finding in findings])
     return format_task_command("accept", task_ids, paths).strip()
 
 

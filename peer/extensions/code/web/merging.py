@@ -15,11 +15,13 @@ from collections.abc import Sequence
 from threading import Thread
 from typing import NamedTuple
 
+from peer.extensions.code.api import Code
 from peer.extensions.code.merging.commit_message import MessageOptions
 from peer.extensions.code.merging.errors import MergeError, QueueFailure
 from peer.extensions.code.merging.merge import MergeOutcome, list_unaffected_tasks, select_tasks
 from peer.extensions.code.web import decisions
 from peer.extensions.code.web.changes import build_changes
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
@@ -124,7 +126,7 @@ def build_merge_page(peer: Peer, request: PageRequest) -> Page:
     if run and run.state == "running":
         title = f"Merging {format_count(len(run.selection.split()), 'task')}…"
         return Page("merge.html", "Tasks", title, values | {"run": run})
-    peer.refresh_merges()
+    Tasks(peer).refresh_results()
     values |= _review_tasks(peer, request.query.get("tasks", "").split())
     if run and not _is_worth_showing(peer, run, request):
         run = None
@@ -215,7 +217,7 @@ def _run_merge(folder: str, identity: Identity, run: MergeRun) -> None:
     with Peer(folder, identity) as peer:
         ended = run._replace(state="failed", message=_INTERRUPTED)
         try:
-            outcome = peer.merge_tasks(
+            outcome = Code(peer).merge_tasks(
                 list(reviewed),
                 into=options.get("into", ""),
                 recheck="no_recheck" not in options,
@@ -273,7 +275,7 @@ def rebase_tasks(peer: Peer, form: Form) -> FormResult:
     notes: list[str] = []
     into = form.get("into", "")
     failures: list[QueueFailure] = []
-    tasks = peer.rebase_tasks(task_id, into=into, failures=failures, log=notes.append)
+    tasks = Code(peer).rebase_tasks(task_id, into=into, failures=failures, log=notes.append)
     notes += [failure.describe() for failure in failures]
     run = load_merge_run(peer)
     if run and run.state == "failed":  # The failure no longer applies to the rebased tasks.

@@ -11,6 +11,7 @@ from peer.extensions.code.commands.acceptance import print_refusal
 from peer.extensions.code.merging.gate import AcceptanceNeededError
 from peer.extensions.code.views.diff import escape_path, format_diff
 from peer.extensions.handoff import take_back
+from peer.extensions.handoff.api import Handoffs
 from peer.extensions.handoff.commands import group
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invocation import Invocation
@@ -37,7 +38,7 @@ def take_back_handoff(
     """
     peer = invocation.open_peer()
     try:
-        result = peer.take_back_handoff(
+        result = Handoffs(peer).take_back_handoff(
             id,
             confirm=lambda plan: _confirm_plan(plan, yes=yes),
             worktree=worktree,

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import click
 
+from peer.extensions.handoff.api import Handoffs
 from peer.extensions.handoff.commands import group
 from peer.extensions.handoff.prepare import prepare_handoff
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.cli.start import (
     TIMEOUT_OPTION,
     WAIT_START_OPTION,
@@ -72,12 +74,12 @@ def start(
     handoff = prepare_handoff(peer.local, text, options, "interactive", session=session)
     if handoff.steps:
         confirm_changes(handoff.steps, handoff.warnings, yes=yes, default=True)
-    task, is_new = peer.submit_handoff(handoff, output.print_note)
+    task, is_new = Handoffs(peer).submit_handoff(handoff, output.print_note)
     if is_new and not invocation.json:
         print_run_details(peer, [task])
     if wait_start is None and peer.caller.is_agent:
         # A session's shell has no terminal at which the user could skip a longer wait.
-        peer.wait_for_start([task.id], min(waiting.timeout_s, _SESSION_WAIT_S))
+        Tasks(peer).wait_for_start([task.id], min(waiting.timeout_s, _SESSION_WAIT_S))
     report_start(
         invocation,
         peer,

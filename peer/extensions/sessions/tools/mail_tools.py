@@ -18,6 +18,7 @@ from peer.extensions.sessions.runtime.inbox import (
     mark_tasks_seen,
     may_read,
 )
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import format_task_outcome
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
@@ -59,7 +60,7 @@ class InboxReader:
         def has_news(peer: Peer) -> bool:
             nonlocal warning
             check_range("limit", limit, 1, MAX_ITEMS)
-            peer.release_orphaned_tasks()
+            Tasks(peer).release_orphaned_tasks()
             unseen = self._select_unseen(peer, cursor, peer.inbox())
             warning = peer.warning
             halt_ids = {halt["id"] for halt in list_signed_halts(peer.local)}
@@ -125,7 +126,7 @@ def _format_finished_tasks(peer: Peer, limit: int) -> Iterator[str]:
 
 def format_outcome(peer: Peer, task_id: str, start: int, max_chars: int) -> list[str]:
     """Format a task as `format_task_outcome` does, and mark its end as seen if it has ended."""
-    task = peer.task(task_id)
+    task = Tasks(peer).task(task_id)
     if task.handoff == "taken_back":
         lines = format_returned_turns(
             peer.local, peer.home[TaskStore].get(task_id), start, MAX_PART_CHARS
@@ -138,7 +139,7 @@ def format_outcome(peer: Peer, task_id: str, start: int, max_chars: int) -> list
 
 
 def format_sync_warning(warning: str | None) -> Iterator[str]:
-    """Yield the warning of `Peer.sync_tasks`, quoted because it can name files of any member."""
+    """Yield the warning of `Tasks.sync_tasks`, quoted because it can name files of any member."""
     if warning:
         yield "Tell your user that this may be out of date, because syncing failed:"
         yield from format_quoted_text(warning)

@@ -19,6 +19,7 @@ from peer.extensions.sessions.tools.mail_tools import (
     format_outcome,
     format_sync_warning,
 )
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
@@ -49,7 +50,7 @@ class ResultReader:
             target = self._resolve_id(peer, id)
             if isinstance(target, str):
                 peer.inbox()  # Receives halts.
-                peer.sync_tasks()
+                Tasks(peer).sync_tasks()
                 warning = peer.warning
                 has_result = _has_ended(peer, target)
             else:

@@ -9,6 +9,7 @@ import click
 from click.core import ParameterSource
 
 from peer.extensions.forge.polling.commands import require_published
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.cli.start import (
     WaitOptions,
     offer_remedy,
@@ -122,8 +123,8 @@ def accept_plan(invocation: Invocation, peer: Peer, id: str) -> None:
         HumanNeededError: The user has not confirmed the text, or a task needs an approval.
         SomaError: The draft is invalid, or its tasks have failed.
     """
-    peer.sync_tasks()
-    task = peer.task(id)
+    Tasks(peer).sync_tasks()
+    task = Tasks(peer).task(id)
     draft = task.details.get("draft")
     shown_hash = None
     if draft and not (draft["was_shown"] or invocation.json):
@@ -134,12 +135,12 @@ def accept_plan(invocation: Invocation, peer: Peer, id: str) -> None:
             raise HumanNeededError(
                 f"nothing was submitted; to accept the plan above: `peer task accept {task.id[:8]}`"
             )
-    tasks, is_new = peer.accept_plan(id, shown_hash, output.print_note)
+    tasks, is_new = Tasks(peer).accept_plan(id, shown_hash, output.print_note)
     if not is_new:
         output.print_note("this plan was already accepted; no task was added")
     elif not invocation.json:
         print_run_details(peer, tasks)
-    document = peer.task(id).to_json() | {"tasks": tasks}
+    document = Tasks(peer).task(id).to_json() | {"tasks": tasks}
     has_ended = all(planned.state in FINISHED_STATES for planned in tasks)
     tasks = report_start(invocation, peer, tasks, _format_tasks(tasks), lambda _: document)
     _report_next_step(invocation, tasks, has_ended=has_ended)
@@ -167,7 +168,7 @@ def _wait_with_progress(
         try:
             while True:
                 progress.update(f"waiting for {format_count(len(tasks), 'task')}")
-                tasks = peer.wait_for_plan(tasks, timeout_s)
+                tasks = Tasks(peer, output.print_warning).wait_for_plan(tasks, timeout_s)
                 progress.clear()
                 if not offer_remedy(invocation, peer, tasks, timeout_s):
                     return tasks

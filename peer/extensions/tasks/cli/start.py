@@ -10,6 +10,7 @@ import click
 
 from peer.extensions.chat.views import summarize_notifiers
 from peer.extensions.engines.gateway.approvals import list_task_requests
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_repair
 from peer.extensions.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
@@ -171,7 +172,7 @@ def offer_remedy(
         _exit_with_remedy(status)
     with Progress() as progress:
         progress.update("waiting for the repair")
-        repair = peer.wait_for(repair, timeout_s)
+        repair = Tasks(peer, output.print_warning).wait_for(repair, timeout_s)
     if repair.state != "done":
         raise HumanNeededError(
             "the check is not repaired, so the work keeps waiting",
@@ -198,7 +199,7 @@ def _wait(peer: Peer, ids: list[str], timeout_s: float, *, can_ask: bool) -> Sta
         output.print_note(output.dim("waiting for the work to start; press Enter to skip"))
     while True:
         with progress:
-            status = peer.wait_for_start(ids, timeout_s, show_progress)
+            status = Tasks(peer).wait_for_start(ids, timeout_s, show_progress)
         if not (can_ask and status.is_stopped):
             return status
         _print_output(peer, status)
@@ -216,7 +217,7 @@ def _offer_repair(peer: Peer, status: StartStatus) -> TaskSummary | None:
     question = "The check already fails on your commit. Have an agent repair it first?"
     if not click.confirm(question, default=True, err=True):
         return None
-    repair = peer.repair_baseline(task.id)
+    repair = Tasks(peer).repair_baseline(task.id)
     output.print_note(f"{repair.id[: output.ID_CHARS]}  repairs the check first")
     return repair
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import click
 
 from peer.extensions.forge.polling.commands import publish_requested
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.cli.start import is_interactive
 from peer.extensions.tasks.formatting.equipment import describe_lacks, describe_model
 from peer.extensions.tasks.lifecycle.merge_records import get_target
@@ -36,7 +37,7 @@ SEND_COPIES_OPTION = click.option(
 def confirm_and_submit(
     invocation: Invocation, peer: Peer, prepared: PreparedTasks
 ) -> tuple[list[TaskSummary], bool]:
-    """Call `Peer.submit_prepared`. At a terminal, ask first if the tasks overlap other work.
+    """Call `Tasks.submit_prepared`. At a terminal, ask first if the tasks overlap other work.
 
     Raises:
         SomaError: The user declined, or the request was refused.
@@ -51,7 +52,7 @@ def confirm_and_submit(
         raise SomaError(
             "nothing was submitted; see what the others are doing with `peer member list`"
         )
-    tasks, is_new = peer.submit_prepared(prepared, output.print_note)
+    tasks, is_new = Tasks(peer).submit_prepared(prepared, output.print_note)
     if is_new and not invocation.json:
         print_run_details(peer, tasks)
     return tasks, is_new
@@ -60,7 +61,7 @@ def confirm_and_submit(
 def publish_results(peer: Peer, tasks: Sequence[TaskSummary]) -> list[TaskSummary]:
     """Open the pull requests that finished tasks were submitted for, and return the tasks."""
     publish_requested(peer.local, [task.id for task in tasks])
-    return [peer.task(task.id) if task.awaited_pull_request else task for task in tasks]
+    return [Tasks(peer).task(task.id) if task.awaited_pull_request else task for task in tasks]
 
 
 def describe_publication(task: TaskSummary) -> str:

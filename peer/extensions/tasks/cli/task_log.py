@@ -12,6 +12,7 @@ from threading import Thread
 
 import click
 
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import LOG
@@ -50,7 +51,7 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
         peer: The peer that stores the task.
         task_id: The task's ID or a prefix of it.
     """
-    task = peer.task(task_id)
+    task = Tasks(peer).task(task_id)
     log = LogFollower(task.details["folder"])
     input_lines = _start_stdin_reader()
     if is_terminal(sys.stdin) and task.state == "running" and task.agent:
@@ -64,7 +65,7 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
             if poll % _POLLS_PER_SYNC == 0:
                 _sync_tasks(peer)
                 was_current = _request_output(peer, task.id, was_current=was_current)
-            task = peer.task(task.id)
+            task = Tasks(peer).task(task.id)
             lines = log.read_lines()
             for line in lines if poll else lines[-_INITIAL_LINES:]:
                 if not invocation.json:
@@ -76,7 +77,7 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
                 output.print_note(f"{task.id[: output.ID_CHARS]}  {state}")
             while not input_lines.empty():
                 if text := input_lines.get().strip():
-                    peer.tell_task(task.id, text)
+                    Tasks(peer).tell_task(task.id, text)
             sleep_ms(_POLL_INTERVAL_MS)
     except KeyboardInterrupt:
         output.print_note(f"{task.id[: output.ID_CHARS]} continues in the background")
@@ -94,7 +95,7 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
 def _sync_tasks(peer: Peer) -> None:
     """Receive the state of tasks on other peers, and print a warning only when it is new."""
     previous_warning = peer.warning
-    peer.sync_tasks()
+    Tasks(peer).sync_tasks()
     if peer.warning != previous_warning:
         output.print_warning(peer.warning)
 

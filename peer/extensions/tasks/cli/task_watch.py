@@ -15,6 +15,7 @@ from functools import partial
 
 import click
 
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.live_tasks import LiveTask, format_live_table
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.storage.store import TaskStore
@@ -48,7 +49,9 @@ class TaskWatch:
 
     def __init__(self, peer: Peer, *, everything: bool, label: str, limit: int) -> None:
         self.peer = peer
-        self._list_tasks = partial(peer.tasks, everything=everything, label=label, limit=limit)
+        self._list_tasks = partial(
+            Tasks(peer).tasks, everything=everything, label=label, limit=limit
+        )
         self._limit = limit
         self._tasks: list[TaskSummary] = []
         self._peer_names: dict[str, str] = {}
@@ -58,7 +61,7 @@ class TaskWatch:
 
     def poll(self) -> list[LiveTask]:
         """Return the current tasks, after doing whichever reading is due."""
-        self._run_if_due(self.peer.sync_tasks, _SYNC_INTERVAL_MS)
+        self._run_if_due(Tasks(self.peer).sync_tasks, _SYNC_INTERVAL_MS)
         self._run_if_due(self._refresh_merges, _MERGE_INTERVAL_MS)
         self._run_if_due(self._force_reload, _RELOAD_INTERVAL_MS)
         self._run_if_due(self._read_tasks, _LOG_INTERVAL_MS)
@@ -74,7 +77,7 @@ class TaskWatch:
 
     def _refresh_merges(self) -> None:
         with suppress(SomaError):  # The tasks are shown even if a repository is gone.
-            self.peer.refresh_merges()
+            Tasks(self.peer).refresh_results()
 
     def _force_reload(self) -> None:
         self._stamp = None

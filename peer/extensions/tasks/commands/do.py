@@ -10,6 +10,7 @@ import click
 from click.core import ParameterSource
 
 from peer.extensions.forge.polling.commands import prepare_named_issue, require_published
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.extensions.tasks.cli.plans import print_task, reject_task_options, run_plan
 from peer.extensions.tasks.cli.start import (
@@ -268,7 +269,7 @@ def _run_prepared(
         task = _wait_with_progress(invocation, peer, task, waiting.timeout_s)
         _report_remote_sandbox(peer, task, prepared.tasks[""].options)
         if task.method == PLAN and task.state == "review":
-            print_task(invocation, peer, peer.task(task.id))
+            print_task(invocation, peer, Tasks(peer).task(task.id))
         else:
             [task] = publish_results(peer, [task])
             _print_result(invocation, peer, task)
@@ -312,11 +313,13 @@ def _wait_with_progress(
     with Progress() as progress:
         try:
             while True:
-                task = peer.wait_for(task, timeout_s, on_change=show if progress.enabled else None)
+                task = Tasks(peer, output.print_warning).wait_for(
+                    task, timeout_s, on_change=show if progress.enabled else None
+                )
                 progress.clear()
                 if not offer_remedy(invocation, peer, [task], timeout_s):
                     return task
-                task = peer.task(task.id)
+                task = Tasks(peer).task(task.id)
         except KeyboardInterrupt:
             progress.update(" " * (_PROGRESS_COLUMNS + len("^C")))
             raise KeyboardInterrupt(
@@ -329,7 +332,7 @@ def _report_remote_sandbox(peer: Peer, task: TaskSummary, options: TaskOptions) 
     """Tell the submitter if another peer ran the task without a sandbox."""
     if not options.is_remote:
         return
-    mode = peer.task(task.id).details["result_metadata"].get("sandbox")
+    mode = Tasks(peer).task(task.id).details["result_metadata"].get("sandbox")
     if mode in SANDBOX_MODES:
         output.print_note(
             f"the sandbox on {output.sanitize_line(task.runner)} is {SANDBOX_MODES[mode]}"

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from peer.extensions.sessions.runtime.exchange import fetch_spending
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.views.report import build_report
 from peer.interfaces.cli.arguments import number_option
 from peer.interfaces.cli.commands.status import group
@@ -27,9 +28,9 @@ def command(invocation: Invocation, hours: int) -> None:
     A steward's report covers every peer in this home.
     """
     peer = invocation.open_peer()
-    peer.sync_tasks()
+    Tasks(peer).sync_tasks()
     output.print_warning(peer.warning)
-    peer.refresh_merges()
+    Tasks(peer).refresh_results()
     read_local_documents(peer.local)
     fetch_spending(peer.local)
     report = build_report(peer.local, hours, with_changes=True)

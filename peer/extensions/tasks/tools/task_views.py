@@ -13,11 +13,13 @@ from typing import Literal, get_args
 
 from click import unstyle
 
+from peer.extensions.code.api import Code
 from peer.extensions.code.merging.diff import TaskDiff, read_unmerged_diff
 from peer.extensions.code.merging.merge import select_tasks
 from peer.extensions.code.views.diff import format_diff, format_patches, summarize_diff
 from peer.extensions.code.views.results import list_open_results
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS, format_sync_warning
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.rows import Task
@@ -68,7 +70,7 @@ class TaskViewer:
         check_range("hours", hours, 1, _MAX_HOURS)
         if id and view in ("report", "list"):
             raise UsageError(f"the {view} takes no `id`; use read_result, or the view diff or log")
-        peer.sync_tasks()
+        Tasks(peer).sync_tasks()
         yield from format_sync_warning(peer.warning)
         if is_woken(peer.local) and not id:
             yield "Only this session's tasks are shown, because your user did not start this turn."
@@ -78,7 +80,7 @@ class TaskViewer:
         if view == "log":
             yield from self._format_log(peer, id, start)
             return
-        peer.refresh_merges()
+        Tasks(peer).refresh_results()
         if view == "report":
             yield from self._format_report(peer, hours, start)
         elif view == "list":
@@ -147,12 +149,12 @@ class TaskViewer:
             yield f"{len(tasks) - end} more: repeat the call with start {end}"
 
     def _format_task_diff(self, peer: Peer, prefix: str, start: int) -> Iterator[str]:
-        task = peer.task(self._access.get_task(peer.local, prefix, with_code=True).id)
+        task = Tasks(peer).task(self._access.get_task(peer.local, prefix, with_code=True).id)
         short_id = task.id[:ID_CHARS]
         yield f"{short_id}  {describe_task_state(replace(task, reason=None))}"
         if task.state not in SETTLED_STATES:
             yield "The diff has only the work that was saved and has reached this machine."
-        yield from _format_diff_page(peer.task_diff(task.id, is_review=False), start)
+        yield from _format_diff_page(Code(peer).task_diff(task.id, is_review=False), start)
         if task.handoff == "open":
             yield f"Your user takes it back with `{task.merge_command}`."
         elif (task.is_unmerged and not task.pull_request) or task.state == "review":
@@ -191,7 +193,7 @@ class TaskViewer:
     def _format_log(self, peer: Peer, prefix: str, start: int) -> Iterator[str]:
         """Yield the part of a task's log that ends `start` bytes before its end."""
         stored = self._access.get_task(peer.local, prefix, with_code=True)
-        task = peer.task(stored.id)
+        task = Tasks(peer).task(stored.id)
         yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, reason=None))}"
         if not request_output(peer.local, stored):
             yield f"This is not live yet: {describe_delay(peer.local, stored)}. Call again later."

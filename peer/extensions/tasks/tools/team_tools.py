@@ -23,7 +23,9 @@ from peer.extensions.code.submission.checkout_warnings import (
     list_missing_file_warnings,
 )
 from peer.extensions.engines.settings import WORK
+from peer.extensions.handoff.api import Handoffs
 from peer.extensions.handoff.prepare import prepare_handoff
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import describe_task_state, format_task_details
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.policy.permissions import list_shared_squads
@@ -134,7 +136,7 @@ class TaskController:
             yield from map(quote_untrusted, (*handoff.steps, *handoff.warnings))
             return
         notes = list[str]()
-        task, _ = peer.submit_handoff(handoff, notes.append)
+        task, _ = Handoffs(peer).submit_handoff(handoff, notes.append)
         self._access.added_ids.add(task.id)
         status = assess_start(local, [task.id])
         notes.append(status.summary)
@@ -154,25 +156,29 @@ class TaskController:
     ) -> Iterator[str]:
         """Steer (tell), answer or cancel a task; or claim one to do yourself, then done or fail."""
         if action == "claim":
-            claimed = peer.claim_task(self._access.select_claimable(peer.local, id).id)
+            claimed = Tasks(peer).claim_task(self._access.select_claimable(peer.local, id).id)
             yield UNTRUSTED_NOTICE
-            yield from format_task_details(peer.task(claimed.id))
+            yield from format_task_details(Tasks(peer).task(claimed.id))
             return
         if action in ("done", "fail"):
-            task = peer.fail_task(id, text) if action == "fail" else peer.finish_task(id, text)
+            task = (
+                Tasks(peer).fail_task(id, text)
+                if action == "fail"
+                else Tasks(peer).finish_task(id, text)
+            )
             state = "reported as failed" if action == "fail" else task.state
             yield f"{task.id[:ID_CHARS]}  {state}"
             return
-        peer.sync_tasks()
+        Tasks(peer).sync_tasks()
         # A task can be told to put its repository's files into its result.
         task_id = self._access.get_task(peer.local, id, with_code=action in ("tell", "answer")).id
         if action == "cancel_plan":
-            tasks = peer.cancel_plan(task_id, text)
+            tasks = Tasks(peer).cancel_plan(task_id, text)
         else:
             change: dict[str, Callable[[str, str], TaskSummary]] = {
-                "tell": peer.tell_task,
-                "answer": peer.answer_task,
-                "cancel": peer.cancel_task,
+                "tell": Tasks(peer).tell_task,
+                "answer": Tasks(peer).answer_task,
+                "cancel": Tasks(peer).cancel_task,
             }
             tasks = [change[action](task_id, text)]
         yield from map(_format_state, tasks)
@@ -228,7 +234,7 @@ class TaskController:
             repository = prepared.open_repository(options.repo)
             notes += list_missing_file_warnings(repository, options, texts)
             notes += list_config_warnings(repository, options)
-        tasks, is_new = peer.submit_prepared(prepared, notes.append)
+        tasks, is_new = Tasks(peer).submit_prepared(prepared, notes.append)
         yield from map(_format_state, tasks)
         if not is_new:
             yield (

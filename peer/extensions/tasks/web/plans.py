@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.drafts import edit_draft
@@ -62,7 +63,7 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
 def _build_draft_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of a drafted plan, or of its task if the draft is not open."""
     try:
-        task = peer.task(request.path["id"])
+        task = Tasks(peer).task(request.path["id"])
     except (NotFoundError, UsageError):
         task = None
     if task is None or task.method != PLAN:
@@ -92,12 +93,12 @@ def save_draft(peer: Peer, form: Form, id: str) -> FormResult:
 
 def accept_draft(peer: Peer, form: Form, id: str) -> FormResult:
     """Handle the form that accepts the draft with the form's `hash`, like `peer task accept`."""
-    draft = peer.task(id).details.get("draft")
+    draft = Tasks(peer).task(id).details.get("draft")
     if draft and "text" in form and require_form_text(form) != draft["text"].strip():
         result = save_draft(peer, form, id)
         return result._replace(message="Your edit was saved. Read it below, then accept the plan.")
     warnings: list[str] = []
-    tasks, is_new = peer.accept_plan(id, form.get("hash", ""), warnings.append)
+    tasks, is_new = Tasks(peer).accept_plan(id, form.get("hash", ""), warnings.append)
     message = "The plan was accepted." if is_new else "The plan had already been accepted."
     warnings.append(assess_start(peer.local, [task.id for task in tasks]).summary)
     message += f" Note: {'; '.join(warnings)}."

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+from peer.extensions.code.api import Code
 from peer.extensions.code.merging.diff import FileDiff
 from peer.extensions.code.views.diff import escape_path
 from peer.extensions.code.web.changes import index_files
@@ -69,7 +70,7 @@ def compose_feedback(peer: Peer, task_id: str, form: Form) -> str:
     ]
     if not comments:
         return require_form_text(form)
-    diff = peer.task_diff(task_id, is_review=False)
+    diff = Code(peer).task_diff(task_id, is_review=False)
     if form.get("commit") != (diff.commit or ""):
         raise UsageError("the task has changed since the page was loaded; review it again")
     paragraphs = [require_form_text(form) if form.get("text", "").strip() else "See the comments."]

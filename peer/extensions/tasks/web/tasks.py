@@ -6,10 +6,12 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import cast
 
+from peer.extensions.code.api import Code
 from peer.extensions.code.web import decisions, merging
 from peer.extensions.code.web.changes import build_changes
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.wire import Level
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.assignee import holds_attempt
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.overlap import find_overlaps_before_submission
@@ -89,7 +91,7 @@ def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str,
 def build_task_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of one task, with its question, result, check, diff and transcript."""
     result_id = decisions.identify_result(peer, request.path["id"])
-    task = peer.review_task(request.path["id"])
+    task = Code(peer).review_task(request.path["id"])
     is_being_merged = merging.is_being_merged(peer, task.id)
     buttons = () if is_being_merged else _list_buttons(peer, task)
     merge = _plan_merge(peer, task) if "merge" in buttons else None
@@ -220,7 +222,7 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
     if "allow_overlap" not in form:
         _refuse_overlap(peer, prepared)
     warnings: list[str] = []
-    [task], _ = peer.submit_prepared(prepared, warnings.append)
+    [task], _ = Tasks(peer).submit_prepared(prepared, warnings.append)
     message = (
         "The task was added, but has to wait."
         if prepared.blockers
@@ -263,25 +265,25 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
     command = f"peer task {verb} {id[:8]}"
     match action:
         case "answer":
-            task = peer.answer_task(id, require_form_text(form))
+            task = Tasks(peer).answer_task(id, require_form_text(form))
         case "tell":
-            task = peer.tell_task(id, require_form_text(form))
+            task = Tasks(peer).tell_task(id, require_form_text(form))
         case "reject":
-            task = peer.reject_task(id, review.compose_feedback(peer, id, form))
+            task = Tasks(peer).reject_task(id, review.compose_feedback(peer, id, form))
         case "stop":
-            task = peer.cancel_task(id)
+            task = Tasks(peer).cancel_task(id)
             command = f"peer task cancel {id[:8]}"
         case "retry":
-            task = peer.retry_task(id)
+            task = Tasks(peer).retry_task(id)
         case "repair":
-            task = peer.repair_baseline(id)
+            task = Tasks(peer).repair_baseline(id)
             command = f"peer task retry {id[:8]} --repair"
         case "start":
-            task = peer.retry_task(id, baseline=False)
+            task = Tasks(peer).retry_task(id, baseline=False)
             command = f"peer task retry {id[:8]} --no-baseline"
         case _:
             command = decisions.accept_result(peer, peer.home[TaskStore].get(id).id, form)
-            task = peer.task(id)
+            task = Tasks(peer).task(id)
     message = _ACTION_MESSAGES[action]
     if task.pending_action:
         message = f"The command was sent to {task.coordinator}, which coordinates the task."

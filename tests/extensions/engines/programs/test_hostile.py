@@ -11,8 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from peer import Peer, TaskSummary
+from peer import Peer
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.views.models import TaskSummary
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.proxy import run_proxy
@@ -94,13 +96,15 @@ def run_remote_task(
     account("config", "set", "work.normal", agent, "--as", "scout")
     account("tick", "--all")
     with open_core_peer(account, script) as peer:
-        task = peer.do(text, options=TaskOptions(on="scout", **options))  # type: ignore[arg-type]
+        task = Tasks(peer).do(text, options=TaskOptions(on="scout", **options))  # type: ignore[arg-type]
         deadline = time.monotonic() + HANG_TIMEOUT_S
-        while peer.task(task.id).state not in ("done", "failed", "review"):
-            assert time.monotonic() < deadline, peer.task(task.id)
+        while Tasks(peer).task(task.id).state not in ("done", "failed", "review"):
+            assert time.monotonic() < deadline, Tasks(peer).task(task.id)
             account("tick", "--all")
             time.sleep(1)
-        return peer.task(peer.wait_for(task, HANG_TIMEOUT_S).id)  # This updates the branch.
+        return Tasks(peer).task(
+            Tasks(peer).wait_for(task, HANG_TIMEOUT_S).id
+        )  # This updates the branch.
 
 
 def create_repository(path: Path, files: dict[str, str], links: dict[str, Path]) -> None:
@@ -281,9 +285,9 @@ def test_git_filter_planted_by_an_agent_never_runs_outside_the_sandbox(
 
     with open_core_peer(account, script) as peer:
         options = TaskOptions(engine=agent, repo=str(repository), review=True)
-        task = peer.do("Change the file.", options=options, wait=HANG_TIMEOUT_S)
-        task = peer.wait_for(peer.reject_task(task.id, "Once more."), HANG_TIMEOUT_S)
-        assert (task.state, peer.task(task.id).details["result_metadata"]["changed"]) == (
+        task = Tasks(peer).do("Change the file.", options=options, wait=HANG_TIMEOUT_S)
+        task = Tasks(peer).wait_for(Tasks(peer).reject_task(task.id, "Once more."), HANG_TIMEOUT_S)
+        assert (task.state, Tasks(peer).task(task.id).details["result_metadata"]["changed"]) == (
             "review",
             ["file"],
         )
@@ -314,7 +318,7 @@ def test_local_task_can_read_the_users_files_only_with_the_sandbox_disabled(
     script = Script({"read": shell_call(agent, f"cat {diary}")})
     with open_core_peer(account, script) as peer:
         options = TaskOptions(engine=agent, no_sandbox=no_sandbox)
-        assert peer.do("Read it.", options=options, wait=HANG_TIMEOUT_S).state == "done"
+        assert Tasks(peer).do("Read it.", options=options, wait=HANG_TIMEOUT_S).state == "done"
     assert (SECRET in script.outputs["read"]) == no_sandbox
 
 
@@ -332,11 +336,16 @@ def test_subtask_of_an_unconfined_task_runs_in_the_sandbox(
         return parent(request) if "Delegate." in request.user else child(request)
 
     with open_core_peer(account, route) as peer:
-        peer.do(
+        Tasks(peer).do(
             "Delegate.", options=TaskOptions(engine=agent, no_sandbox=True), wait=HANG_TIMEOUT_S
         )
         with Peer.open(name="core") as reader:
-            assert reader.wait_for(reader.tasks(everything=True)[0], HANG_TIMEOUT_S).state == "done"
+            assert (
+                Tasks(reader)
+                .wait_for(Tasks(reader).tasks(everything=True)[0], HANG_TIMEOUT_S)
+                .state
+                == "done"
+            )
     assert "ran-2" in child.outputs["read"]
     assert SECRET not in child.outputs["read"]
 

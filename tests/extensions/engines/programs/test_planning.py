@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.wire.tasks import PLAN
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
@@ -42,11 +43,13 @@ def test_planner_reads_asks_and_corrects_its_draft(
 
     options = TaskOptions(engine=agent, repo=str(repo))
     with open_core_peer(account, script) as peer:
-        task = peer.do(
+        task = Tasks(peer).do(
             "Add codes.", method=PLAN, options=options, attach=[str(spec)], wait=HANG_TIMEOUT_S
         )
         assert task.question == "Can codes be combined?"
-        task = peer.task(peer.wait_for(peer.answer_task(task.id, "Never."), HANG_TIMEOUT_S).id)
+        task = Tasks(peer).task(
+            Tasks(peer).wait_for(Tasks(peer).answer_task(task.id, "Never."), HANG_TIMEOUT_S).id
+        )
     assert (task.state, task.result, task.commit) == ("review", DRAFT, None)
     assert task.details["draft"]["error"] is None
     assert all(text in str(requests[1].tool_results) for text in ("price.txt", "SAVE10"))

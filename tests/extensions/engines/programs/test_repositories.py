@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 
+from peer.extensions.tasks.api import Tasks
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import (
@@ -36,7 +37,7 @@ def test_task_result_that_fails_its_check_returns_to_the_same_agent_session_for_
 
     with open_core_peer(account, script) as peer:
         task = run_task(peer, "Fix it.", engine=agent, repo=str(shop), check="sh test.sh")
-        details = peer.task(task.id).details
+        details = Tasks(peer).task(task.id).details
     first, second = details["attempts"]
     assert (task.state, task.result) == ("done", "Fixed.")
     assert (first["outcome"], second["outcome"]) == ("check_failed", "landed")

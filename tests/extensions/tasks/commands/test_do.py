@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
 from tests.support.peer_cli import PeerCli, make_network
@@ -150,9 +151,11 @@ def test_waiting_reports_each_change_of_the_task(peer: PeerCli) -> None:
         def cancel_once(task: TaskSummary) -> None:
             states.append(task.state)
             if len(states) == 1:
-                api.cancel_task(task.id)
+                Tasks(api).cancel_task(task.id)
 
-        api.wait_for(api.task(peer("do", "--json", "noop").json["id"]), 120, on_change=cancel_once)
+        Tasks(api).wait_for(
+            Tasks(api).task(peer("do", "--json", "noop").json["id"]), 120, on_change=cancel_once
+        )
     assert states[1:] == ["cancelled"]
 
 

@@ -12,6 +12,7 @@ import psutil
 import pytest
 
 from peer import Peer
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.terminal.keyboard import REMINDER
@@ -169,7 +170,7 @@ def test_idle_terminal_agent_is_reminded_once_and_then_waits_with_a_question(
         task = submit.add_task(peer.local, "Paint", options=options)
         run_worker(peer.local, make_task_runner)
         shortened.result()
-        assert peer.task(task.id).state == "needs_input"
+        assert Tasks(peer).task(task.id).state == "needs_input"
     typed = cli.get_peer_dir("core") / "tasks" / task.id / "work/typed"
     assert typed.read_text().count(REMINDER) == 1
 

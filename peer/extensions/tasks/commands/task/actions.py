@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import click
 
+from peer.extensions.code.api import Code
 from peer.extensions.code.commands.acceptance import (
     ask_about_findings,
     print_refusal,
@@ -19,6 +20,7 @@ from peer.extensions.code.merging.gate import AcceptanceNeededError
 from peer.extensions.code.merging.message_editor import open_editor
 from peer.extensions.code.merging.unmerged import list_tasks_elsewhere
 from peer.extensions.code.views.diff import format_accept_command, format_diff, format_findings
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS
 from peer.extensions.tasks.cli.plans import accept_plan, print_task
 from peer.extensions.tasks.cli.start import WaitOptions, report_start
@@ -67,7 +69,7 @@ def show_task(invocation: Invocation, id: str) -> None:
     These include its state, attempts, cost, notes, files and result.
     """
     peer = _open_synced_peer(invocation)
-    print_task(invocation, peer, peer.review_task(id))
+    print_task(invocation, peer, Code(peer).review_task(id))
 
 
 @group.command("diff", examples=["peer task diff", "peer task diff k3vab2c7 --stat"])
@@ -82,7 +84,7 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str, into:
     characters appear as codes such as <1b>, so the output is for reading, not for `git apply`.
     """
     peer = _open_synced_peer(invocation)
-    diff = peer.task_diff(id.lower(), is_review=not stat, path=path, into=into)
+    diff = Code(peer).task_diff(id.lower(), is_review=not stat, path=path, into=into)
     if path and not diff.files:
         raise NotFoundError(
             f"task {id[:8]} changes no file named {path!r}",
@@ -140,7 +142,7 @@ def merge_tasks(
     ask_about_findings(peer, prefixes, into, pull_request=pr)
     try:
         with Progress() as progress:
-            outcome = peer.merge_tasks(
+            outcome = Code(peer).merge_tasks(
                 prefixes,
                 into=into,
                 pull_request=pr,
@@ -229,7 +231,7 @@ def rebase_tasks(invocation: Invocation, id: str, into: str) -> None:
     peer = invocation.open_peer()
     notes: list[str] = []
     failures: list[QueueFailure] = []
-    tasks = peer.rebase_tasks(id.lower(), into=into, failures=failures, log=notes.append)
+    tasks = Code(peer).rebase_tasks(id.lower(), into=into, failures=failures, log=notes.append)
     for note in notes:
         output.print_note(note)
     rows = [peer.home[TaskStore].get(task.id) for task in tasks]
@@ -249,7 +251,7 @@ def rebase_tasks(invocation: Invocation, id: str, into: str) -> None:
     coordinators = [task.coordinator for task in tasks]
     document = {"coordinators": coordinators, "failures": failures}
     rebuilt = [
-        peer.task(row.id)
+        Tasks(peer).task(row.id)
         for queue in queues
         for row in peer.home[TaskStore].list_by_queue(queue.id)
         if row.state not in ("failed", "cancelled", "running") and not row.is_merged
@@ -267,7 +269,7 @@ def attach_task(invocation: Invocation, id: str) -> None:
     If you quit the agent's interface, the task continues in the background, unless the agent has
     finished it.
     """
-    task = invocation.open_peer().attach_task(id)
+    task = Tasks(invocation.open_peer()).attach_task(id)
     summary = describe_task_state(task)
     if task.state == "running" and task.result is not None:
         summary = "has a result, which is being submitted"
@@ -298,7 +300,7 @@ def show_task_log(invocation: Invocation, id: str, lines: int | None, follow: bo
         follow_task(invocation, invocation.open_peer(), id)
         return
     peer = invocation.open_peer()
-    task = peer.task(id)
+    task = Tasks(peer).task(id)
     log_lines = read_last_lines(task.details["folder"], lines or 20)
     if not is_output_current(peer.local, peer.home[TaskStore].get(task.id)):
         output.print_note("the task is running on another peer; add --follow for its latest output")
@@ -314,7 +316,7 @@ def show_task_log(invocation: Invocation, id: str, lines: int | None, follow: bo
 @text_options
 def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
     """Send TEXT as a note to the agent that runs or will run a task."""
-    task = invocation.open_peer().tell_task(id, require_text(text))
+    task = Tasks(invocation.open_peer()).tell_task(id, require_text(text))
     summary = "note sent to the agent" if task.state == "running" else "note saved for the agent"
     if task.state == "running" and task.is_claimed_by_user:
         summary = "note saved"
@@ -333,7 +335,7 @@ def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
 
     The agent resumes its work and receives TEXT.
     """
-    task = invocation.open_peer().answer_task(id, require_text(text))
+    task = Tasks(invocation.open_peer()).answer_task(id, require_text(text))
     _print_task_change(invocation, task, "continues with your answer")
 
 
@@ -349,10 +351,10 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
     """
     peer = invocation.open_peer()
     if whole_plan:
-        tasks = peer.cancel_plan(id, reason)
+        tasks = Tasks(peer).cancel_plan(id, reason)
         _print_plan_change(invocation, tasks, "is cancelled")
     else:
-        tasks = [peer.cancel_task(id, reason)]
+        tasks = [Tasks(peer).cancel_task(id, reason)]
         _print_task_change(invocation, tasks[0], "is cancelled")
         if peer.home[TaskStore].get(tasks[0].id).origin.is_handoff:
             command = f"peer handoff back {tasks[0].id[: output.ID_CHARS]}"
@@ -394,14 +396,14 @@ def retry_task(
         raise UsageError("--repair resumes all tasks of the repository; remove the other options")
     peer = _open_synced_peer(invocation) if repair else invocation.open_peer()
     if whole_plan:
-        tasks = peer.retry_plan(id, budget=budget)
+        tasks = Tasks(peer).retry_plan(id, budget=budget)
         lines = [_format_change(task, f"{task.name} is queued again") for task in tasks]
         report_start(invocation, peer, tasks, lines, lambda _: {"tasks": tasks})
         return
     if repair:
-        task = peer.repair_baseline(id)
+        task = Tasks(peer).repair_baseline(id)
     else:
-        task = peer.retry_task(id, baseline=not no_baseline, budget=budget)
+        task = Tasks(peer).retry_task(id, baseline=not no_baseline, budget=budget)
     line = _format_change(task, "repairs the check first" if repair else "is queued again")
     report_start(invocation, peer, [task], [line], lambda _: task.to_json())
 
@@ -414,7 +416,7 @@ def claim_task(invocation: Invocation, id: str) -> None:
     Without ID, the most urgent task is claimed. Another peer's task is requested from its
     coordinator first. Finish with `peer task done` or `peer task fail`.
     """
-    task = invocation.open_peer().claim_task(id)
+    task = Tasks(invocation.open_peer()).claim_task(id)
     output.print_committed(invocation, task, lambda: format_claimed_task(task))
 
 
@@ -423,7 +425,7 @@ def claim_task(invocation: Invocation, id: str) -> None:
 @text_options
 def finish_task(invocation: Invocation, id: str, text: str | None) -> None:
     """Submit TEXT as the result of a task that you claimed."""
-    task = invocation.open_peer().finish_task(id, require_text(text))
+    task = Tasks(invocation.open_peer()).finish_task(id, require_text(text))
     _print_task_change(invocation, task, f"is done{_format_sync_note(task)}")
 
 
@@ -439,7 +441,7 @@ def fail_task(invocation: Invocation, id: str, text: str | None) -> None:
 
     The task is then retried, as after any other failure.
     """
-    task = invocation.open_peer().fail_task(id, require_text(text))
+    task = Tasks(invocation.open_peer()).fail_task(id, require_text(text))
     _print_task_change(invocation, task, f"is reported as failed{_format_sync_note(task)}")
 
 
@@ -469,8 +471,8 @@ def accept_results(invocation: Invocation, ids: tuple[str, ...], paths: tuple[st
     if len(ids) == 1 and not paths and peer.home[TaskStore].get(prefixes[0]).method == PLAN:
         accept_plan(invocation, peer, prefixes[0])
         return
-    findings = peer.accept_results(prefixes, paths)
-    tasks = [peer.task(prefix) for prefix in prefixes]
+    findings = Tasks(peer).accept_results(prefixes, paths)
+    tasks = [Tasks(peer).task(prefix) for prefix in prefixes]
     lines = [_format_change(task, describe_task_state(task)) for task in tasks]
     lines += [*format_findings(findings), *format_accept_command(findings)]
     document = tasks[0].to_json() if len(tasks) == 1 else {}
@@ -493,7 +495,7 @@ def reject_result(invocation: Invocation, id: str, text: str | None) -> None:
             "a rejection needs feedback that tells the agent what to change",
             f'run `peer task reject {id} "FEEDBACK"`',
         )
-    task = invocation.open_peer().reject_task(id, require_text(text))
+    task = Tasks(invocation.open_peer()).reject_task(id, require_text(text))
     _print_task_change(invocation, task, "was returned to its agent for more work")
 
 
@@ -536,7 +538,7 @@ def fetch_task_result(
     """
     with invocation.open_peer() as peer:
         try:
-            fetched = peer.fetch(id, into, branch)
+            fetched = Code(peer).fetch(id, into, branch)
         except AcceptanceNeededError as error:
             print_refusal(peer, error.findings)
             raise
@@ -564,7 +566,7 @@ def move_tasks(invocation: Invocation, source: str, destination: str) -> None:
     """
     peer = invocation.open_peer()
     ended_ids = {task.id for task in peer.home[TaskStore].list_by_state(("failed", "cancelled"))}
-    tasks = peer.move_tasks(source, destination)
+    tasks = Tasks(peer).move_tasks(source, destination)
     name = output.sanitize_line(destination)
     lines = [
         f"{output.bold(task.id[: output.ID_CHARS])}  "
@@ -597,6 +599,6 @@ def _format_change(task: TaskSummary, summary: str) -> str:
 def _open_synced_peer(invocation: Invocation) -> Peer:
     """Open the peer and receive its tasks' results. A merge does not, so it adds no unseen work."""
     peer = invocation.open_peer()
-    peer.sync_tasks()
+    Tasks(peer).sync_tasks()
     output.print_warning(peer.warning)
     return peer

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import click
 
 from peer.extensions.code.views.results import list_open_results
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.formatting.tasks import (
     format_obstacles,
@@ -57,15 +58,15 @@ def command(
 
         watch_tasks(invocation, TaskWatch(peer, everything=include_all, label=label, limit=limit))
         return
-    peer.sync_tasks()
+    Tasks(peer).sync_tasks()
     output.print_warning(peer.warning)
     counts = peer.home[TaskStore].count_by_state(parse_label(label))
     if count:
         count_lines = [f"{number:>7}  {state}" for state, number in sorted(counts.items())]
         output.print_result(invocation, counts, lambda: count_lines or ["no tasks"])
         return
-    peer.refresh_merges()
-    tasks = peer.tasks(everything=include_all, label=label, limit=limit)
+    Tasks(peer).refresh_results()
+    tasks = Tasks(peer).tasks(everything=include_all, label=label, limit=limit)
     total = sum(
         number for state, number in counts.items() if include_all or state not in HIDDEN_STATES
     )

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.budgets.limits import to_micro_usd
 from peer.extensions.tasks.cli.plans import print_task
 from peer.extensions.tasks.cli.start import WaitOptions
@@ -77,7 +78,7 @@ def edit_draft(invocation: Invocation, id: str, text: str | None) -> None:
         except click.ClickException as error:
             raise UsageError(f"{error.message}; set $EDITOR, or use --file F") from error
     drafts.edit_draft(peer.local, id, text or "", draft.hash)
-    task = peer.task(id)
+    task = Tasks(peer).task(id)
     if problem := (task.details["draft"] or {}).get("error"):
         raise UsageError(f"{problem}; your text is saved, so run `peer task edit {task.id[:8]}`")
     print_task(invocation, peer, task)

@@ -7,6 +7,7 @@ from contextlib import suppress
 import click
 
 from peer.extensions.sessions.storage.presence import PresenceStore
+from peer.extensions.tasks.api import Tasks
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.commands.status import group
 from peer.interfaces.cli.invocation import Invocation, fetch_updates
@@ -57,7 +58,7 @@ def _watch_status(invocation: Invocation, peer: Peer) -> None:
     unscheduled = _is_unscheduled(invocation)
     with suppress(KeyboardInterrupt), open_screen() as screen:
         while True:
-            peer.sync_tasks()
+            Tasks(peer).sync_tasks()
             if peer.home[PresenceStore].list_remote_peers():
                 peer.sessions()  # Other machines' sessions would otherwise time out between ticks.
             lines = format_status(peer.status(), unscheduled=unscheduled)
