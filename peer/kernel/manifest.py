@@ -28,6 +28,7 @@ class Manifest:
     requires: Sequence[str] = ()  # The names of the extensions that it imports.
     tables = ""  # A file of `CREATE ... IF NOT EXISTS` statements for the home's database.
     settings: Mapping[str, str] = {}  # A `Section` for each header in `settings.toml`.
+    secrets: Mapping[str, str] = {}  # Functions that name a variable or file to hide from agents.
     hooks: Mapping[str, str] = {}  # Subclasses of hook classes, by the name of the base class.
     item_kinds: Mapping[str, str] = {}  # The record class of each kind's body.
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".

@@ -11,13 +11,13 @@ import pytest
 
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns import launcher, lifecycle
-from peer.agents.turns.instructions import Instructions
 from peer.extensions.engines.base.driver import encode_event
 from peer.extensions.engines.base.engine import EngineEvent
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.engines.sandbox.probe import SandboxProblem
 from peer.extensions.engines.turns import engine, engine_run
 from peer.extensions.engines.turns.engine_options import approve_mcp_servers, check_engines
+from peer.extensions.engines.turns.instructions import Instructions
 from peer.extensions.engines.turns.protection import protect_directory
 from peer.kernel.base.config.settings import build_settings
 from peer.kernel.storage.turns import TurnRecord

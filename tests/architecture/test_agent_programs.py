@@ -20,9 +20,9 @@ from peer.extensions.engines.edit_tools import list_edited_files
 from peer.extensions.engines.sandbox.account_paths import list_account_paths
 from peer.extensions.engines.selection.engines import get_engine
 from peer.extensions.engines.selection.login_exposure import exposes_login
-from peer.extensions.engines.selection.ranking import select_model_engine
 from peer.extensions.engines.selection.status import list_engine_programs
 from peer.extensions.sessions.connect import install
+from peer.extensions.tasks.dispatch.candidates import select_model_engine
 from peer.kernel.base.agent_programs import PROGRAM_MARKERS, PROGRAM_NAMES
 from tests.support.network import make_network
 

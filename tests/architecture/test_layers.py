@@ -293,7 +293,7 @@ ALLOWED_GLOBAL_STATE = {
         "_read_extension_scripts",
     },
     "peer/extensions/tasks/storage/rows.py": {"_decode_column"},
-    "peer/extensions/tasks/git/facts.py": {"_create_facts"},  # Keyed by object hashes.
+    "peer/extensions/engines/git/facts.py": {"_create_facts"},  # Keyed by object hashes.
     "peer/extensions/tasks/repository/detection.py": {
         "_detections"
     },  # By tree and installed programs.

@@ -25,4 +25,5 @@ class Extension(Manifest):
     requires = ("tasks",)
     settings = {"notify": "settings:NOTIFY", "telegram": "settings:TELEGRAM"}
     item_kinds = {"task-notifier": "wire:TaskNotifier"}
+    secrets = {"telegram": "settings:get_token_source"}
     commands = {"config test-notification": "command:command"}

@@ -9,6 +9,7 @@ from peer.kernel.base.config.setting_sections import (
     Section,
     define_setting,
 )
+from peer.kernel.base.config.settings import Settings
 from soma_protocol.records import record
 
 
@@ -36,3 +37,8 @@ class TelegramSettings:
 
 NOTIFY = Section("notify", NotifySettings, hosted_values={"urls": ""})
 TELEGRAM = Section("telegram", TelegramSettings, hosted_values={"chat": ""})
+
+
+def get_token_source(settings: Settings) -> str:
+    """Return the variable or file that holds the bot's token, which is hidden from agents."""
+    return settings[TELEGRAM].token

@@ -13,5 +13,4 @@ class Extension(Manifest):
         "engines": "settings:CUSTOM_ENGINES",
         "acp": "settings:ACP_AGENTS",
     }
-    commands = {"agent engines": "commands.engines:command"}
     hooks = {"ServiceHooks": "service_hooks:EngineServiceHooks"}

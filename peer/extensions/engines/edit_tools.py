@@ -12,6 +12,7 @@ TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+BEFORE_TOOL_EVENTS = ("PreToolUse", "BeforeTool")  # The hook events that enforce a halt.
 # The events that can add context to an edit's result. Gemini CLI's `BeforeTool` cannot.
 EDIT_EVENTS = ("PreToolUse", "AfterTool")
 MAX_EDITED_FILES = 200  # Per tool call.

@@ -15,13 +15,13 @@ from typing import NamedTuple
 from peer.extensions.engines.base.conversation import Conversation, format_conversation
 from peer.extensions.engines.export.masking import Masker, collect_secrets
 from peer.extensions.engines.export.reader import describe_error
-from peer.extensions.engines.export.sessions import export_conversation
 from peer.extensions.handoff.destination import (
     choose_destination,
     require_trusted_recipient,
 )
 from peer.extensions.handoff.returned_turns import insert_returned_turns
 from peer.extensions.handoff.source import HandoffSource, select_source
+from peer.extensions.sessions.export import export_conversation
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.progress.machines import reports_sandbox

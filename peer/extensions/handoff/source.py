@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from peer.extensions.engines.export.sessions import list_recorded_sessions
+from peer.extensions.sessions.export import list_recorded_sessions
 from peer.extensions.sessions.runtime.registry import end_dead_sessions
 from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.extensions.tasks.policy.provenance import get_calling_task

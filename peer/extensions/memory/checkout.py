@@ -20,7 +20,7 @@ from itertools import islice
 from pathlib import PurePath
 
 from peer.extensions.engines.catalog import get_program, list_equipment_paths, list_fallback_rules
-from peer.extensions.memory.markdown.references import (
+from peer.extensions.engines.references import (
     MAX_REFERENCE_DEPTH,
     list_candidates,
     list_references,

@@ -21,6 +21,8 @@ class Extension(Manifest):
         "task-submit": "wire.task_messages:TaskSubmission",
     }
     commands = {
+        "agent engines": "commands.engines:command",
+        "agent skills": "commands.skills:command",
         "do": "commands.do:command",
         "status report": "commands.report:command",
         "task": "commands.task:group",

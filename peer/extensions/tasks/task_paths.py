@@ -8,7 +8,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 
 TASKS_DIR = "tasks"  # In the identity's directory: one subdirectory per task.
-GIT_PIN_FILE = "peer-checkout"  # In a checkout's `.git`. Sandboxes keep it in its place.
 MIRRORS = "mirrors"  # Also in the identity's directory: bare git repositories.
 FILES = "files"  # In a task's directory: its input files.
 CONVERSATION = "conversation.md"  # Among those of a handoff: the conversation of its session.
@@ -17,10 +16,8 @@ EQUIPMENT = "equipment"  # Among those: its rules, skills and subagents.
 RESULT_DIR = "result"  # In a task's directory: the files submitted with its result.
 OMITTED_DIR = "omitted"  # In a task's directory: uncommitted files of its deleted workspace.
 LOG = "log"  # In a task's directory: the output of its agent or command.
-TRANSCRIPT = "transcript.jsonl"  # In a task's directory: the steps of its agent.
 WORKSPACE = "repo"  # In a task's directory: the agent's working directory.
 AGENT_STATE = "state"  # In a task's directory, before `-ENGINE`: the sessions of a confined agent.
-AGENT_LOGIN = "login"  # In a task's directory: an unconfined agent's login, during an attempt.
 
 
 def get_skills_dir(folder: str) -> str:

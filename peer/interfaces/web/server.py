@@ -38,7 +38,8 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from peer.extensions.code.web.changes import read_preview
-from peer.extensions.tasks.task_paths import LOG, TASKS_DIR, TRANSCRIPT
+from peer.extensions.engines.file_names import TRANSCRIPT
+from peer.extensions.tasks.task_paths import LOG, TASKS_DIR
 from peer.extensions.tasks.web import review
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import encode_json

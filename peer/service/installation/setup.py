@@ -12,7 +12,6 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 
 from peer.extensions.engines.connect.connector import Connector
-from peer.extensions.engines.export.sessions import record_program_directories
 from peer.extensions.engines.readiness import NO_AGENT, check_agents
 from peer.extensions.engines.sandbox.doctor import check_sandbox
 from peer.extensions.engines.sandbox.launch import SRT_PACKAGE, tools_directory
@@ -21,6 +20,7 @@ from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.extensions.sessions.connect.connect import connect_agent
 from peer.extensions.sessions.connect.connections import list_installed_agents
 from peer.extensions.sessions.connect.manual_steps import check_search_path, list_manual_steps
+from peer.extensions.sessions.export import record_program_directories
 from peer.interfaces.api.runtime import RuntimeApi
 from peer.interfaces.locator import Locator
 from peer.kernel.base.agent_access import FORMER_HOME

@@ -12,7 +12,6 @@ import pytest
 from peer.extensions.code.merging import gate
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.connect.server_definitions import parse_definition
-from peer.extensions.engines.gateway import approvals
 from peer.extensions.engines.gateway.gateway_process import ApprovedServer, GatewayProcess
 from peer.extensions.forge.storage.pull_requests import PullRequestRow
 from peer.extensions.tasks.dispatch import claims
@@ -20,6 +19,7 @@ from peer.extensions.tasks.lifecycle import reviews
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.tool_servers import approvals
 from peer.extensions.tasks.tools import task_access, task_tools
 from peer.extensions.tasks.tools.team_tools import TaskController
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin

@@ -7,9 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.extensions.engines.references import list_candidates
 from peer.extensions.memory import checkout
 from peer.extensions.memory.learning.repairs import derive_new_trigger
-from peer.extensions.memory.markdown.references import list_candidates
 from peer.extensions.memory.selection.situation import Selection
 from peer.extensions.memory.triggers import lookup, paths, probe
 from peer.extensions.memory.triggers.errors import find_error_line

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.sessions.runtime import BEFORE_TOOL_EVENTS
+from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
 from peer.kernel.base.config.toml_editor import parse_toml
 from tests.support import homes
 from tests.support.agents.config_files import read_files, write_file

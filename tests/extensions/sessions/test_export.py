@@ -16,8 +16,9 @@ from peer.extensions.engines.base.conversation import (
     format_conversation,
     parse_conversation,
 )
-from peer.extensions.engines.export import masking, reader, sessions
+from peer.extensions.engines.export import masking, reader
 from peer.extensions.engines.git.command import Git
+from peer.extensions.sessions import export as sessions
 from tests.support.network import make_network
 
 Json = dict[str, Any]

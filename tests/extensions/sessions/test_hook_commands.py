@@ -11,7 +11,7 @@ import pytest
 from peer.extensions.engines.connect import hook_settings
 from peer.extensions.engines.connect.connector import load_connector
 from peer.extensions.engines.connect.hook_settings import HookEntry
-from peer.extensions.sessions.runtime import BEFORE_TOOL_EVENTS
+from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
 from peer.kernel.platform.programs import find_program
 
 HOOK = HookEntry("settings.json", "PreToolUse", 20)

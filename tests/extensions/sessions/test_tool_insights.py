@@ -10,8 +10,8 @@ from unittest import mock
 import pytest
 
 from peer import Peer
-from peer.extensions.engines.tool_calls import read_outcome
 from peer.extensions.memory.selection.selector import select_insights
+from peer.extensions.memory.triggers.tool_calls import read_outcome
 from peer.extensions.sessions.hooks import fast_hook, tool_insights
 from tests.support.peer_cli import make_network
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.selection.model_offers import select_offered_model
+from peer.extensions.tasks.dispatch.model_offers import select_offered_model
 from peer.extensions.tasks.formatting.equipment import describe_model
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.gateway.approvals import list_task_requests, list_tool_requests
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.repository.network_access import (
     find_attempt_blocker,
@@ -14,6 +13,7 @@ from peer.extensions.tasks.repository.network_access import (
 )
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.tool_notes import find_unoffered_server, list_server_lacks
+from peer.extensions.tasks.tool_servers.approvals import list_task_requests, list_tool_requests
 from peer.extensions.tasks.worker.tool_servers import decide_tool_request
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError

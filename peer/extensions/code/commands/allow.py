@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 import click
 
-from peer.extensions.engines.gateway.approvals import ToolRequest, list_tool_requests
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.repository.network_access import (
@@ -14,6 +13,7 @@ from peer.extensions.tasks.repository.network_access import (
     decide_access,
     list_access_requests,
 )
+from peer.extensions.tasks.tool_servers.approvals import ToolRequest, list_tool_requests
 from peer.extensions.tasks.worker.tool_servers import decide_tool_request
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output

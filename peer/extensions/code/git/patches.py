@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 from peer.extensions.engines.git.command import Git, GitError
 
-LINK_MODE = "120000"
 ABSENT_MODE = "000000"
 EXECUTABLE_MODE = "100755"
 MAX_PATCH_CHARS = 512 << 10

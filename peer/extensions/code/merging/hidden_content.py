@@ -11,8 +11,8 @@ import unicodedata
 from collections import Counter
 from collections.abc import Collection
 
-from peer.extensions.code.git.patches import LINK_MODE, FilePatch
-from peer.extensions.engines.git.command import SUBMODULE_MODE
+from peer.extensions.code.git.patches import FilePatch
+from peer.extensions.engines.git.command import LINK_MODE, SUBMODULE_MODE
 from peer.extensions.tasks.policy.acceptance import FileReason
 
 MAX_LINE_CHARS = 10_000  # Views show a line up to this length in full.

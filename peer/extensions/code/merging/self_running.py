@@ -16,10 +16,10 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from peer.extensions.code.git.patches import EXECUTABLE_MODE, LINK_MODE, FilePatch
+from peer.extensions.code.git.patches import EXECUTABLE_MODE, FilePatch
 from peer.extensions.code.merging.hidden_content import fold_path, list_prefixes
-from peer.extensions.engines.git.command import SUBMODULE_MODE, Git, GitError
-from peer.extensions.memory.markdown.references import MAX_REFERENCE_DEPTH, list_candidates
+from peer.extensions.engines.git.command import LINK_MODE, SUBMODULE_MODE, Git, GitError
+from peer.extensions.engines.references import MAX_REFERENCE_DEPTH, list_candidates
 from peer.extensions.tasks.git.objects import ListedFile, list_tree, read_blob
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.policy.acceptance import FileReason

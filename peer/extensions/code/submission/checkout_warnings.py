@@ -14,7 +14,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from peer.extensions.engines.gateway.approvals import find_tool_blocker, list_task_requests
 from peer.extensions.engines.git.command import Git, GitError, join_paths, split_paths
 from peer.extensions.tasks.git.external_content import (
     MAX_LFS_BYTES,
@@ -34,6 +33,7 @@ from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.tool_servers.approvals import find_tool_blocker, list_task_requests
 from peer.extensions.tasks.tool_servers.offers import (
     NO_SERVERS_IN_POOLS,
     POOL_REMEDY,

@@ -33,7 +33,6 @@ from peer.extensions.engines.acp.job import Job
 from peer.extensions.engines.acp.tool_calls import ToolCall, describe_content, get_kind, list_paths
 from peer.extensions.engines.base.event_fields import Json, get_text
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
-from peer.extensions.tasks.storage.rows import TaskNote
 from peer.kernel.base.untrusted import quote_untrusted
 
 Verdict = Literal["allow", "reject", "ask"]
@@ -177,13 +176,13 @@ def identify_question(question: str) -> str:
     return _hash_text(quote_untrusted(question))
 
 
-def collect_answers(notes: Iterable[TaskNote]) -> dict[str, bool]:
-    """Return whether each question that some notes answer was answered only with yes."""
+def collect_answers(replies: Iterable[tuple[str | None, str]]) -> dict[str, bool]:
+    """Return whether each question was answered only with yes, given (question, text) pairs."""
     answers: dict[str, bool] = {}
-    for note in notes:
-        if note.question is not None:
-            key = identify_question(note.question)
-            answers[key] = answers.get(key, True) and bool(_CONSENT.match(note.text))
+    for question, text in replies:
+        if question is not None:
+            key = identify_question(question)
+            answers[key] = answers.get(key, True) and bool(_CONSENT.match(text))
     return answers
 
 

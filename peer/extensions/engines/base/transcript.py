@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Literal, NamedTuple, get_args
 
-from peer.extensions.tasks.task_paths import TRANSCRIPT
+from peer.extensions.engines.file_names import TRANSCRIPT
 from peer.kernel.base.secret_formats import mask_prefixed_secrets
 from peer.kernel.base.text import one_line
 

@@ -16,11 +16,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import PurePath
 
 from peer.extensions.engines.base.engine import EngineRequest
+from peer.extensions.engines.file_names import AGENT_LOGIN
 from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
 from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.sandbox.policy import allow_endpoints
 from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY
-from peer.extensions.tasks.task_paths import AGENT_LOGIN
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.programs import require_program
 from peer.kernel.storage.paths import make_private_folder

@@ -1,4 +1,4 @@
 """The parts from which each agent program's `connect` module describes its settings.
 
-`peer.extensions.sessions.hooks` applies those descriptions.
+The hooks of open sessions apply those descriptions.
 """

@@ -22,8 +22,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache, cached_property
 from typing import IO, NamedTuple
 
+from peer.extensions.engines.git.facts import ObjectFacts
 from peer.extensions.engines.sandbox.environment import allowed_environment
-from peer.extensions.tasks.git.facts import ObjectFacts
 from peer.kernel.base.subprocesses import run_bounded
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.encoding import decode_losslessly, encode_losslessly
@@ -35,6 +35,7 @@ from peer.kernel.platform.programs import absolute_path_entries, find_program
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record
 
+LINK_MODE = "120000"
 SUBMODULE_MODE = "160000"
 NO_FILTER = ("unspecified", "unset")  # The output of `git check-attr` for a path without a filter.
 BOUNDED_TIMEOUT_S = 300

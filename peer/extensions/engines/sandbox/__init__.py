@@ -15,6 +15,6 @@ command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 - `spawn` starts them with that setting, and selects the environment of an unconfined one.
 - `files` reads and writes files that a sandboxed process may have tampered with.
 
-`peer.extensions.tasks.policy.confinement` decides which tasks run in the sandbox.
+The caller decides which runs need the sandbox.
 `docs/security.md` has the threat model.
 """

@@ -22,9 +22,9 @@ from functools import cache
 from typing import Literal
 from urllib.parse import urlsplit
 
-from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.ecosystems.table import REGISTRY_HOSTS
+from peer.extensions.engines.file_names import GIT_PIN_FILE
 from peer.extensions.engines.providers import list_key_sources
 from peer.extensions.engines.sandbox import indexes, toolchains
 from peer.extensions.engines.sandbox.account_paths import list_account_paths
@@ -42,9 +42,8 @@ from peer.extensions.engines.sandbox.paths import find_innermost, has_prefix, ma
 from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, relay_port
 from peer.extensions.engines.sandbox.startup import build_link_script, build_startup_script
 from peer.extensions.engines.settings import WORK
-from peer.extensions.tasks.task_paths import GIT_PIN_FILE
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_files import remove_stored_tokens
+from peer.kernel.base.secret_files import list_secret_sources, remove_stored_tokens
 from peer.kernel.platform.shell import split_command
 from peer.kernel.platform.temporary import open_temporary_directory
 from peer.kernel.storage.paths import (
@@ -341,7 +340,7 @@ def _credential_paths(peer: LocalPeer) -> list[str]:
     paths += list_account_paths(peer, os.environ)
     # Each of these settings holds either the name of a variable or the path of a file.
     paths += map(
-        os.path.expanduser, (*list_key_sources(peer.settings), peer.settings[TELEGRAM].token)
+        os.path.expanduser, (*list_key_sources(peer.settings), *list_secret_sources(peer.settings))
     )
     for pattern in SYSTEM_SECRETS:
         paths += [path for path in glob.glob(pattern) if os.access(path, os.R_OK)]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
-from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.engines.settings import WORK
@@ -13,7 +12,7 @@ from peer.kernel.base.caller import TASK_VARIABLE
 from peer.kernel.base.child_process import TaskProcess, check_wrap_command
 from peer.kernel.base.config.settings import strip_privileged_variables
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_files import remove_stored_tokens
+from peer.kernel.base.secret_files import list_secret_sources, remove_stored_tokens
 from peer.kernel.platform.programs import resolve_command, restrict_search_path
 from peer.kernel.platform.shell import split_command
 
@@ -29,11 +28,11 @@ def build_unconfined_environment(peer: LocalPeer, *, is_trusted: bool) -> dict[s
     if not is_trusted:
         allowed = allowed_environment(os.environ, peer.settings[WORK].env.split())
         return remove_stored_tokens(peer.folder, allowed)
+    dropped = (*_DROPPED_VARIABLES, *list_secret_sources(peer.settings))
     return {
         name: value
         for name, value in strip_privileged_variables(os.environ).items()
-        if name not in (*_DROPPED_VARIABLES, peer.settings[TELEGRAM].token)
-        and "PASSPHRASE" not in name.upper()
+        if name not in dropped and "PASSPHRASE" not in name.upper()
     }
 
 

@@ -85,7 +85,7 @@ def select_engine_variables(
         peer: The peer whose settings apply.
         engine: The engine.
         base: The environment of the sandbox, or that of an unconfined run.
-        is_restricted: Whether the run is sandboxed or untrusted, and so gets no forge's token.
+        is_restricted: Whether the run is sandboxed or untrusted, and so gets no stored token.
     """
     environment = dict(base)
     login = engine.login_environment()

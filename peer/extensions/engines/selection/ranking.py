@@ -8,18 +8,14 @@ model. The user may name any; another peer is limited to those that the owner's 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 
-from peer.extensions.engines.catalog import get_program, list_built_in_engines, list_programs
+from peer.extensions.engines.catalog import list_built_in_engines
 from peer.extensions.engines.providers import list_providers
-from peer.extensions.engines.selection.candidate import Candidate, get_run_engine
+from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.login_exposure import find_login_refusal
 from peer.extensions.engines.selection.status import get_cooldown, list_installed_engines
 from peer.extensions.engines.settings import WORK, WorkSettings
-from peer.extensions.engines.wire import LEVELS, escalate_level
-from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
-from peer.extensions.tasks.storage.rows import AgentRun
-from peer.extensions.tasks.terminal.state import has_interface
+from peer.extensions.engines.wire import LEVELS
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from soma_protocol import limits
@@ -43,12 +39,6 @@ def is_model_name(text: str) -> bool:
     return len(text) <= limits.model_chars_max and bool(re.fullmatch(model_pattern, text))
 
 
-def format_shared_engine(run: AgentRun) -> tuple[str | None, str | None]:
-    """Return the engine and model of a run as message fields, each None if it is invalid."""
-    engine, model = get_run_engine(run) or ("", "")
-    return engine if is_engine_name(engine) else None, model if is_model_name(model) else None
-
-
 def list_connected_engines(peer: LocalPeer) -> list[str]:
     """Return the engines whose programs this peer was connected for."""
     programs = (peer.home.state.get(state_keys.CONNECTED_PROGRAMS) or "").split()
@@ -63,88 +53,21 @@ def record_connection(peer: LocalPeer, program: str, *, is_connected: bool) -> N
         peer.home.state.put(state_keys.CONNECTED_PROGRAMS, " ".join(programs))
 
 
-def list_required_engines(peer: LocalPeer, options: TaskOptions) -> list[str]:
-    """Return the connected engines if a task was sent to this peer for them, else an empty list."""
-    is_default = getattr(peer.settings[WORK], options.level) == getattr(
-        _DEFAULT_WORK, options.level
-    )
-    is_requested = options.on and is_default and not (options.engine or options.model)
-    return list_connected_engines(peer) if is_requested else []
+def has_default_engines(peer: LocalPeer, level: str) -> bool:
+    """Return whether the owner has left the setting of a difficulty level unchanged."""
+    return bool(getattr(peer.settings[WORK], level) == getattr(_DEFAULT_WORK, level))
 
 
-def list_candidates(
-    peer: LocalPeer,
-    options: TaskOptions,
-    origin: TaskOrigin = USER_ORIGIN,
-    failed_attempts: int = 0,
-) -> list[Candidate]:
-    """Return the engines and models that could run a task, in order of preference.
-
-    A model without an engine goes to one engine, which comes first. The others keep their own
-    models, so that a failover never sends one vendor's model name to another.
-
-    Args:
-        peer: The local peer.
-        options: The task's options, which may name the level, engine or model.
-        origin: The task's origin.
-        failed_attempts: The number of levels to escalate. Engines of lower levels follow as
-            fallbacks.
-    """
-    levels = dict.fromkeys(
-        escalate_level(options.level, escalation) for escalation in range(failed_attempts, -1, -1)
-    )
-    candidates = [entry for level in levels for entry in _list_level_candidates(peer, level)]
-    if options.engine:
-        named = parse_candidates(options.engine)
-        if options.is_remote or origin.by_agent:
-            # The program's own default model may cost more than the one that the owner has listed.
-            models = dict(reversed([*candidates, *_list_entries(peer)]))
-            named = [Candidate(name, model or models.get(name, "")) for name, model in named]
-        candidates = named
-    if options.terminal:
-        candidates = [entry for entry in candidates if has_interface(peer, entry.engine)]
-    if not options.model:
-        return candidates
-    names = list(dict.fromkeys(entry.engine for entry in candidates))
-    engine = names[0] if options.engine and len(names) == 1 else None
-    if engine is None:
-        installed = list_installed_engines(peer, names)
-        listed = [entry.engine for entry in _list_entries(peer) if entry.model == options.model]
-        engine = next(filter(listed.__contains__, installed), None)
-        engine = engine or select_model_engine(options.model, installed)
-    if engine is None:
-        return [Candidate(_find_vendor(options.model) or name, options.model) for name in names[:1]]
-    others = [entry for entry in candidates if entry.engine != engine]
-    return [Candidate(engine, options.model), *others]
-
-
-def select_model_engine(model: str, engines: Sequence[str]) -> str | None:
-    """Return the engine that a model's name suggests, or None if each serves another vendor."""
-    vendor = _find_vendor(model)
-    if vendor in engines:
-        return vendor
-    neutral = [name for name in engines if not get_program(name).model_pattern]
-    if vendor is not None:
-        return next(iter(neutral), None)
-    # Only a program with several providers takes names of the form PROVIDER/MODEL.
-    return next(iter([*neutral, *engines] if "/" in model else engines), None)
-
-
-def _find_vendor(model: str) -> str | None:
-    for program in list_programs():
-        if program.model_pattern and re.match(program.model_pattern, model):
-            return program.name
-    return None
-
-
-def _list_level_candidates(peer: LocalPeer, level: str) -> list[Candidate]:
+def list_level_candidates(peer: LocalPeer, level: str) -> list[Candidate]:
+    """Return the candidates of a difficulty level, in order of preference."""
     entries = getattr(peer.settings[WORK], level)
-    connected = list_connected_engines(peer) if entries == getattr(_DEFAULT_WORK, level) else []
+    connected = list_connected_engines(peer) if has_default_engines(peer, level) else []
     return sorted(parse_candidates(entries), key=lambda entry: entry.engine not in connected)
 
 
-def _list_entries(peer: LocalPeer) -> list[Candidate]:
-    return [entry for level in ("normal", *LEVELS) for entry in _list_level_candidates(peer, level)]
+def list_entries(peer: LocalPeer) -> list[Candidate]:
+    """Return the candidates of all levels, those of `normal` first."""
+    return [entry for level in ("normal", *LEVELS) for entry in list_level_candidates(peer, level)]
 
 
 def list_offered_engines(peer: LocalPeer, *, is_own_task: bool = False) -> list[str]:
@@ -154,7 +77,7 @@ def list_offered_engines(peer: LocalPeer, *, is_own_task: bool = False) -> list[
         peer: The local peer.
         is_own_task: Whether to include the engines that run only the user's own tasks.
     """
-    entries = dict.fromkeys(_list_entries(peer))
+    entries = dict.fromkeys(list_entries(peer))
     installed = list_installed_engines(peer, dict.fromkeys(entry.engine for entry in entries))
     offered = (
         engine
@@ -174,7 +97,7 @@ def find_choice_refusal(peer: LocalPeer, candidate: Candidate) -> str:
     and a name such as PROVIDER/MODEL can select a paid account, so these must always be listed.
     """
     engine, model = candidate
-    listed = {entry.model for entry in _list_entries(peer) if entry.engine == engine}
+    listed = {entry.model for entry in list_entries(peer) if entry.engine == engine}
     if not listed:
         return (
             f"{peer.name} does not offer the engine {engine}; its owner can add it to work.light, "

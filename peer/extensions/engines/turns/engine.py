@@ -12,7 +12,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 from peer.agents.runner.context import RunningTurn
-from peer.agents.turns.instructions import Instructions
 from peer.agents.turns.result import TurnResult
 from peer.extensions.engines.base.engine import Engine, EngineEvent
 from peer.extensions.engines.base.error_kinds import classify_message
@@ -30,6 +29,7 @@ from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.turns import confinement
 from peer.extensions.engines.turns.engine_options import find_engine_problem, parse_engine
 from peer.extensions.engines.turns.engine_run import EngineRun
+from peer.extensions.engines.turns.instructions import Instructions
 from peer.extensions.engines.turns.protection import (
     Protection,
     protect_directory,

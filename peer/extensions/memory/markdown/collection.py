@@ -13,13 +13,13 @@ from collections.abc import Mapping
 from functools import cache
 
 from peer.extensions.engines.git.command import Git, join_paths, split_paths
-from peer.extensions.memory.markdown import files
-from peer.extensions.memory.markdown.exporting import GENERATOR
-from peer.extensions.memory.markdown.references import (
+from peer.extensions.engines.references import (
     MAX_REFERENCE_DEPTH,
     is_file_name,
     list_references,
 )
+from peer.extensions.memory.markdown import files
+from peer.extensions.memory.markdown.exporting import GENERATOR
 from peer.extensions.memory.markdown.rule_scope import (
     Globs,
     derive_globs,

@@ -10,9 +10,9 @@ from typing import Any
 import click
 
 from peer.extensions.engines.base.waker import select_hook_waker
+from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
 from peer.extensions.sessions.hooks import hooks
 from peer.extensions.sessions.hooks.prompt_hook import drop_inherited_settings, parse_payload
-from peer.extensions.sessions.runtime import BEFORE_TOOL_EVENTS
 from peer.extensions.sessions.runtime.waking import fail_wake
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation

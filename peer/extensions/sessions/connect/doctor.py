@@ -17,6 +17,7 @@ from peer.extensions.engines.connect.config_files import ConfigEntry, Placeholde
 from peer.extensions.engines.connect.connector import Connector, list_connectors
 from peer.extensions.engines.connect.plugin_status import query_plugin
 from peer.extensions.engines.connect.plugin_systems import PluginSystem
+from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
 from peer.extensions.sessions.connect import install
 from peer.extensions.sessions.connect.config_transaction import has_interrupted_transaction
 from peer.extensions.sessions.connect.connect import connect_agent
@@ -29,7 +30,6 @@ from peer.extensions.sessions.connect.connections import (
 from peer.extensions.sessions.connect.manual_steps import check_search_path, list_manual_steps
 from peer.extensions.sessions.connect.plugin_folder import build_plugin
 from peer.extensions.sessions.hooks.receiver import is_receiving
-from peer.extensions.sessions.runtime import BEFORE_TOOL_EVENTS
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage.agent_sessions import AgentSession

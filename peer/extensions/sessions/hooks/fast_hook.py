@@ -13,21 +13,16 @@ import os
 import sqlite3
 import sys
 
-from peer.extensions.engines.edit_tools import EDIT_EVENTS, list_edited_files
+from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
 from peer.extensions.sessions.hooks.home_guard import touches_home
-from peer.extensions.sessions.runtime import (
-    AFTER_TOOL_EVENTS,
-    BEFORE_TOOL_EVENTS,
-    EDIT_WINDOW_MS,
-    LOCK_PREFIX,
-)
+from peer.extensions.sessions.runtime import AFTER_TOOL_EVENTS, EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.kernel.platform.terminal import is_terminal
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from peer.extensions.engines.tool_calls import ToolOutcome
+    from peer.extensions.memory.triggers.tool_calls import ToolOutcome
 
 PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
 _NOW_MS = "(CAST(strftime('%s', 'now') AS INTEGER) * 1000)"
@@ -124,7 +119,7 @@ def _can_skip_call(database: sqlite3.Connection, home: str, folder: str, event: 
         return True
     error = ""
     if event in AFTER_TOOL_EVENTS:
-        from peer.extensions.engines.tool_calls import read_outcome
+        from peer.extensions.memory.triggers.tool_calls import read_outcome
 
         outcome = read_outcome(event, fields, arguments, fields.get("tool_response"))
         error = outcome.error

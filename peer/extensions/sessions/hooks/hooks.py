@@ -22,19 +22,19 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from peer.extensions.engines.base.waker import HookPayload, Waker, select_hook_waker
-from peer.extensions.engines.edit_tools import EDIT_EVENTS, list_edited_files
-from peer.extensions.engines.tool_calls import read_outcome
+from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
 from peer.extensions.handoff.session_warning import check_handoffs, describe_handoff
 from peer.extensions.memory.learning import REQUEST_PREFIX
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
+from peer.extensions.memory.triggers.tool_calls import read_outcome
 from peer.extensions.sessions.hooks.current_session import (
     find_session_by_handle,
     find_session_by_process,
 )
 from peer.extensions.sessions.hooks.home_guard import DENIAL, touches_home
 from peer.extensions.sessions.hooks.tool_triggers import build_match_cache_key
-from peer.extensions.sessions.runtime import BEFORE_TOOL_EVENTS, registry, waking
+from peer.extensions.sessions.runtime import registry, waking
 from peer.extensions.sessions.runtime.inbox import mark_shown_as_read
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.extensions.sessions.runtime.withheld import take_user_notice

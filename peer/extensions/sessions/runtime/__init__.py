@@ -21,5 +21,4 @@ The constants are defined here because the fast hook cannot afford to import tho
 
 EDIT_WINDOW_MS = 10 * 60_000  # For this long, an edit causes collision warnings.
 LOCK_PREFIX = "session-"  # The start of the name of each session's lock file.
-BEFORE_TOOL_EVENTS = ("PreToolUse", "BeforeTool")  # The hook events that enforce a halt.
 AFTER_TOOL_EVENTS = ("PostToolUse", "PostToolUseFailure", "AfterTool")

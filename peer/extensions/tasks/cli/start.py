@@ -9,7 +9,6 @@ from typing import NamedTuple, NoReturn
 import click
 
 from peer.extensions.chat.views import summarize_notifiers
-from peer.extensions.engines.gateway.approvals import list_task_requests
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_repair
@@ -18,6 +17,7 @@ from peer.extensions.tasks.repository.network_access import decide_access, list_
 from peer.extensions.tasks.repository.repository_data import name_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.tool_servers.approvals import list_task_requests
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.worker.tool_servers import decide_tool_request

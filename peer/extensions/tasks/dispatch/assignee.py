@@ -7,9 +7,9 @@ the replica then waits for the coordinator's next record.
 
 from __future__ import annotations
 
-from peer.extensions.engines.selection.model_offers import list_model_offers
 from peer.extensions.tasks.budgets.portions import has_local_portion, set_local_portion
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
+from peer.extensions.tasks.dispatch.model_offers import list_model_offers
 from peer.extensions.tasks.lifecycle import faults, kept_work, transitions
 from peer.extensions.tasks.lifecycle.leases import MIN_OFFLINE_WORK_MS, is_lost_epoch
 from peer.extensions.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update

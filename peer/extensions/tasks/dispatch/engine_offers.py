@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from peer.extensions.engines.providers import list_providers
 from peer.extensions.engines.selection import ranking
 from peer.extensions.engines.selection.status import list_engine_programs
+from peer.extensions.tasks.dispatch.candidates import list_candidates, select_model_engine
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.policy.workers import accepts_tasks, list_possible_workers
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
@@ -63,7 +64,7 @@ def offers_engine(peer: LocalPeer, name: str, options: TaskOptions, submitter: s
     engines = list_peer_engines(peer, name, is_own_task=not submitter) or []
     if options.engine:
         return options.engine in engines
-    return ranking.select_model_engine(options.model, engines) is not None
+    return select_model_engine(options.model, engines) is not None
 
 
 def list_offering_peers(peer: LocalPeer, options: TaskOptions) -> list[str]:
@@ -159,7 +160,7 @@ def check_tool_choice(
     _validate_names(options)
     if options.is_remote and peer.name not in list_possible_workers(peer, options):
         return  # The worker applies its own lists.
-    for candidate in ranking.list_candidates(peer, options, origin)[:1]:
+    for candidate in list_candidates(peer, options, origin)[:1]:
         if refusal := ranking.find_choice_refusal(peer, candidate):
             raise UsageError(refusal)
 

@@ -16,11 +16,7 @@ from peer.extensions.engines.sandbox.policy import SandboxMode
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.engines import get_engine, list_missing_secrets, load_engines
 from peer.extensions.engines.selection.login_exposure import exposes_login, find_login_refusal
-from peer.extensions.engines.selection.ranking import (
-    find_choice_refusal,
-    list_candidates,
-    list_required_engines,
-)
+from peer.extensions.engines.selection.ranking import find_choice_refusal
 from peer.extensions.engines.selection.status import (
     ALL_PAUSED_REASON,
     get_cooldown,
@@ -28,6 +24,7 @@ from peer.extensions.engines.selection.status import (
     list_installed_engines,
 )
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
+from peer.extensions.tasks.dispatch.candidates import list_candidates, list_required_engines
 from peer.extensions.tasks.dispatch.engine_offers import list_offering_peers
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy.confinement import describe_missing_sandbox, is_own_task

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from peer.extensions.engines.gateway import approvals
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.tool_servers import offers
+from peer.extensions.tasks.tool_servers import approvals, offers
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.squads import list_squad_members
 from soma_protocol.errors import HumanNeededError

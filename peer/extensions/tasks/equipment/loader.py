@@ -17,12 +17,12 @@ from typing import NamedTuple
 from peer.extensions.engines.base.engine import Subagent
 from peer.extensions.engines.base.event_fields import Json, list_objects, read_object
 from peer.extensions.engines.catalog import list_equipment_paths
-from peer.extensions.engines.git.file_sources import LFS_POINTER, CommitSource, Source, SourceFile
-from peer.extensions.memory.markdown.references import (
+from peer.extensions.engines.references import (
     MAX_REFERENCE_DEPTH,
     is_file_name,
     list_references,
 )
+from peer.extensions.tasks.git.file_sources import LFS_POINTER, CommitSource, Source, SourceFile
 from peer.extensions.tasks.repository.repo_config import find_path_problem
 from peer.extensions.tasks.wire.task_messages import Lack
 from peer.kernel.base.config.json_editor import JsonError, parse_json

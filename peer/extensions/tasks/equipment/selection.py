@@ -15,10 +15,10 @@ from pathlib import Path
 
 from peer.extensions.engines.base.engine import Engine
 from peer.extensions.engines.git.command import GitError
-from peer.extensions.engines.git.file_sources import CommitSource
 from peer.extensions.tasks.archives import pack_archive, unpack_archive
 from peer.extensions.tasks.equipment.loader import Equipment, load_equipment
 from peer.extensions.tasks.equipment.sources import ArchiveSource, HomeSource
+from peer.extensions.tasks.git.file_sources import CommitSource
 from peer.extensions.tasks.policy.readers import list_readers
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore

@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from peer.extensions.engines.catalog import list_programs
-from peer.extensions.engines.git.file_sources import Source, SourceFile, index_directories
 from peer.extensions.engines.sandbox.credentials import CREDENTIAL_PATHS
 from peer.extensions.engines.sandbox.paths import has_prefix
+from peer.extensions.tasks.git.file_sources import Source, SourceFile, index_directories
 
 _DOCUMENTS = (".md", ".mdc", ".mdx", ".markdown")
 

@@ -13,7 +13,7 @@ from functools import cached_property
 from pathlib import PurePosixPath
 
 from peer.extensions.engines.git.command import NO_FILTER, Git, GitError, join_paths, split_paths
-from peer.extensions.tasks.git.facts import get_shared_facts
+from peer.extensions.engines.git.facts import get_shared_facts
 from peer.kernel.platform.deletion import is_real_directory
 from soma_protocol.errors import UsageError
 

@@ -13,7 +13,6 @@ import hashlib
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from peer.extensions.engines.gateway import approvals
 from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.repository.config_rules import (
@@ -25,6 +24,7 @@ from peer.extensions.tasks.repository.repository_data import name_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.tool_servers import approvals
 from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from peer.extensions.engines.selection.ranking import list_candidates
 from peer.extensions.engines.selection.status import get_cooldown, list_installed_engines
 from peer.extensions.tasks.budgets.cluster import find_exhausted_reason
+from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.dispatch.engine_offers import describe_missing_engine, list_peer_engines
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.lifecycle.methods import uses_agent

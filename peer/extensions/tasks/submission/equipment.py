@@ -9,16 +9,15 @@ from functools import cache
 
 from peer.extensions.engines.catalog import list_equipment_paths
 from peer.extensions.engines.git.command import Git, quote_path
-from peer.extensions.engines.git.file_sources import CommitSource
 from peer.extensions.engines.selection.engines import get_engine, load_engines
-from peer.extensions.engines.selection.model_offers import list_model_offers, select_offered_model
-from peer.extensions.engines.selection.ranking import list_candidates
 from peer.extensions.engines.settings import CUSTOM_ENGINES
+from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.dispatch.engine_offers import (
     list_peer_engines,
     offers_engine,
     split_engine_option,
 )
+from peer.extensions.tasks.dispatch.model_offers import list_model_offers, select_offered_model
 from peer.extensions.tasks.dispatch.select_engine import is_engine_available
 from peer.extensions.tasks.equipment.loader import (
     MAX_SOURCE_BYTES,
@@ -34,6 +33,7 @@ from peer.extensions.tasks.equipment.selection import (
     sends_personal_files,
 )
 from peer.extensions.tasks.equipment.sources import HomeSource
+from peer.extensions.tasks.git.file_sources import CommitSource
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.git.working_tree import TreeSnapshot
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity

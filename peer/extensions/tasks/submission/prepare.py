@@ -23,10 +23,10 @@ from peer.extensions.code.submission.checkout_warnings import (
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
-from peer.extensions.engines.selection.ranking import list_candidates
 from peer.extensions.engines.selection.status import list_installed_engines
 from peer.extensions.engines.wire import Level
 from peer.extensions.tasks.dispatch.assign import select_coordinator
+from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.dispatch.engine_offers import check_tool_choice
 from peer.extensions.tasks.dispatch.select_engine import predict_engine
 from peer.extensions.tasks.git.user_repository import UserRepository

@@ -22,7 +22,8 @@ from peer.extensions.engines.base.transcript import (
     append_transcript,
     parse_entries,
 )
-from peer.extensions.tasks.task_paths import LOG, TRANSCRIPT
+from peer.extensions.engines.file_names import TRANSCRIPT
+from peer.extensions.tasks.task_paths import LOG
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.paths import make_private_folder, write_private

@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.extensions.engines.selection.candidate import Candidate
-from peer.extensions.engines.selection.ranking import format_shared_engine
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.budgets.portions import (
     has_local_portion,
     list_reservations,
     reserve_portion,
 )
+from peer.extensions.tasks.dispatch.candidates import format_shared_engine
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts
 from peer.extensions.tasks.storage.rows import MAX_USAGE, AgentRun, Task

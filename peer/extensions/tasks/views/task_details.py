@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.code.views.results import is_on_peer_branch
-from peer.extensions.engines.selection.candidate import get_run_engine
+from peer.extensions.tasks.dispatch.candidates import get_run_engine
 from peer.extensions.tasks.git.user_repository import name_integration_branch
 from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.context_files import expand_note

@@ -11,8 +11,9 @@ from peer.extensions.code.views.results import (
     needs_acceptance,
     summarize_pull_request,
 )
-from peer.extensions.engines.selection.candidate import Candidate, get_run_engine
+from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.tasks.budgets.cluster import find_exhausted_reason
+from peer.extensions.tasks.dispatch.candidates import get_run_engine
 from peer.extensions.tasks.labels import format_label
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, list_changed_tests
 from peer.extensions.tasks.lifecycle.merge_records import is_reverted, is_stranded

@@ -243,7 +243,7 @@ class _RunSupervisor:
         """Return the submitter's answers. Only the user can extend the rights of their own task."""
         attempt = self._attempt
         return collect_answers(
-            note
+            (note.question, note.text)
             for note in notes
             if is_from_submitter(self._peer, attempt.task, note)
             and not (attempt.is_trusted and note.sender)

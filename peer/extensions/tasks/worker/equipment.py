@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from peer.extensions.engines.base.engine import Subagent
-from peer.extensions.engines.git.file_sources import LFS_POINTER
 from peer.extensions.tasks.dispatch.select_engine import EngineChoice
 from peer.extensions.tasks.equipment.loader import make_lack
 from peer.extensions.tasks.equipment.selection import list_engine_lacks
+from peer.extensions.tasks.git.file_sources import LFS_POINTER
 from peer.extensions.tasks.task_paths import EQUIPMENT
 from peer.extensions.tasks.views.task_notes import LIMITS_REMINDER
 from peer.extensions.tasks.worker.attempt import Attempt

@@ -16,7 +16,6 @@ from peer.extensions.chat.scan import has_targets, is_scan_due
 from peer.extensions.chat.sync import sync_notifications
 from peer.extensions.code.queue.merge_thread import MergeQueueThread
 from peer.extensions.code.workspace.check_slots import clean_up_checks
-from peer.extensions.engines.gateway.approvals import list_task_requests
 from peer.extensions.forge.polling.poll import poll_forges
 from peer.extensions.forge.schedule import is_poll_due
 from peer.extensions.sessions.runtime.exchange import fetch_spending, publish_presence
@@ -50,6 +49,7 @@ from peer.extensions.tasks.storage.worker_files import (
     slot_lock_name,
 )
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.tool_servers.approvals import list_task_requests
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS

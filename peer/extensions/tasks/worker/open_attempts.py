@@ -12,12 +12,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from peer.extensions.engines.file_names import AGENT_LOGIN
 from peer.extensions.tasks.storage.worker_files import (
     ATTEMPT_LOCK,
     OPEN_ATTEMPTS,
     list_open_attempts,
 )
-from peer.extensions.tasks.task_paths import AGENT_LOGIN, get_task_dir
+from peer.extensions.tasks.task_paths import get_task_dir
 from peer.kernel.base import lock
 from peer.kernel.base.caller import TOOL_PROCESS_SUFFIX
 from peer.kernel.base.child_process import kill_leftover_processes

@@ -14,9 +14,9 @@ from contextlib import suppress
 
 from peer.extensions.engines.base.event_fields import Json, read_object, read_text
 from peer.extensions.engines.base.transcript import TranscriptEntry
-from peer.extensions.engines.tool_calls import list_named_paths, read_outcome
 from peer.extensions.memory.selection.selector import record_shown, select_insights
 from peer.extensions.memory.triggers.errors import shorten_output
+from peer.extensions.memory.triggers.tool_calls import list_named_paths, read_outcome
 from peer.extensions.tasks.learning.feedback import record_shown_insights
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.prompt import build_task_situation

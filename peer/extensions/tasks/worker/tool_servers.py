@@ -17,8 +17,6 @@ from functools import partial
 from typing import Any
 
 from peer.extensions.code.workspace.setup import has_saved_changes
-from peer.extensions.engines.gateway import approvals
-from peer.extensions.engines.gateway.approvals import ToolRequest
 from peer.extensions.engines.gateway.gateway_process import ApprovedServer, GatewayProcess
 from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
@@ -29,6 +27,8 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.submission.tool_notes import NO_TOOLS, build_server_lack
+from peer.extensions.tasks.tool_servers import approvals
+from peer.extensions.tasks.tool_servers.approvals import ToolRequest
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY
-from peer.extensions.engines.views import describe_squad_readiness
+from peer.extensions.tasks.views.engines import describe_squad_readiness
 from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
 from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
 from peer.interfaces.cli.invocation import Invocation

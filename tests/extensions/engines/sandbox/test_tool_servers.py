@@ -18,13 +18,13 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from peer.extensions.engines.gateway import gateway_process
-from peer.extensions.engines.gateway.approvals import list_tool_requests
 from peer.extensions.engines.gateway.gateway import _Upstream
 from peer.extensions.engines.gateway.gateway_client import query_gateway
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
+from peer.extensions.tasks.tool_servers.approvals import list_tool_requests
 from peer.extensions.tasks.worker import tool_servers
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import run_slot

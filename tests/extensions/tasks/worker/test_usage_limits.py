@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines import views as engines
 from peer.extensions.engines.base import turn_progress
 from peer.extensions.engines.selection.rate_limits import MAX_UNTRUSTED_COOLDOWN_MS
 from peer.extensions.engines.selection.status import get_cooldown
 from peer.extensions.tasks.lifecycle import transitions
+from peer.extensions.tasks.views import engines
 from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import HOUR_MS

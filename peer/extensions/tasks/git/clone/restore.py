@@ -12,6 +12,7 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
+from peer.extensions.engines.file_names import GIT_PIN_FILE
 from peer.extensions.engines.git.command import Git, infer_object_format, join_paths
 from peer.extensions.tasks.git import bundles
 from peer.extensions.tasks.git.bundles import require_space
@@ -26,7 +27,6 @@ from peer.extensions.tasks.git.external_content import (
 from peer.extensions.tasks.git.mirror import TaskMirror, read_shallow_commits
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.rules import GitRules, append_settings, install_rules
-from peer.extensions.tasks.task_paths import GIT_PIN_FILE
 from peer.kernel.platform.cloning import copy_file
 from peer.kernel.platform.deletion import delete_tree
 from soma_protocol.errors import SomaError

@@ -11,8 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from peer.extensions.code.git.patches import LINK_MODE
-from peer.extensions.engines.git.command import SUBMODULE_MODE, Git
+from peer.extensions.engines.git.command import LINK_MODE, SUBMODULE_MODE, Git
 from peer.extensions.tasks.git.objects import ListedFile, list_tree
 from peer.kernel.platform.encoding import decode_losslessly
 

@@ -8,8 +8,12 @@ from typing import Any
 import click
 
 from peer.extensions.engines.selection.login_exposure import format_opt_in
-from peer.extensions.engines.views import clear_cooldowns, describe_engines, select_engines_by_level
 from peer.extensions.tasks.terminal.tmux import describe_tmux
+from peer.extensions.tasks.views.engines import (
+    clear_cooldowns,
+    describe_engines,
+    select_engines_by_level,
+)
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output

@@ -13,12 +13,12 @@ from collections.abc import Iterator
 
 from peer.agents.turns.directory import NOTES_FILE, read_beginning, read_own_file
 from peer.extensions.engines.catalog import list_equipment_paths
-from peer.extensions.engines.sandbox.paths import has_prefix
-from peer.extensions.memory.markdown.references import (
+from peer.extensions.engines.references import (
     MAX_REFERENCE_DEPTH,
     is_file_name,
     list_references,
 )
+from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.kernel.base.skill_format import MAX_SKILL_BYTES, SKILL_FILE, SkillError, parse_skill
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import REQUEST_MARGIN, quote_untrusted

@@ -8,7 +8,6 @@ from peer.extensions.engines.sandbox.probe import find_sandbox_problem
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
 from peer.extensions.engines.selection.login_exposure import find_login_refusal
-from peer.extensions.engines.selection.ranking import list_candidates
 from peer.extensions.engines.selection.status import (
     clear_cooldown,
     get_cooldown,
@@ -19,6 +18,7 @@ from peer.extensions.engines.selection.usage_windows import list_windows, releas
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.wire import LEVELS
 from peer.extensions.tasks.dispatch import select_engine
+from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.dispatch.select_engine import is_engine_available
 from peer.extensions.tasks.storage.options import TaskOptions

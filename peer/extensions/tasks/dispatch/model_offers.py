@@ -10,10 +10,11 @@ from contextlib import suppress
 from peer.extensions.engines.catalog import get_program
 from peer.extensions.engines.providers import list_providers
 from peer.extensions.engines.selection.login_exposure import find_login_refusal
-from peer.extensions.engines.selection.ranking import is_model_name, list_candidates
+from peer.extensions.engines.selection.ranking import is_model_name
 from peer.extensions.engines.selection.status import get_cooldown
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
 from peer.extensions.engines.wire import LEVELS
+from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
