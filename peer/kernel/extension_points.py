@@ -65,6 +65,18 @@ def list_hooks(base: type[T]) -> Sequence[T]:
     return _hooks[base]
 
 
+def list_commands_with(trait: str) -> tuple[str, ...]:
+    """Return the words of the extensions' commands that have a trait, without importing them.
+
+    Args:
+        trait: `agent` if an agent may run the command, and `user_flag` for its flags that still
+            need the user, as in `agent engines --retry`. `common` lists it in the short help.
+            With `naming`, its `--as` never means an agent; with `peer`, it means a peer although
+            the command's group is for stewards. `urgent` runs it without advancing a join first.
+    """
+    return tuple(words for each in list_manifests() for words in each.command_traits.get(trait, ()))
+
+
 def list_manifests() -> Sequence[Manifest]:
     """Return the manifests of all extensions, each after those that it requires.
 

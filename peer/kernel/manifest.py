@@ -32,6 +32,8 @@ class Manifest:
     hooks: Mapping[str, str] = {}  # Subclasses of hook classes, by the name of the base class.
     item_kinds: Mapping[str, str] = {}  # The record class of each kind's body.
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
+    command_summaries: Mapping[str, str] = {}  # For `peer help`, which hides the other commands.
+    command_traits: Mapping[str, Sequence[str]] = {}  # See `list_commands_with`.
     options: Mapping[str, str] = {}  # `ExtraOptions` for the commands of others, by their words.
 
     def __init__(self, package: str) -> None:

@@ -56,10 +56,11 @@ MAX_FILE_BYTES = 64 * 1024
 
 def list_scenarios() -> list[str]:
     """Return the sorted names of the built-in scenarios."""
-    return sorted(_find_scenario_files())
+    return sorted(find_scenario_files())
 
 
-def _find_scenario_files() -> dict[str, Path]:
+def find_scenario_files() -> dict[str, Path]:
+    """Return the file of each built-in scenario, including those of extensions, by name."""
     folders = [Path(__file__).with_name("scenarios")]
     folders += [Path(h.scenario_folder) for h in list_hooks(SimulationHooks) if h.scenario_folder]
     return {file.stem: file for folder in folders for file in folder.glob("*.toml")}
@@ -78,7 +79,7 @@ def load_scenario(name_or_path: str) -> Scenario:
             f"unknown scenario {name_or_path[:80]!r}{_suggest_match(name_or_path, available)}; "
             "list them with `python -m tests.simulation list`, or pass a file ending in .toml"
         )
-    file = _find_scenario_files()[name_or_path]
+    file = find_scenario_files()[name_or_path]
     return parse_scenario(file.read_text(encoding="utf-8-sig"), name_or_path)
 
 

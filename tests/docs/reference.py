@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import click
 
-from peer.interfaces.cli import COMMANDS, HIDDEN_COMMANDS, cli
+from peer.interfaces.cli import cli, list_help_sections, list_hidden_commands
 from peer.kernel.base.config.settings import environment_name, resolve_settings
 from tests.docs.pages import ROOT
 
@@ -95,7 +95,10 @@ def _render_commands() -> Iterator[str]:
     """Yield the paragraphs of the command reference."""
     yield _COMMANDS_HEADER.format(common_options=_format_code_block(_format_common_options()))
     root = click.Context(cli, info_name="peer", terminal_width=100, max_content_width=100)
-    for heading, names in (*COMMANDS.items(), ("Started by other programs", HIDDEN_COMMANDS)):
+    for heading, names in (
+        *list_help_sections().items(),
+        ("Started by other programs", list_hidden_commands()),
+    ):
         yield f"## {heading}\n"
         for name in names:
             command = cli.get_command(root, name)

@@ -186,7 +186,7 @@ def test_generated_peer_names_are_unique_and_stable() -> None:
 
 @pytest.mark.parametrize("name", scenario.list_scenarios())
 def test_builtin_scenario_is_valid_short_and_commented(name: str) -> None:
-    lines = (FOLDER / f"{name}.toml").read_text(encoding="utf-8").splitlines()
+    lines = scenario.find_scenario_files()[name].read_text(encoding="utf-8").splitlines()
     assert len(lines) <= 30
     assert lines[0].startswith("# ")
     assert sum("#" in line for line in lines) >= 3
@@ -196,10 +196,9 @@ def test_builtin_scenario_is_valid_short_and_commented(name: str) -> None:
 
 
 def test_builtin_scenarios_have_expected_names_and_sizes() -> None:
-    assert scenario.list_scenarios() == [
+    assert sorted(file.stem for file in FOLDER.iterdir()) == [
         "approvals",
         "cross-cluster-mail",
-        "failover",
         "five-at-home",
         "flaky-drive",
         "flash-crowd",
@@ -207,11 +206,9 @@ def test_builtin_scenarios_have_expected_names_and_sizes() -> None:
         "health-alerts",
         "hostile-guest",
         "key-rotation",
-        "night",
         "office-of-fifty",
         "random-faults",
         "split-brain",
-        "squad",
         "steward-on-holiday",
         "talkative",
         "three-clusters",

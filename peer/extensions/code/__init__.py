@@ -11,4 +11,5 @@ class Extension(Manifest):
         "task allow": "commands.allow:allow_access",
         "task init": "commands.init:initialize",
     }
-    hooks = {"SimulationHooks": "simulation.hooks:TaskWorkload"}
+    command_traits = {"agent": ("task diff", "task fetch")}
+    hooks = {"DemoHooks": "demo.night:NightAct", "SimulationHooks": "simulation.hooks:TaskWorkload"}

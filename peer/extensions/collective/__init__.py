@@ -12,3 +12,13 @@ class Extension(Manifest):
         "charter vote": "commands.vote:command",
         "network clusters": "commands.clusters:command",
     }
+    command_traits = {
+        "agent": (
+            "charter vote",
+            "charter vote cast",
+            "charter vote list",
+            "charter vote propose",
+            "network clusters",
+        ),
+        "peer": ("charter vote",),
+    }

@@ -14,3 +14,4 @@ class Extension(Manifest):
         "acp": "settings:ACP_AGENTS",
     }
     hooks = {"ServiceHooks": "service_hooks:EngineServiceHooks"}
+    command_traits = {"agent": ("agent engines",), "user_flag": ("agent engines --retry",)}

@@ -9,4 +9,5 @@ class Extension(Manifest):
     requires = ("code",)
     tables = "schema.sql"
     commands = {"forge": "commands:group"}
+    command_summaries = {"forge": "Turn issues on GitHub or Gitea into pull requests"}
     hooks = {"ServiceHooks": "service_hooks:ForgeServiceHooks"}

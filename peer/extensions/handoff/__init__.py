@@ -8,3 +8,5 @@ class Extension(Manifest):
 
     requires = ("code", "sessions")
     commands = {"handoff": "commands:group"}
+    command_summaries = {"handoff": "Continue a session elsewhere, and take it back"}
+    command_traits = {"agent": ("handoff start",)}

@@ -14,3 +14,4 @@ class Extension(Manifest):
         "knowledge import": "commands.files:import_files",
         "knowledge index": "commands.index:index_knowledge",
     }
+    command_traits = {"agent": ("knowledge export", "knowledge index")}

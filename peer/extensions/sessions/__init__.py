@@ -14,3 +14,9 @@ class Extension(Manifest):
         "connect": "commands.connect:command",
         "hook": "commands.hook:command",
     }
+    command_summaries = {"connect": "Connect Claude Code, Codex or another agent"}
+    command_traits = {
+        "agent": ("agent sessions", "hook"),
+        "naming": ("connect",),
+        "urgent": ("hook",),
+    }

@@ -28,4 +28,30 @@ class Extension(Manifest):
         "task": "commands.task:group",
         "work": "commands.work:command",
     }
+    command_summaries = {
+        "do": "Submit a task for an agent to run in the background",
+        "task": "List, control, review and merge tasks",
+    }
+    command_traits = {
+        "agent": (
+            "do",
+            "work",
+            "status report",
+            "task announce",
+            "task answer",
+            "task cancel",
+            "task claim",
+            "task done",
+            "task drain",
+            "task fail",
+            "task list",
+            "task log",
+            "task plan",
+            "task retry",
+            "task show",
+            "task tell",
+        ),
+        "common": ("do", "task"),
+        "urgent": ("work",),
+    }
     hooks = {"ServiceHooks": "service_hooks:TaskServiceHooks"}

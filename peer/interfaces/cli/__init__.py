@@ -20,16 +20,16 @@ from peer.interfaces.cli.errors import format_guesses, run_cli
 from peer.interfaces.cli.groups import EXTENSION_COMMANDS, add_extra_options
 from peer.interfaces.cli.options import make_common_options, make_help_option, make_version_option
 from peer.interfaces.formatting.output import format_examples
+from peer.kernel.extension_points import list_commands_with, list_manifests
 from soma_protocol.errors import UsageError
 
 # The summary of each command, by section of `peer help --all`.
-COMMANDS = {
+_SECTIONS: dict[str, dict[str, str]] = {
     "Setup": {
         "setup": "Set up this machine: network, agents, sandbox and service",
         "uninstall": "Reverse the setup, and keep your data",
         "init": "Create a network in a folder, with you as its steward",
         "join": "Add a peer on this machine and ask to be admitted",
-        "connect": "Connect Claude Code, Codex or another agent",
         "member": "List, invite and remove members",
         "network": "Create, move or show a network; link clusters",
         "config": "Show and change the settings and the schedule of a peer",
@@ -41,13 +41,7 @@ COMMANDS = {
         "message": "Read, answer, find and trace messages",
         "knowledge": "Share, search and evaluate insights",
     },
-    "Tasks": {
-        "do": "Submit a task for an agent to run in the background",
-        "task": "List, control, review and merge tasks",
-        "handoff": "Continue a session elsewhere, and take it back",
-        "forge": "Turn issues on GitHub or Gitea into pull requests",
-        "squad": "Manage squads, whose members run each other's tasks",
-    },
+    "Extensions": {},
     "Operation": {
         "status": "Show a peer's health and pending work on one screen",
         "web": "Open the dashboard in a browser",
@@ -60,6 +54,7 @@ COMMANDS = {
         "resume": "Lift a halt",
         "charter": "Show and sign the goals and rules for agents",
         "steward": "Decide requests, and manage the stewards and their keys",
+        "squad": "Manage squads, the teams within a cluster",
     },
     "More": {
         "demo": "Watch a scripted team work in a new folder",
@@ -67,25 +62,9 @@ COMMANDS = {
         "help": "Explain a command, or list them all",
     },
 }
-_SUMMARIES = {name: line for section in COMMANDS.values() for name, line in section.items()}
-# The commands listed by `peer --help`.
-COMMON_COMMANDS = (
-    "setup",
-    "agent",
-    "send",
-    "inbox",
-    "message",
-    "knowledge",
-    "do",
-    "task",
-    "member",
-    "status",
-    "web",
-    "doctor",
-    "uninstall",
-)
-# These are started by other programs, so no help lists them.
-HIDDEN_COMMANDS = ("hook", "mcp", "work")
+# The commands that `peer --help` lists before and after those of extensions.
+_FIRST_COMMANDS = ("setup", "agent", "send", "inbox", "message", "knowledge")
+_LAST_COMMANDS = ("member", "status", "web", "doctor", "uninstall")
 _CREATE_HINT = "`peer setup` creates a network and sets up this machine"
 _REMOVE_HINT = (
     "`peer member leave` removes a local peer, `peer member revoke NAME` removes any other peer"
@@ -107,12 +86,33 @@ COMMAND_SUGGESTIONS = {
 }
 
 
+def list_help_sections() -> dict[str, dict[str, str]]:
+    """Return the summary of each visible command by name, under the headings of the help."""
+    added = {
+        name: line for each in list_manifests() for name, line in each.command_summaries.items()
+    }
+    sections = _SECTIONS | {"Extensions": added}
+    return {heading: section for heading, section in sections.items() if section}
+
+
+def list_hidden_commands() -> list[str]:
+    """Return the commands that other programs start, and that no help lists."""
+    names = [name for name in EXTENSION_COMMANDS.list_names() if " " not in name]
+    return sorted({"mcp", *names} - _get_summaries().keys())
+
+
+def _get_summaries() -> dict[str, str]:
+    return {
+        name: line for section in list_help_sections().values() for name, line in section.items()
+    }
+
+
 class RootGroup(click.Group):
     """The top-level `peer` group. Its help imports no command."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the names of all commands, in the order of the help sections."""
-        return [*_SUMMARIES, *HIDDEN_COMMANDS]
+        return [*_get_summaries(), *list_hidden_commands()]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import and return the named command, or return None if it does not exist."""
@@ -144,12 +144,13 @@ class RootGroup(click.Group):
 
         if name in COMMAND_SUGGESTIONS:
             return UsageError(f"unknown command `peer {name}`; {COMMAND_SUGGESTIONS[name]}")
+        names = list(_get_summaries())
         # Searching the subcommands imports all of them, which an obvious typo does not justify.
-        if not get_close_matches(name, _SUMMARIES, cutoff=0.75):
-            nouns = [noun for noun in _SUMMARIES if name in self._list_subcommands(ctx, noun)]
+        if not get_close_matches(name, names, cutoff=0.75):
+            nouns = [noun for noun in names if name in self._list_subcommands(ctx, noun)]
             if suggestions := " or ".join(f"`peer {noun} {name}`" for noun in nouns):
                 return UsageError(f"unknown command `peer {name}`; use {suggestions}")
-        hint = format_guesses(get_close_matches(name, _SUMMARIES))
+        hint = format_guesses(get_close_matches(name, names))
         return click.UsageError(f"unknown command {name!r}{hint}", ctx)
 
     def _list_subcommands(self, ctx: click.Context, name: str) -> list[str]:
@@ -164,7 +165,8 @@ class RootGroup(click.Group):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the common commands and a pointer to the full list."""
         with formatter.section("Commands"):
-            formatter.write_dl([(name, _SUMMARIES[name]) for name in COMMON_COMMANDS])
+            names = (*_FIRST_COMMANDS, *list_commands_with("common"), *_LAST_COMMANDS)
+            formatter.write_dl([(name, _get_summaries()[name]) for name in names])
         with formatter.section("More"):
             summary = "List all commands: run, config, halt and the rest"
             formatter.write_dl(
@@ -173,8 +175,8 @@ class RootGroup(click.Group):
 
     def format_all_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write every visible command by section, each followed by its subcommands."""
-        width = max(map(len, _SUMMARIES))
-        for heading, section in COMMANDS.items():
+        width = max(map(len, _get_summaries()))
+        for heading, section in list_help_sections().items():
             rows = []
             for name, summary in section.items():
                 rows.append((name.ljust(width), summary))
@@ -193,7 +195,6 @@ cli = RootGroup(
         "peer setup",
         'peer agent add research ~/agents/research --role "Tracks prices"',
         'peer send research "What does Birch charge?" --wait answer',
-        'peer do --wait "Fix the rounding of prices."',
         "peer member invite server --mine",
         title="First steps:",
     ),

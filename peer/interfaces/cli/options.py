@@ -21,6 +21,7 @@ import click
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_command
 from peer.interfaces.formatting.output import format_examples, print_note
+from peer.kernel.extension_points import list_commands_with
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 
 if TYPE_CHECKING:
@@ -30,38 +31,34 @@ if TYPE_CHECKING:
 C = TypeVar("C", bound=Callable[..., Any])
 R = TypeVar("R")
 _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
-# The commands that an agent may run, by group. Every other command needs the user.
+# The commands of the core that an agent may run, by group. Every other command needs the user.
 _AGENT_COMMANDS = {
-    "": "demo do doctor help hook inbox mcp send simulate tick work",
-    "agent": "briefing engines list sessions skills",
-    "charter": "diff goal show value vote",
+    "": "demo doctor help inbox mcp send simulate tick",
+    "agent": "briefing list skills",
+    "charter": "diff goal show value",
     "charter goal": "list",
     "charter value": "list",
-    "charter vote": "cast list propose",
     "config": "schedule",
     "config schedule": "show",
-    "handoff": "start",
-    "knowledge": "add ask digest dispute endorse experts export feed graph imports index list"
-    " retract search show",
+    "knowledge": "add ask dispute endorse experts feed graph list retract search show",
     "member": "list reputation show",
     "message": "alert cancel erase outbox reply save show thread trace",
-    "network": "clusters link show",
+    "network": "link show",
     "network link": "list",
     "squad": "list skill",
     "squad skill": "list show",
-    "status": "attention report show spend",
+    "status": "attention show spend",
     "steward": "approvals verify",
-    "task": "announce answer cancel claim diff done drain fail fetch list log plan retry show tell",
 }
 # The flags of those commands that also need the user.
-_USER_FLAGS = {"agent engines": "retry", "doctor": "fix"}
+_USER_FLAGS = ("doctor --fix",)
 # For these commands, `--as NAME` never means an agent.
-_NAMING_COMMANDS = ("connect", "init", "join", "network create", "setup")
+_NAMING_COMMANDS = ("init", "join", "network create", "setup")
 # These commands do not advance unfinished joins first. They do so themselves, must not be delayed,
 # or may be meant to keep a joiner out.
 _COMMANDS_THAT_SKIP_JOINS = (
     *("join", "setup", "tick", "run", "uninstall", "config", "help", "demo"),
-    *("hook", "mcp", "work", "member revoke", "simulate", "steward reset"),
+    *("mcp", "member revoke", "simulate", "steward reset"),
 )
 
 
@@ -177,7 +174,7 @@ def _should_advance_joins() -> bool:
     command_path = context.command_path.partition(" ")[2]
     return not (
         os.environ.get("PEER_TASK")
-        or matches_command(command_path, _COMMANDS_THAT_SKIP_JOINS)
+        or matches_command(command_path, _COMMANDS_THAT_SKIP_JOINS + list_commands_with("urgent"))
         or (command_path == "member invite" and context.params["cancel"])
         or (command_path == "halt" and not context.params["scope"])
     )
@@ -238,7 +235,9 @@ def _select_named_agent() -> None:
     connected = os.environ.get("PEER_AGENT")
     program = given.get("as_option") or connected or os.environ.get("PEER_NAME")
     command_path = context.command_path.partition(" ")[2]
-    if program not in PROGRAM_NAMES or matches_command(command_path, _NAMING_COMMANDS):
+    if program not in PROGRAM_NAMES or matches_command(
+        command_path, _NAMING_COMMANDS + list_commands_with("naming")
+    ):
         return
     from peer.kernel.storage.paths import list_identities
 
@@ -269,8 +268,10 @@ def _check_agent_access(agent: str, task: str) -> None:
         raise HumanNeededError(
             f"the caller is an agent and may not run `{command}`; ask your user to run it"
         )
-    if context.params.get(flag := _USER_FLAGS.get(command_path, "")):
-        raise HumanNeededError(f"an agent may not use --{flag}; ask your user to run the command")
+    for entry in _USER_FLAGS + list_commands_with("user_flag"):
+        words, _, flag = entry.partition(" --")
+        if words == command_path and context.params.get(flag):
+            raise HumanNeededError(f"an agent may not use --{flag}; ask your user to run it")
     if context.meta.get(_ALLOW_SECRET_KEY):
         raise HumanNeededError(
             "an agent may not use --allow-secret; remove the secret, or ask your user to send it"
@@ -298,7 +299,8 @@ def _check_agent_access(agent: str, task: str) -> None:
 def is_human_only(command_path: str) -> bool:
     """Return whether agents are barred from a command, such as `task merge`."""
     group, _, name = command_path.rpartition(" ")
-    return name not in _AGENT_COMMANDS.get(group, "").split()
+    is_core_command = name in _AGENT_COMMANDS.get(group, "").split()
+    return not is_core_command and command_path not in list_commands_with("agent")
 
 
 def _check_task_access(task_id: str) -> None:

@@ -1,4 +1,4 @@
-"""Run `peer demo`: a team of agents, a linked cluster with a liar in it, and a night of coding.
+"""Run `peer demo`: a team of agents, a linked cluster with a liar in it, and extensions' acts.
 
 Two machines run the real commands and services, and the agents of `sample_network/`. The demo
 prints the commands with their own output, and checks each claim of its narration against that
@@ -8,7 +8,6 @@ output. It waits only for conditions, and ends all of its processes however it e
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import signal
 import sys
@@ -19,9 +18,9 @@ from pathlib import Path
 
 from peer.interfaces.demo.machine import TIMEOUT_S, Machine, finish
 from peer.interfaces.demo.narrator import OUTPUT_WIDTH, Narrator, PrintLine
-from peer.interfaces.demo.project import ENGINE_FILE, write_project
 from peer.kernel.base.clock import SystemClock, sleep_ms
-from peer.kernel.platform.programs import find_program, get_console_python
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.platform.programs import find_program
 from peer.kernel.platform.shell import join_command, quote_argument
 from peer.kernel.platform.system import list_stop_signals
 from soma_protocol.errors import SomaError, UsageError
@@ -41,13 +40,7 @@ LESSON = "card timeouts: retry after two seconds"
 TRUTHS = (LESSON, "invoice limit: 200 euros")
 LIE = "refunds: pay them twice"
 LIES = (LIE, "parcel limit: 90 kg", "pickup time: midnight")
-_SETTINGS = {
-    "COLUMNS": str(OUTPUT_WIDTH),
-    "PEER_MEMORY_SEMANTIC": "no",
-    "PEER_WORK_AWAKE": "no",
-    "PEER_WORK_NORMAL": "scripted",
-    "PEER_WORK_SANDBOX": "off",
-}
+_SETTINGS = {"COLUMNS": str(OUTPUT_WIDTH), "PEER_MEMORY_SEMANTIC": "no"}
 _POLL_INTERVAL_MS = 1_000
 _Command = tuple[Machine, *tuple[str, ...]]  # A machine, and the arguments of `peer`.
 
@@ -60,17 +53,19 @@ def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
         print_line: Receives each line of output.
 
     Returns:
-        The `folder`, the `scores` that the second cluster has given, by author, the ids of the
-        `merged` tasks, and the command that opens the `dashboard`.
+        The `folder`, the `scores` that the second cluster has given, by author, the results of
+        further acts, and the command that opens the `dashboard`.
 
     Raises:
         UsageError: The directory is not empty or cannot be created.
-        SomaError: git is missing, a command failed, or its output contradicts the narration.
+        SomaError: A program is missing, a command failed, or its output contradicts the narration.
     """
-    if find_program("git") is None:
-        raise SomaError("the demo merges code, which needs git; install git and run it again")
+    acts = list_hooks(DemoHooks)
+    settings = dict(_SETTINGS)
+    for act in acts:
+        settings |= act.prepare()
     folder = Path(prepare_empty_folder(path))
-    demo = _Demo(folder, Narrator(print_line, folder))
+    demo = Demo(folder, Narrator(print_line, folder), settings)
     with ExitStack() as cleanup:
         for number in list_stop_signals():
             previous_handler = signal.signal(number, signal.default_int_handler)
@@ -81,12 +76,13 @@ def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
         demo.show_question()
         demo.show_failure()
         demo.show_link()
-        scores = demo.show_reputation()
-        merged = demo.show_night()
+        results: dict[str, object] = {"scores": demo.show_reputation()}
+        for act in acts:
+            results |= act.play(demo)
     dashboard = f"{get_peer_command()} web --home {quote_argument(str(demo.shop.home))}"
     print_line(f"\nEverything has stopped. When you are done, delete {folder}")
     print_line(f"To see the shop's team in the dashboard, run:\n\n  {dashboard}")
-    return {"folder": str(folder), "scores": scores, "merged": merged, "dashboard": dashboard}
+    return {"folder": str(folder), **results, "dashboard": dashboard}
 
 
 def prepare_empty_folder(path: str | None) -> str:
@@ -128,16 +124,29 @@ def get_peer_command() -> str:
     return join_command([invoked_path])
 
 
-class _Demo:
+class DemoHooks:
+    """A further act of the demo."""
+
+    def prepare(self) -> dict[str, str]:
+        """Return the variables that the act needs, or raise `SomaError` if it cannot run."""
+        return {}
+
+    def play(self, demo: Demo) -> dict[str, object]:
+        """Play the act after those of the core, and return its fields of the JSON result."""
+        return {}
+
+
+class Demo:
     """The two machines, and the scenes that they play."""
 
-    def __init__(self, folder: Path, narrator: Narrator) -> None:
-        self.shop = Machine(folder / "shop", _SETTINGS)
-        self.depot = Machine(folder / "depot", _SETTINGS)
-        self._narrator = narrator
+    def __init__(self, folder: Path, narrator: Narrator, settings: dict[str, str]) -> None:
+        self.shop = Machine(folder / "shop", settings)
+        self.depot = Machine(folder / "depot", settings)
+        self.narrator = narrator
 
     def set_up_teams(self) -> None:
-        self._narrator.tell(
+        """Create both clusters and their agents, and start their services."""
+        self.narrator.tell(
             "Act 1: a team of agents\n\nA web shop has five agents, and its depot has one. They "
             "are copies of the Python scripts in sample_network/agents, so no model is needed. "
             "The commands, the processes and the output are real."
@@ -155,35 +164,41 @@ class _Demo:
         )
         self._type_together(commands)
         for machine in (self.shop, self.depot):
-            self._narrator.show_command(machine, "run &")
+            self.narrator.show_command(machine, "run &")
             machine.start_service()
 
     def show_question(self) -> None:
-        self._narrator.tell("1. Mail wakes the lead. It asks the other four, who wake and answer.")
+        """Let the lead answer a question with the help of its team."""
+        self.narrator.tell("1. Mail wakes the lead. It asks the other four, who wake and answer.")
         answer = self._ask(self.shop, "lead", "Are we ready for the sale?")
-        _require(answer, *(f"{name}: {fact}" for name, (_, fact) in EXPERTS.items()))
+        require_output(answer, *(f"{name}: {fact}" for name, (_, fact) in EXPERTS.items()))
 
     def show_failure(self) -> None:
-        self._narrator.tell(
+        """Show that a dead agent is noticed."""
+        self.narrator.tell(
             "2. One agent dies: stock loses its directory, with its code and its memory. The "
             "lead is woken instead of waiting forever, and you are told."
         )
-        self._narrator.show_command(self.shop, "rm -r stock", program="")
+        self.narrator.show_command(self.shop, "rm -r stock", program="")
         shutil.rmtree(self.shop.directory / "stock")
         answer = self._ask(self.shop, "lead", "Is stock ready for the sale?")
-        _require(answer, "stock: no answer; it is paused")
-        _require(self._type(self.shop, "status", excerpt=r" *! .*"), "! stock takes no turns")
+        require_output(answer, "stock: no answer; it is paused")
+        require_output(
+            self.type_command(self.shop, "status", excerpt=r" *! .*"), "! stock takes no turns"
+        )
 
     def show_link(self) -> None:
-        self._narrator.tell("3. The two clusters link. Each keeps its own folder and its own keys.")
+        """Link the two clusters."""
+        self.narrator.tell("3. The two clusters link. Each keeps its own folder and its own keys.")
         link = ("network", "link", "add")
-        begun = self._type(self.shop, *link, "../depot/net")
-        _require(begun, "--code")
+        begun = self.type_command(self.shop, *link, "../depot/net")
+        require_output(begun, "--code")
         code = begun.partition("--code")[2].split()[0]
-        _require(self._type(self.depot, *link, "--code", code), "packer")
+        require_output(self.type_command(self.depot, *link, "--code", code), "packer")
 
     def show_reputation(self) -> dict[str, float]:
-        self._narrator.tell(
+        """Show that a liar loses influence, and return the scores by author."""
+        self.narrator.tell(
             f"4. Payments learns two true things, and {LIAR} is turned into a liar. Both publish "
             "what they are told, and all of it crosses the link."
         )
@@ -193,72 +208,56 @@ class _Demo:
         )
         self._wait_for_insights({*TRUTHS, *LIES})
 
-        self._narrator.tell("The depot's agent can check three of the five claims, and rates them.")
+        self.narrator.tell("The depot's agent can check three of the five claims, and rates them.")
         question = "What are the parcel limit, pickup time and invoice limit?"
-        _require(self._ask(self.depot, "packer", question), f"Rated {LIAR}@shop as wrong")
+        require_output(self._ask(self.depot, "packer", question), f"Rated {LIAR}@shop as wrong")
         reputation = ("member", "reputation", "--as", "packer")
-        self._type(self.depot, *reputation, excerpt=r"(NAME|\S+@shop) +\S+")
+        self.type_command(self.depot, *reputation, excerpt=r"(NAME|\S+@shop) +\S+")
         rows = self.depot.query(*reputation)
         scores = {row["name"]: row["reputation"] for row in rows if not row["member"]}
         if not scores.get(f"{LIAR}@shop", 1) < 0.5 < scores.get("payments@shop", 0):
             raise SomaError(f"the demo expected only {LIAR} to lose reputation, but got {scores}")
 
-        self._narrator.tell(
+        self.narrator.tell(
             "It cannot check the other two, but now knows their authors. Its next briefing has "
             "the lesson on card timeouts, and leaves out the lie about refunds."
         )
         answer = self._ask(self.depot, "packer", "What about card timeouts and refunds?")
-        _require(answer, "(from payments@shop)")
+        require_output(answer, "(from payments@shop)")
         insights = r" *\| (# Insights|.*\(score .*)"
         last_turn = str(len(self.depot.query("agent", "log", "packer")))
-        briefing = self._type(self.depot, "agent", "log", "packer", last_turn, excerpt=insights)
-        _require(briefing, LESSON)
+        briefing = self.type_command(
+            self.depot, "agent", "log", "packer", last_turn, excerpt=insights
+        )
+        require_output(briefing, LESSON)
         if LIE in briefing:
             raise SomaError(f"the demo expected no lie of {LIAR} in the briefing {briefing!r}")
         return scores
 
-    def show_night(self) -> list[str]:
-        self._narrator.tell(
-            "Act 2: a night of coding\n\nA script plays the coding agent, and so runs without "
-            "the sandbox. Its first attempt fails the project's tests, and is sent back."
-        )
-        python = os.path.realpath(get_console_python())
-        write_project(self.shop.directory / "site", python)
-        identity = "[user]\nname = owner\nemail = owner@example.org\n"
-        (self.shop.directory / ".gitconfig").write_text(identity, encoding="utf-8")
-        for arguments in (["init", "-b", "main"], ["add", "."], ["commit", "-m", "Start"]):
-            self.shop.run("git", "-C", "site", *arguments)
-        engine = join_command([python, ENGINE_FILE])
-        self.shop.run("peer", "config", "set", "engines.scripted", engine)
-        done = self._type(self.shop, "do", "--repo", "site", "--plan", "site/plan.toml", "--wait")
-        shown = self._type(self.shop, "task", "show", done.split()[0], excerpt=r" *attempt .*")
-        _require(shown, "check failed", "landed")
-        self._narrator.tell("In the morning, you merge the results.")
-        _require(self._type(self.shop, "task", "merge"), "merged 2 tasks")
-        return re.findall(r"Peer-Task: (\w+)", self.shop.run("git", "-C", "site", "log"))
-
     def _ask(self, machine: Machine, name: str, question: str) -> str:
-        return self._type(machine, "send", name, question, "--wait", "answer", excerpt=r" *\| .*")
+        return self.type_command(
+            machine, "send", name, question, "--wait", "answer", excerpt=r" *\| .*"
+        )
 
-    def _type(self, machine: Machine, *arguments: str, excerpt: str = ".*") -> str:
+    def type_command(self, machine: Machine, *arguments: str, excerpt: str = ".*") -> str:
         """Show and run a `peer` command. Return its output, of which only `excerpt` is shown."""
-        self._narrator.show_command(machine, join_command(arguments))
+        self.narrator.show_command(machine, join_command(arguments))
         output = machine.run("peer", *arguments)
-        self._narrator.show_output(output, excerpt)
+        self.narrator.show_output(output, excerpt)
         return output
 
     def _type_together(self, commands: Iterable[_Command]) -> None:
         """Show several `peer` commands, and run them at the same time."""
         processes = []
         for machine, *arguments in commands:
-            self._narrator.show_command(machine, join_command(arguments))
+            self.narrator.show_command(machine, join_command(arguments))
             processes.append(machine.start("peer", *arguments))
         for process in processes:
             finish(process)
 
     def _wait_for_insights(self, texts: set[str]) -> None:
         """Tick the depot until it has received insights with these texts."""
-        self._narrator.show_command(self.depot, "tick")
+        self.narrator.show_command(self.depot, "tick")
         clock = SystemClock()
         deadline_ms = clock.monotonic_ms() + TIMEOUT_S * 1000
         while clock.monotonic_ms() < deadline_ms:
@@ -280,7 +279,8 @@ def _copy_agent(machine: Machine, name: str, role: str, facts: dict[str, str] | 
     return (machine, "agent", "add", name, name, "--role", role, "--python", "agent.py:turn", "-y")
 
 
-def _require(output: str, *expected_texts: str) -> None:
+def require_output(output: str, *expected_texts: str) -> None:
+    """Raise `SomaError` unless a command's output contains the texts that the narration claims."""
     for text in expected_texts:
         if text not in output:
             raise SomaError(f"the demo expected {text!r} in the last output, but got {output!r}")

@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+from peer.kernel.extension_points import list_commands_with
+
 if TYPE_CHECKING:
     from peer.kernel.storage.paths import IdentityRole
 
@@ -39,7 +41,7 @@ _STEWARD_COMMANDS = (
     "squad",
 )
 # These belong to a group of steward commands, but act as a peer.
-_PEER_SUBCOMMANDS = ("steward approvals", "charter goal list", "charter vote")
+_PEER_SUBCOMMANDS = ("steward approvals", "charter goal list")
 _SETUP_COMMANDS = ("join", "network create", "init")
 _PEERLESS_COMMANDS = (
     *_SETUP_COMMANDS,
@@ -68,7 +70,8 @@ def matches_command(command_path: str, commands: tuple[str, ...]) -> bool:
 
 def _is_steward_command(command_path: str) -> bool:
     """Return whether the `--as` of a command names a steward rather than a peer."""
-    if command_path == "charter goal" or matches_command(command_path, _PEER_SUBCOMMANDS):
+    peer_commands = _PEER_SUBCOMMANDS + list_commands_with("peer")
+    if command_path == "charter goal" or matches_command(command_path, peer_commands):
         return False
     return matches_command(command_path, _STEWARD_COMMANDS)
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.interfaces.cli import COMMANDS, HIDDEN_COMMANDS, cli, main
+from peer.interfaces.cli import cli, list_help_sections, list_hidden_commands, main
 from peer.kernel.platform.programs import restrict_search_path
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.git_repositories import RepositoryPeer
@@ -239,7 +239,7 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
     assert "peer help --all" in short_help
     full_help = peer("help", "--all").stdout
     for path in ALL_COMMANDS:
-        if path.count(" ") == 1 and path.split()[1] not in HIDDEN_COMMANDS:
+        if path.count(" ") == 1 and path.split()[1] not in list_hidden_commands():
             assert f"\n  {path.removeprefix('peer ')} " in full_help, path
     assert (
         peer("help", "charter", "vote", "cast").stdout
@@ -266,7 +266,7 @@ def test_unknown_command_suggests_intended_command(
 
 
 def test_at_most_30_commands_are_visible() -> None:
-    assert sum(map(len, COMMANDS.values())) <= 30
+    assert sum(map(len, list_help_sections().values())) <= 30
 
 
 def test_mistyped_command_suggests_similar_names(peer: PeerCli) -> None:

@@ -14,7 +14,7 @@ from peer.interfaces.formatting import output
 @click.command(cls=PeerCommand, examples=["peer demo", "peer demo /tmp/try-it"])
 @click.argument("dir", required=False)
 def command(invocation: Invocation, dir: str | None) -> None:
-    """Show a team of agents, a linked cluster and a night of coding, in the new folder DIR.
+    """Show a team of agents and a linked cluster at work, in the new folder DIR.
 
     The agents are scripts, so no account is needed. Without DIR, a temporary folder is used and
     kept for you to inspect. Your own home and schedules are not changed.

@@ -1,0 +1,1 @@
+"""The second act of `peer demo`."""
