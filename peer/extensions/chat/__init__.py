@@ -22,8 +22,9 @@ from peer.kernel.manifest import Manifest
 class Extension(Manifest):
     """The manifest of this extension."""
 
-    requires = ("tasks",)
+    requires = ("code",)
     settings = {"notify": "settings:NOTIFY", "telegram": "settings:TELEGRAM"}
     item_kinds = {"task-notifier": "wire:TaskNotifier"}
     secrets = {"telegram": "settings:get_token_source"}
     commands = {"config test-notification": "command:command"}
+    hooks = {"TaskHooks": "task_hooks:ChatTaskHooks"}

@@ -15,14 +15,13 @@ from peer.extensions.chat.content import quote_text
 from peer.extensions.chat.task_commands import is_acting_notifier, submit_chat_command
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.engines.export.masking import Masker, collect_secrets
-from peer.extensions.forge.pull_requests.rounds import return_task
-from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import record_chat_message
 from peer.extensions.tasks.submission.drafts import reject_draft
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer.attempt_logs import MAX_ATTEMPT_BYTES, read_log_tail
 from peer.extensions.tasks.transfer.live_output import request_output
@@ -31,6 +30,7 @@ from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import one_line
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
@@ -119,8 +119,9 @@ def _return_result(peer: LocalPeer, task: Task, text: str, message_id: str) -> T
         return reject_draft(peer, task.id, text)
     if task.code.landed:
         refresh_queues(peer)  # The user may have merged the task by hand.
-    if peer.home[PullRequestStore].find_by_task(task.id):
-        return return_task(peer, peer.home[TaskStore].get(task.id), text)
+    for hooks in list_hooks(TaskHooks):
+        if returned := hooks.reject_result(peer, task, text):
+            return returned
     return submit_chat_command(peer, task, "reject", text, message_id)
 
 

@@ -8,7 +8,6 @@ that the summary misses, such as an applicant in the shared folder, are found by
 from __future__ import annotations
 
 import zlib
-from collections.abc import Sequence
 from typing import NamedTuple
 
 from peer.extensions.chat.settings import NOTIFY, TELEGRAM
@@ -40,12 +39,6 @@ def has_own_targets(peer: LocalPeer) -> bool:
 def has_targets(peer: LocalPeer) -> bool:
     """Return whether this machine has targets, or may have received another machine's."""
     return has_own_targets(peer) or bool(peer.home.state.get(state_keys.NOTIFIER_UPDATES))
-
-
-def awaits_chat_answer(peer: LocalPeer, state: str, notifiers: Sequence[str]) -> bool:
-    """Return whether a task with this state and notifiers can resume without its submitter."""
-    is_asking = state == "needs_input" and bool(notifiers)
-    return is_asking and bool(peer.home.state.get(state_keys.HAS_SHARED_BOT))
 
 
 def is_scan_due(peer: LocalPeer) -> bool:

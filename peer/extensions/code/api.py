@@ -117,10 +117,9 @@ class Code:
             UsageError: A task is not done, or its repository is unusable.
         """
         from peer.extensions.code.merging.commit_message import MessageOptions
-        from peer.extensions.code.merging.merge import merge_tasks
-        from peer.extensions.forge.pull_requests.publish import publish_tasks
+        from peer.extensions.code.merging.merge import get_publisher, merge_tasks
 
-        deliver = publish_tasks if pull_request else merge_tasks
+        deliver = get_publisher() if pull_request else merge_tasks
         outcome = deliver(
             self.peer.local,
             ids,

@@ -10,4 +10,13 @@ class Extension(Manifest):
     tables = "schema.sql"
     commands = {"forge": "commands:group"}
     command_summaries = {"forge": "Turn issues on GitHub or Gitea into pull requests"}
-    hooks = {"ServiceHooks": "service_hooks:ForgeServiceHooks"}
+    hooks = {
+        "MergeHooks": "merge_hooks:ForgeMergeHooks",
+        "TaskHooks": "task_hooks:ForgeTaskHooks",
+        "ServiceHooks": "service_hooks:ForgeServiceHooks",
+    }
+    options = {
+        "do": "options:do_options",
+        "task merge": "options:merge_options",
+        "task plan": "options:plan_options",
+    }

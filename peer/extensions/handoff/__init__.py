@@ -10,3 +10,7 @@ class Extension(Manifest):
     commands = {"handoff": "commands:group"}
     command_summaries = {"handoff": "Continue a session elsewhere, and take it back"}
     command_traits = {"agent": ("handoff start",)}
+    hooks = {
+        "MergeHooks": "merge_hooks:HandoffMergeHooks",
+        "TaskHooks": "task_hooks:HandoffTaskHooks",
+    }

@@ -6,4 +6,5 @@ from peer.kernel.manifest import Manifest
 class Extension(Manifest):
     """The manifest of this extension."""
 
-    requires = ("tasks",)
+    requires = ("code",)
+    hooks = {"TaskHooks": "task_hooks:PoolTaskHooks"}

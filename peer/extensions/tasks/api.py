@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import (
@@ -23,9 +22,11 @@ from peer.extensions.tasks.storage.options import (
 )
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.wire.tasks import PLAN, SETTLED_STATES
 from peer.kernel.base.caller import Caller, get_agent_name, require_user
 from peer.kernel.base.clock import sleep_ms
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from soma_protocol.errors import ShareError, SomaError, TimedOutError
 from soma_protocol.records import replace
@@ -750,10 +751,9 @@ class Tasks:
         if self.peer.home[TaskStore].get(id).code.landed:
             self.refresh_results()  # The user may have merged the task by hand.
         task = self.peer.home[TaskStore].get(id)
-        if self.peer.home[PullRequestStore].find_by_task(task.id):
-            from peer.extensions.forge.pull_requests.rounds import return_task
-
-            return self._finish_change(return_task(self.peer.local, task, reason))
+        for hooks in list_hooks(TaskHooks):
+            if returned := hooks.reject_result(self.peer.local, task, reason):
+                return self._finish_change(returned)
         return self._finish_change(self._submit_command(id, "reject", reason))
 
     def answer_task(self, id: str, text: str) -> TaskSummary:

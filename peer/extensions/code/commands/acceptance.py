@@ -10,6 +10,7 @@ import click
 
 from peer.extensions.code.api import Code
 from peer.extensions.code.merging.gate import encode_path, list_findings
+from peer.extensions.code.merging.hooks import MergeHooks
 from peer.extensions.code.merging.merge import list_mergeable_tasks, list_unaffected_tasks
 from peer.extensions.code.views.diff import (
     format_accept_command,
@@ -17,7 +18,6 @@ from peer.extensions.code.views.diff import (
     format_patches,
     format_task_command,
 )
-from peer.extensions.forge.pull_requests.selection import select_pull_requests
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import list_changed_tests
@@ -27,6 +27,7 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.text import one_line
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import SomaError
@@ -47,8 +48,11 @@ def ask_about_findings(
         return
     Tasks(peer).refresh_results()
     if pull_request:
-        selections, _ = select_pull_requests(peer.local, ids)
-        tasks = [task for _, members in selections for task in members if task.state == "done"]
+        tasks = [
+            task
+            for hooks in list_hooks(MergeHooks)
+            for task in hooks.list_publishable(peer.local, ids)
+        ]
     else:
         tasks = list_mergeable_tasks(peer.local, ids, into)
     for task in tasks:

@@ -27,13 +27,12 @@ from peer.extensions.code.merging.ranges import Range, list_ranges
 from peer.extensions.code.merging.self_running import Triggers, classify_attachment
 from peer.extensions.code.merging.unmerged import TaskCommit, recall_commit
 from peer.extensions.code.verification.detected_check import list_check_changing_paths
-from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.saved_work import find_message_secret
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, describe_evidence
-from peer.extensions.tasks.lifecycle.merge_records import recall_landing
+from peer.extensions.tasks.lifecycle.merge_records import find_pull_request, recall_landing
 from peer.extensions.tasks.policy import acceptance
 from peer.extensions.tasks.policy.acceptance import FileReason, Finding, compute_digest
 from peer.extensions.tasks.policy.user_review import list_shown_commits
@@ -269,7 +268,7 @@ class _Inspector:
         self._mirror = open_mirror(peer, queue)
         self._patches: dict[Range, list[FilePatch]] = {}
         self._is_detected = bool(queue.state.config.detected)
-        request = peer.home[PullRequestStore].find_by_task(task.id)
+        request = find_pull_request(peer, task)
         is_followed = request is not None and request.state in ("pending", "open")
         self._is_pushed_automatically = bool(
             is_followed or task.options.pull_request or task.origin.forge

@@ -35,6 +35,7 @@ from peer.extensions.code.merging.errors import (
     collect_failure,
 )
 from peer.extensions.code.merging.gate import require_acceptance
+from peer.extensions.code.merging.hooks import MergeHooks, Publisher
 from peer.extensions.code.merging.recheck import Replay, check_replay
 from peer.extensions.code.merging.refresh import record_merge, refresh_queues, stage_merged
 from peer.extensions.code.merging.unmerged import (
@@ -79,6 +80,7 @@ from peer.kernel.base import lock
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import quote_argument
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record
@@ -172,6 +174,14 @@ def lock_merges(peer: LocalPeer, log: Log) -> AbstractContextManager[object]:
     """Wait until no other process merges or publishes tasks, and keep them out."""
     assert peer.folder is not None
     return lock.wait_for_lock(peer.folder, _MERGE_LOCK, lambda: log("waiting for another merge"))
+
+
+def get_publisher() -> Publisher:
+    """Return the function that opens pull requests, or raise UsageError if there is none."""
+    for hooks in list_hooks(MergeHooks):
+        if publisher := hooks.get_publisher():
+            return publisher
+    raise UsageError("no installed extension opens pull requests", "merge the result yourself")
 
 
 def merge_tasks(

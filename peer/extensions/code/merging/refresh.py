@@ -14,6 +14,7 @@ from functools import cache
 
 from peer.extensions.code.merging.errors import StrandedError
 from peer.extensions.code.merging.history import compare_tasks
+from peer.extensions.code.merging.hooks import MergeHooks
 from peer.extensions.code.merging.peer_branch import update_user_branch
 from peer.extensions.code.merging.stamps import compute_stamp, read_repository_refs
 from peer.extensions.code.merging.unmerged import (
@@ -24,11 +25,11 @@ from peer.extensions.code.merging.unmerged import (
     read_commit,
     split_by_target,
 )
-from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.lifecycle.merge_records import (
     MergeRecord,
+    find_pull_request,
     get_target,
     is_reverted,
     list_user_queues,
@@ -53,6 +54,7 @@ from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from soma_protocol import wire
 from soma_protocol.errors import HomeError, SomaError, UsageError
@@ -176,8 +178,8 @@ def _list_done_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
 
 
 def _is_decided_by_forge(peer: LocalPeer, task: Task) -> bool:
-    row = peer.home[PullRequestStore].find_by_task(task.id)
-    return row is not None and row.state in ("open", "merged")
+    request = find_pull_request(peer, task)
+    return request is not None and request.state in ("open", "merged")
 
 
 def _compare_queue(peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None) -> bool:
@@ -213,9 +215,10 @@ def _compare_with_branches(
     else:
         repository = branch.repository
         head = branch.head
-        if branch.is_remote and (row := peer.home[PullRequestStore].find_by_task(tasks[0].id)):
+        for hooks in list_hooks(MergeHooks) if branch.is_remote else ():
             # On an unknown host, only the user's next fetch reveals the merge.
-            head = repository.git.resolve_commit(f"refs/remotes/{row.remote}/{row.base}") or head
+            if ref := hooks.find_base_ref(peer, tasks[0]):
+                head = repository.git.resolve_commit(ref) or head
         records = compare_tasks(peer, repository, head, tasks)
         if branch.name != "HEAD":
             return records

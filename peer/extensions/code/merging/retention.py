@@ -9,14 +9,14 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
+from peer.extensions.code.merging.hooks import MergeHooks
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.code.workspace import worktree
 from peer.extensions.engines.settings import WORK
-from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.git.mirror import list_mirrors
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.kept_work import list_kept_queues
-from peer.extensions.tasks.lifecycle.merge_records import load_merge_record
+from peer.extensions.tasks.lifecycle.merge_records import find_pull_request, load_merge_record
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.repository.repositories import open_mirror, release_unused_commits
 from peer.extensions.tasks.repository.repository_data import prune_repository_data
@@ -29,6 +29,7 @@ from peer.extensions.tasks.storage.worker_files import name_merge_lock
 from peer.extensions.tasks.task_paths import OMITTED_DIR, WORKSPACE, get_task_dir
 from peer.extensions.tasks.workspace.in_use import unregister_workspace
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import state_keys
 from soma_protocol.errors import SomaError
@@ -111,9 +112,8 @@ def _delete_unused_records(peer: LocalPeer) -> None:
         for suffix in list(home.state.list_suffixes(family)):
             if suffix not in ids and not home[TaskStore].exists(suffix):
                 home.state.delete(family[suffix])
-    for row in home[PullRequestStore].list_all():
-        if not any(map(home[TaskStore].exists, row.tasks)):
-            home[PullRequestStore].delete(row.branch)
+    for hooks in list_hooks(MergeHooks):
+        hooks.prune_records(peer)
     home.problems.resolve_all("stranded_tasks", peer.clock.wall_ms(), keep=ids)
 
 
@@ -133,8 +133,8 @@ def _is_code_needed(peer: LocalPeer, task: Task) -> bool:
     if code.merged:
         others = peer.home[TaskStore].list_by_queue(code.queue) if code.first_revision else ()
         return any(map(has_unmerged_commits, others))
-    row = peer.home[PullRequestStore].find_by_task(task.id)
-    if row is not None and row.state == "open":
+    request = find_pull_request(peer, task)
+    if request is not None and request.state == "open":
         return True
     return bool(code.landed) or (task.state != "cancelled" and bool(code.saved))
 

@@ -37,8 +37,7 @@ from peer.extensions.tasks.repository.locations import (
     find_current_worktree,
     locate_repository,
 )
-from peer.extensions.tasks.repository.remote_base import RemoteBase
-from peer.extensions.tasks.repository.repositories import open_mirror, store_clone
+from peer.extensions.tasks.repository.repositories import RemoteBase, open_mirror, store_clone
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore

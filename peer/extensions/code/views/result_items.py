@@ -1,18 +1,17 @@
-"""Action items for results, pull requests and handoffs that wait for the user."""
+"""Action items for results that wait for the user."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from typing import get_args
 
+from peer.extensions.code.merging.hooks import MergeHooks
 from peer.extensions.code.views.results import (
     find_holders,
     list_gated_paths,
     list_open_results,
     needs_acceptance,
 )
-from peer.extensions.forge.pull_requests.state import has_unpublished_work
-from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import (
     Evidence,
@@ -24,11 +23,11 @@ from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, i
 from peer.extensions.tasks.policy.acceptance import STRANGER_DESCRIPTION, has_unaccepted_evidence
 from peer.extensions.tasks.progress.assess import lacks_commits
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.questions import is_awaiting_user
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, one_line
+from peer.kernel.extension_points import list_hooks
 from soma_protocol.messages import Severity
 from soma_protocol.records import replace
 
@@ -48,7 +47,6 @@ def list_result_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Ac
         if is_awaiting_user(task) and not (is_stranded(peer, task) or lacks_commits(peer, task))
         if not task.origin.is_handoff
     ]
-    yield from _list_handoff_items(peer)
     weak = [task for task in tasks if has_unaccepted_evidence(peer, task)]
     for evidence in get_args(Evidence):
         members = [task for task in weak if derive_evidence(task) == evidence]
@@ -72,48 +70,12 @@ def list_result_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Ac
         remedy = f"restore it with `peer task merge {ids}`, or run `peer task cancel {short_id}`"
         yield make_action_item(peer, "merge", short_id, text, remedy, orphans[0].since_ms, "warn")
     accepted = [task for task in tasks if not (needs_acceptance(peer, task) or holders[task.id])]
-    yield from _list_pull_request_items(peer, accepted)
+    for hooks in list_hooks(MergeHooks):
+        yield from hooks.list_action_items(peer, accepted)
     if ready := [task for task in accepted if not is_for_pull_request(peer, task)]:
         text = f"{format_count(len(ready), 'task is', 'tasks are')} ready to merge"
         remedy = "review with `peer task diff`, then run `peer task merge`"
         yield make_action_item(peer, "merge", "", text, remedy, ready[0].since_ms, "info")
-
-
-def _list_handoff_items(peer: LocalPeer) -> Iterator[ActionItem]:
-    """Yield an item for each handoff that is done, or was stopped but not taken back."""
-    for task in peer.home[TaskStore].list_handoffs():
-        if task.is_open_handoff and task.state in ("done", "cancelled") and is_awaiting_user(task):
-            short_id = task.id[:8]
-            state = "is done" if task.state == "done" else "has stopped"
-            text = f"handoff {short_id} {state} ({one_line(task.text, 50)})"
-            remedy = f"take its work back with `peer handoff back {short_id}`"
-            yield make_action_item(peer, "merge", short_id, text, remedy, task.since_ms, "info")
-
-
-def _list_pull_request_items(peer: LocalPeer, tasks: Sequence[Task]) -> Iterator[ActionItem]:
-    """Yield an item for each pull request that waits for a person. The poll publishes the rest."""
-    items = {}
-    for task in tasks:
-        row = peer.home[PullRequestStore].find_by_task(task.id)
-        if row is None or not is_for_pull_request(peer, task):
-            continue
-        short_id = task.id[:8]
-        if has_unpublished_work(peer, task):
-            if row.state == "open" or (row.is_active and task.options.pull_request):
-                continue
-            text = f"task {short_id} has unpublished work"
-            remedy = f"run `peer task merge {short_id} --pr`"
-        elif row.url:
-            text = f"task {short_id} is in pull request #{row.number}"
-            remedy = f"review and merge {row.url}"
-        else:
-            text = f"task {short_id} is on the branch {row.branch} of {row.push_remote}"
-            remedy = f"merge it into {row.base} on that host, then run `git pull`"
-        text += f" ({one_line(task.text, 35)})"
-        items[row.branch] = make_action_item(
-            peer, "merge", short_id, text, remedy, task.since_ms, "info"
-        )
-    yield from items.values()
 
 
 def _make_item(

@@ -8,15 +8,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal
 
-from peer.extensions.forge.pull_requests.state import has_unpublished_work
-from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.lifecycle.baselines import list_merge_predecessors
 from peer.extensions.tasks.lifecycle.merge_records import is_reverted
 from peer.extensions.tasks.lifecycle.merge_state import is_left_behind
 from peer.extensions.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.views.models import PullRequestSummary
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import parse_label
 
@@ -42,20 +39,6 @@ def get_handoff_state(task: Task) -> Literal["open", "taken_back"] | None:
         return "open"
     is_merged = task.origin.is_handoff and task.is_own and task.is_merged
     return "taken_back" if is_merged or task.origin.taken_back else None
-
-
-def summarize_pull_request(peer: LocalPeer, task: Task) -> PullRequestSummary | None:
-    """Return the stored state of an own task's pull request, or None if it is not to have one."""
-    if task.is_foreign or task.code.queue is None:
-        return None
-    row = peer.home[PullRequestStore].find_by_task(task.id)
-    has_no_work = task.discards_changes or (task.is_finished and not task.code.landed)
-    if row is None and (has_no_work or not task.options.pull_request):
-        return None
-    is_behind = has_unpublished_work(peer, task)
-    if row is None:
-        return PullRequestSummary("pending", None, None, is_behind)
-    return PullRequestSummary(row.state, row.url or None, row.branch, is_behind)
 
 
 def needs_acceptance(peer: LocalPeer, task: Task) -> bool:

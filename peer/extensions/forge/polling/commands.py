@@ -137,27 +137,23 @@ def prepare_named_issue(peer: LocalPeer, reference: str, request: NewTask) -> Pr
     return prepare_issue(context, issue, request)
 
 
-def publish_requested(peer: LocalPeer, ids: Sequence[str]) -> None:
-    """Run the automatic publication now if one of some tasks waits for it, except for an agent."""
+def publish_requested(peer: LocalPeer, ids: Sequence[str]) -> SomaError | None:
+    """Run the automatic publication now if one of some tasks waits for it, except for an agent.
+
+    Returns:
+        The reason why one is left unpublished, if any. It is a HumanNeededError if the result is
+        held, for example until the user accepts it.
+    """
     if _list_unpublished(peer, ids):
         poll_now(peer)
         start_worker(peer)
-
-
-def require_published(peer: LocalPeer, ids: Sequence[str]) -> None:
-    """Raise the reason why `publish_requested` has left one of some tasks unpublished.
-
-    Raises:
-        HumanNeededError: The result is held, for example until the user accepts it.
-        SomaError: The publication has failed.
-    """
     short_ids = [task_id[:8] for task_id in _list_unpublished(peer, ids)]
     if not short_ids:
-        return
+        return None
     for _, _, subject, _, text, remedy, *_ in peer.home.problems.list_open("publication"):
         if subject in short_ids:
-            raise SomaError(text, remedy)
-    raise HumanNeededError(
+            return SomaError(text, remedy)
+    return HumanNeededError(
         f"task {short_ids[0]} is not published yet", f"run `peer task merge {short_ids[0]} --pr`"
     )
 

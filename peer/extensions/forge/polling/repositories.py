@@ -15,10 +15,10 @@ from peer.extensions.forge.clients.locations import locate_forge, parse_remote
 from peer.extensions.forge.clients.records import ForgeLocation
 from peer.extensions.forge.clients.tokens import git_environment
 from peer.extensions.forge.polling.context import PollContext
+from peer.extensions.forge.pull_requests.remote_base import read_base_url
 from peer.extensions.forge.schedule import POLL_LOCK
 from peer.extensions.forge.storage.forge import ForgeRepository, ForgeRepositoryStore
 from peer.extensions.tasks.git.user_repository import UserRepository
-from peer.extensions.tasks.repository.remote_base import read_base_url
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import statistics

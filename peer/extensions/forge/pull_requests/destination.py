@@ -9,15 +9,15 @@ from peer.extensions.forge.clients.interface import Forge
 from peer.extensions.forge.clients.locations import locate_forge
 from peer.extensions.forge.clients.records import ForgeLocation, PullRequest
 from peer.extensions.forge.clients.tokens import find_token
-from peer.extensions.forge.storage.pull_requests import PullRequestRow
-from peer.extensions.tasks.lifecycle.merge_records import get_target
-from peer.extensions.tasks.repository.locations import locate_repository
-from peer.extensions.tasks.repository.remote_base import (
+from peer.extensions.forge.pull_requests.remote_base import (
     choose_remote,
     fetch_base,
     fetch_branch,
     open_remote,
 )
+from peer.extensions.forge.storage.pull_requests import PullRequestRow
+from peer.extensions.tasks.lifecycle.merge_records import get_target
+from peer.extensions.tasks.repository.locations import locate_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from peer.extensions.code.merging.unmerged import list_unmerged_tasks
 from peer.extensions.engines.git.command import Git
+from peer.extensions.forge.pull_requests.remote_base import fetch_branch
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
 from peer.extensions.forge.storage.pull_requests import PullRequestRow, PullRequestStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
@@ -26,7 +27,6 @@ from peer.extensions.tasks.lifecycle.merge_records import MergeRecord, store_mer
 from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.replication.takeover import resubmit_tasks
 from peer.extensions.tasks.repository.locations import locate_repository
-from peer.extensions.tasks.repository.remote_base import fetch_branch
 from peer.extensions.tasks.repository.repositories import prepare_submission, require_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.extensions.forge.storage.forge import ForgeRepositoryStore
 from peer.extensions.tasks.budgets.portions import list_portions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.extension_points import list_hooks
 from soma_protocol import DAY_MS
 
 MIN_RUN_COST = 100_000  # For an engine that reports no cost.
@@ -46,8 +47,8 @@ def get_limit(peer: LocalPeer, task: Task) -> int:
     """Return the present amount of the daily budget that pays for a task, which must have one."""
     forge = task.origin.forge
     assert forge is not None
-    watched = peer.home[ForgeRepositoryStore].find(forge.repository)
-    return (watched.daily_budget if watched else 0) or forge.daily_budget
+    amounts = (hooks.get_daily_budget(peer, forge.repository) for hooks in list_hooks(TaskHooks))
+    return next(filter(None, amounts), forge.daily_budget)
 
 
 def compute_spending(peer: LocalPeer, task: Task) -> Spending:

@@ -18,7 +18,6 @@ from collections.abc import Iterator, Sequence
 from fractions import Fraction
 from math import ceil
 
-from peer.extensions.chat.scan import awaits_chat_answer
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.budgets import cluster, daily, escrow, unsettled
 from peer.extensions.tasks.budgets.portions import (
@@ -27,6 +26,7 @@ from peer.extensions.tasks.budgets.portions import (
     list_portions,
     sum_portion_usage,
 )
+from peer.extensions.tasks.policy.notifiers import awaits_relayed_answer
 from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, StoredAllowance
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -241,7 +241,7 @@ def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) ->
         and (is_recent or task.pending_action != "cancel")
         and (
             task.state not in SETTLED_STATES
-            or awaits_chat_answer(peer, task.state, task.origin.notifiers)
+            or awaits_relayed_answer(peer, task.state, task.origin.notifiers)
             or any(can_restart(task, command.action) for command in task.pending_commands)
         )
     ]

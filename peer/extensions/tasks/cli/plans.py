@@ -8,7 +8,6 @@ from collections.abc import Iterator
 import click
 from click.core import ParameterSource
 
-from peer.extensions.forge.polling.commands import require_published
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.cli.start import (
     WaitOptions,
@@ -89,9 +88,10 @@ def run_plan(
     tasks, is_new = confirm_and_submit(invocation, peer, prepared)
     if not is_new:
         output.print_note("this plan was already submitted; to run it again, add --key NEW_NAME")
+    error = None
     if waiting.for_result:
         tasks = _wait_with_progress(invocation, peer, tasks, waiting.timeout_s)
-        tasks = publish_results(peer, tasks)
+        tasks, error = publish_results(peer, tasks)
         output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
         require_baseline(peer, tasks)
     else:
@@ -105,8 +105,8 @@ def run_plan(
         )
     has_ended = not is_new and all(task.state in FINISHED_STATES for task in tasks)
     _report_next_step(invocation, tasks, has_ended=waiting.for_result or has_ended)
-    if waiting.for_result:
-        require_published(peer.local, [task.id for task in tasks])
+    if error:
+        raise error
 
 
 def print_task(invocation: Invocation, peer: Peer, task: TaskSummary) -> None:

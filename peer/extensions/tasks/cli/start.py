@@ -8,7 +8,6 @@ from typing import NamedTuple, NoReturn
 
 import click
 
-from peer.extensions.chat.views import summarize_notifiers
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_repair
@@ -17,6 +16,7 @@ from peer.extensions.tasks.repository.network_access import decide_access, list_
 from peer.extensions.tasks.repository.repository_data import name_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.tool_servers.approvals import list_task_requests
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
@@ -27,6 +27,7 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.kernel.base.text import Row
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.terminal import is_foreground, is_terminal, poll_enter_key
 from soma_protocol.errors import HumanNeededError, SomaError, TimedOutError
 
@@ -114,10 +115,9 @@ def report_start(
         raise click.exceptions.Exit from None
     if waits:
         tasks = [summarize_task(peer.local, peer.home[TaskStore].get(task_id)) for task_id in ids]
-    notifiers = summarize_notifiers(peer.local, [*map(peer.home[TaskStore].get, ids)], status)
+    start, notes = _describe_start(peer, ids, status)
     if invocation.json:
         document = build_document([*tasks])
-        start = {"may_sleep": status.may_sleep, "start": status, "notifiers": notifiers}
         output.print_committed(invocation, document | start, list)
     if waits and status.is_pending:
         raise TimedOutError(_describe(status), f"the work stays submitted; {_STATUS_HINT}")
@@ -125,18 +125,30 @@ def report_start(
         if not can_ask:
             _print_output(peer, status)
         _exit_with_remedy(status)
-    _print_assurances(peer, ids if waits else [], notifiers.summary if is_remote else "")
+    _print_assurances(peer, ids if waits else [], notes if is_remote else [])
     if waits or is_remote:
         _print_status(peer, status)
     return [*tasks]
 
 
-def _print_assurances(peer: Peer, ids: Sequence[str], notifier_summary: str) -> None:
-    """Say whether the baseline of the awaited tasks has passed, and which peer notifies."""
+def _describe_start(peer: Peer, ids: Sequence[str], status: StartStatus) -> tuple[Row, list[str]]:
+    """Return the JSON fields about the start of tasks, and the notes of other extensions."""
+    tasks = [*map(peer.home[TaskStore].get, ids)]
+    fields: Row = {"may_sleep": status.may_sleep, "start": status}
+    notes = []
+    for hooks in list_hooks(TaskHooks):
+        more_fields, more_notes = hooks.describe_start(peer.local, tasks, status)
+        fields |= more_fields
+        notes += more_notes
+    return fields, notes
+
+
+def _print_assurances(peer: Peer, ids: Sequence[str], notes: Sequence[str]) -> None:
+    """Say whether the baseline of the awaited tasks has passed, and print further notes."""
     rows = [row for row in map(peer.home[TaskStore].get, ids) if row.code.queue]
     if rows and all(has_passed_baseline(peer.local, row) for row in rows):
         output.print_note("the baseline passed on your commit")
-    for line in notifier_summary.splitlines():
+    for line in notes:
         output.print_note(line)
 
 

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 import click
 
-from peer.extensions.forge.polling.commands import publish_requested
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.cli.start import is_interactive
 from peer.extensions.tasks.formatting.equipment import describe_lacks, describe_model
@@ -19,12 +18,14 @@ from peer.extensions.tasks.overlap import (
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
 from peer.kernel.base.text import Row
+from peer.kernel.extension_points import list_hooks
 from soma_protocol.errors import SomaError
 
 _LABEL_COLUMNS = 11
@@ -58,10 +59,18 @@ def confirm_and_submit(
     return tasks, is_new
 
 
-def publish_results(peer: Peer, tasks: Sequence[TaskSummary]) -> list[TaskSummary]:
-    """Open the pull requests that finished tasks were submitted for, and return the tasks."""
-    publish_requested(peer.local, [task.id for task in tasks])
-    return [Tasks(peer).task(task.id) if task.awaited_pull_request else task for task in tasks]
+def publish_results(
+    peer: Peer, tasks: Sequence[TaskSummary]
+) -> tuple[list[TaskSummary], SomaError | None]:
+    """Open the pull requests that finished tasks were submitted for.
+
+    Returns:
+        The tasks, and the error to raise after printing them if one is left unpublished.
+    """
+    ids = [task.id for task in tasks]
+    errors = [hooks.publish_results(peer.local, ids) for hooks in list_hooks(TaskHooks)]
+    updated = [Tasks(peer).task(task.id) if task.awaited_pull_request else task for task in tasks]
+    return updated, next(filter(None, errors), None)
 
 
 def describe_publication(task: TaskSummary) -> str:

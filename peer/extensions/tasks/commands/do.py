@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import click
 from click.core import ParameterSource
 
-from peer.extensions.forge.polling.commands import prepare_named_issue, require_published
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.extensions.tasks.cli.plans import print_task, reject_task_options, run_plan
@@ -47,11 +46,14 @@ from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.caller import TURN_PROGRAM, Caller, get_agent_name
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.validation import validate_timeout
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
-_USER_OPTIONS = ("plan_path", "issue", "wait", "priority", "after", "key", "attach")
+_USER_OPTIONS = ("plan_path", "wait", "priority", "after", "key", "attach")
+# An extension passes one of these if its option supplies the task instead of TEXT.
+_Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
 _PROGRESS_COLUMNS = 77  # This leaves room for the echo of Ctrl-C.
 
 
@@ -60,7 +62,6 @@ _PROGRESS_COLUMNS = 77  # This leaves room for the echo of Ctrl-C.
     examples=[
         'peer do "audit all plans for stale version numbers"',
         "peer do --plan plan.toml --squad dev",
-        "peer do --issue 12",
         'peer do --wait --attach page.py "which inputs does this module reject?"',
         'peer do --wait --uncommitted --engine codex "review my change"',
         'peer do "sleep 5 seconds"',
@@ -76,9 +77,6 @@ _PROGRESS_COLUMNS = 77  # This leaves room for the echo of Ctrl-C.
     metavar="FILE",
     type=parse_path,
     help="Submit all tasks of this TOML file instead of TEXT",
-)
-@click.option(
-    "--issue", metavar="NUMBER|URL", help="Resolve this issue instead of TEXT; implies --pr"
 )
 @click.option("--wait", is_flag=True, help="Wait for the result and print only that")
 @WAIT_START_OPTION
@@ -121,7 +119,6 @@ _PROGRESS_COLUMNS = 77  # This leaves room for the echo of Ctrl-C.
 @click.option(
     "--uncommitted", is_flag=True, help="Start from your working tree, not your last commit"
 )
-@click.option("--pr", "pull_request", is_flag=True, help="Open a pull request with the result")
 @allow_secret_option
 @click.option("--no-repo", is_flag=True, help="Do not use the current git repository")
 @click.option(
@@ -157,7 +154,6 @@ def command(
     *,
     text: str | None,
     plan_path: str | None,
-    issue: str | None,
     wait: bool,
     wait_start: bool | None,
     timeout: float,
@@ -168,6 +164,7 @@ def command(
     attach: tuple[str, ...],
     no_repo: bool,
     budget: float,
+    prepare: _Preparer | None = None,
     **fields: Any,
 ) -> None:
     """Run TEXT as a background task, with an agent or with a built-in method.
@@ -187,7 +184,7 @@ def command(
     """
     if get_agent_name(Caller()) == TURN_PROGRAM:
         repository = fields.pop("repo")
-        _reject_in_turn([*_USER_OPTIONS, *fields])
+        reject_in_turn([*_USER_OPTIONS, *fields])
         _add_turn_task(invocation, text or "", repository, method, budget)
         return
     timeout_s = validate_timeout(timeout)
@@ -196,28 +193,25 @@ def command(
     if no_repo and (options.repo or options.uncommitted):
         option = "--repo" if options.repo else "--uncommitted"
         raise UsageError(f"{option} and --no-repo contradict each other; remove one")
-    given = {"TEXT": text, "--plan": plan_path, "--key": key, "--no-repo": no_repo}
-    if issue is not None and (names := [name for name, value in given.items() if value]):
-        raise UsageError(f"{names[0]} and --issue contradict each other; remove one")
     waiting = WaitOptions(timeout_s, for_start=wait_start, for_result=wait)
     if plan_path is not None:
         reject_task_options(text)
         run_plan(invocation, plan_path, options, key or "", waiting, no_repo=no_repo)
         return
-    if text is None and issue is None and method not in TEXTLESS_METHODS:
+    if text is None and prepare is None and method not in TEXTLESS_METHODS:
         raise UsageError("no task text given; pass it as an argument or use --file F")
     if wait and options.every:
         raise UsageError("a recurring task never finishes; remove --wait")
     dependencies = tuple(task_id.strip().lower() for task_id in after.split(",") if task_id.strip())
     request = NewTask(text or "", method, options, priority, dependencies, attach)
-    if issue is None:
+    if prepare is None:
         run_task(invocation, request, key, waiting, no_repo=no_repo)
     else:
         peer = invocation.open_peer()
-        _run_prepared(invocation, peer, prepare_named_issue(peer.local, issue, request), waiting)
+        _run_prepared(invocation, peer, prepare(peer.local, request), waiting)
 
 
-def _reject_in_turn(names: list[str]) -> None:
+def reject_in_turn(names: list[str]) -> None:
     """Raise UsageError if the command line has an option with one of these parameter names."""
     context = click.get_current_context()
     for parameter in context.command.params:
@@ -271,9 +265,10 @@ def _run_prepared(
         if task.method == PLAN and task.state == "review":
             print_task(invocation, peer, Tasks(peer).task(task.id))
         else:
-            [task] = publish_results(peer, [task])
+            [task], error = publish_results(peer, [task])
             _print_result(invocation, peer, task)
-            require_published(peer.local, [task.id])
+            if error:
+                raise error
         return
     [task] = report_start(
         invocation,

@@ -13,10 +13,7 @@ import os
 import subprocess
 from contextlib import suppress
 
-from peer.extensions.chat.scan import is_scan_due
-from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.engines.settings import WORK
-from peer.extensions.forge.schedule import is_poll_due
 from peer.extensions.tasks.dispatch.idle_workers import remove_marker
 from peer.extensions.tasks.dispatch.shell_logins import is_login_needed
 from peer.extensions.tasks.lifecycle import faults
@@ -33,6 +30,7 @@ from peer.extensions.tasks.storage.worker_files import (
     name_merge_lock,
     slot_lock_name,
 )
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.workspace.in_use import list_tasks_with_workspace
@@ -41,6 +39,7 @@ from peer.kernel.base.caller import TASK_VARIABLE
 from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.version import PEER_COMMAND
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.process_trees import CAN_LEAVE_PROCESS_TREE
 from peer.kernel.platform.sleep import SleepInhibitor, is_inhibitor_installed
 from peer.kernel.storage import state_keys
@@ -61,7 +60,7 @@ _RETRY_INTERVAL_MS = HOUR_MS
 
 
 def start_worker(peer: LocalPeer) -> bool:
-    """Start a worker if a task can start soon or needs the machine awake, or to notify the user.
+    """Start a worker if a task can start soon or needs the machine awake, or a job is due.
 
     A daemon wakes one of its idle workers instead, if it has any.
 
@@ -181,8 +180,7 @@ def list_free_merge_queues(peer: LocalPeer) -> list[str]:
 
 
 def _is_worker_needed(peer: LocalPeer) -> bool:
-    # Only a worker polls Telegram and forges, and sends notifications.
-    if peer.settings[TELEGRAM].chat or is_scan_due(peer) or is_poll_due(peer):
+    if any(hooks.needs_worker(peer) for hooks in list_hooks(TaskHooks)):
         return True
     if (
         list_free_merge_queues(peer)

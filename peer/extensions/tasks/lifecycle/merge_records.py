@@ -8,14 +8,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.extensions.tasks.views.models import PullRequestSummary
 
 
 class MergeRecord(NamedTuple):
@@ -86,11 +90,19 @@ def is_stranded(peer: LocalPeer, task: Task) -> bool:
     return is_waiting and load_merge_record(peer, task).is_stranded
 
 
+def find_pull_request(peer: LocalPeer, task: Task) -> PullRequestSummary | None:
+    """Return the stored state of an own task's pull request, or None if it is not to have one."""
+    requests = (hooks.find_pull_request(peer, task) for hooks in list_hooks(TaskHooks))
+    return next(filter(None, requests), None)
+
+
 def is_for_pull_request(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task was submitted for a pull request, or has been pushed for one."""
     queue = peer.home[MergeQueueStore].find(task.code.queue)
-    row = peer.home[PullRequestStore].find_by_task(task.id)
-    return bool((queue and queue.state.pull_request) or (row and row.state in ("pushed", "open")))
+    if queue and queue.state.pull_request:
+        return True
+    request = find_pull_request(peer, task)
+    return request is not None and request.state in ("pushed", "open")
 
 
 def list_user_queues(peer: LocalPeer) -> list[MergeQueue]:

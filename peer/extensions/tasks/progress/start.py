@@ -28,6 +28,7 @@ from peer.extensions.tasks.progress.model import AbsenceCode, Progress
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.tool_servers import offers
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.workspace.hints import list_task_hints
@@ -35,8 +36,8 @@ from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, format_duration
 from peer.kernel.delivery.heartbeat_age import estimate_silence_ms
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
-from peer.kernel.storage.statistics import is_watching
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import find_home_peers, open_home_peer
 from soma_protocol.records import record, replace
@@ -141,8 +142,9 @@ def _assess_home(peer: LocalPeer) -> StartStatus:
     """Assess all work, except for recurring tasks and results that can wait for the morning."""
     if peer.home[TaskStore].has_active_task():
         return _make_status("local", "it runs or coordinates tasks")
-    if is_watching(peer.home.db) and not peer.home.state.has(state_keys.HAS_LEFT):
-        return _make_status("local", "it watches issues")
+    for hooks in list_hooks(TaskHooks):
+        if (duty := hooks.describe_duty(peer)) and not peer.home.state.has(state_keys.HAS_LEFT):
+            return _make_status("local", duty)
     tasks = [
         task
         for task in peer.home[TaskStore].list_by_state(OPEN_STATES)

@@ -7,10 +7,10 @@ function that writes must be called inside a transaction.
 
 from __future__ import annotations
 
-from peer.extensions.chat.scan import awaits_chat_answer
 from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.policy import permissions, stolen_keys
 from peer.extensions.tasks.policy.forge_rights import combine_origins
+from peer.extensions.tasks.policy.notifiers import awaits_relayed_answer
 from peer.extensions.tasks.policy.succession import is_genuine, may_coordinate
 from peer.extensions.tasks.policy.workers import accepts_tasks
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
@@ -150,7 +150,7 @@ def _save_entry(peer: LocalPeer, entry: StandbyEntry) -> None:
         is_active = submission.task.state in ACTIVE_STATES or bool(actions)
         # Even a cancelled task that has moved waits until a coordinator accepts it.
         is_active |= not (entry.checkpoint or submission.commands or submission.task.code.merged)
-        is_active |= awaits_chat_answer(
+        is_active |= awaits_relayed_answer(
             peer, submission.task.state, submission.task.origin.notifiers
         )
         if submission.task.code.merged:

@@ -7,6 +7,7 @@ has one per coordinator, submitter and repository, so no peer can name another's
 from __future__ import annotations
 
 import os
+from typing import NamedTuple
 
 from peer.extensions.engines.git.command import infer_object_format
 from peer.extensions.tasks.git.clone.capture import capture_clone
@@ -23,16 +24,37 @@ from peer.extensions.tasks.repository.locations import (
     record_location,
 )
 from peer.extensions.tasks.repository.mirrors import hash_names, name_mirror
-from peer.extensions.tasks.repository.remote_base import fetch_base
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.wire.task_records import MergeQueueState, RepositoryConfig
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import identify_repository
+from peer.kernel.extension_points import list_hooks
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
+
+
+class RemoteBase(NamedTuple):
+    """A remote's name, one of its branches, and that branch's latest commit."""
+
+    remote: str
+    branch: str
+    commit: str
+
+
+def fetch_base(peer: LocalPeer, path: str, branch: str = "") -> RemoteBase:
+    """Fetch the base of a pull request, by default the counterpart of the current branch.
+
+    Raises:
+        SomaError: The remote cannot be read, or no extension opens pull requests.
+    """
+    for hooks in list_hooks(TaskHooks):
+        if base := hooks.fetch_base(peer, path, branch):
+            return base
+    raise UsageError("no installed extension opens pull requests", "merge the result yourself")
 
 
 def prepare_submission(

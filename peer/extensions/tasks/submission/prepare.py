@@ -35,7 +35,7 @@ from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.confinement import describe_missing_confinement
 from peer.extensions.tasks.policy.provenance import get_calling_task
 from peer.extensions.tasks.policy.readers import list_readers
-from peer.extensions.tasks.repository.remote_base import fetch_base, require_login
+from peer.extensions.tasks.repository.repositories import fetch_base
 from peer.extensions.tasks.repository.uncommitted import capture_uncommitted, describe_snapshot
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
@@ -53,6 +53,7 @@ from peer.extensions.tasks.submission.eligibility import describe_blocker, descr
 from peer.extensions.tasks.submission.equipment import EquipmentPreview
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.terminal.tmux import require_tmux
 from peer.extensions.tasks.wire.task_messages import Lack
 from peer.extensions.tasks.wire.tasks import PLAN, SHELL, infer_method
@@ -60,6 +61,7 @@ from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name, is_called_by_a
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
 from peer.kernel.base.validation import check_utf8
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.attachments import screen_agent_file
 from peer.service.scheduling.environment import record_user_environment
 from peer.trust.governance.own_secrets import refuse_closed_path, refuse_own_secrets
@@ -202,7 +204,7 @@ def prepare_tasks(
                 _require_present(peer, task.options)
             tasks[name] = _complete_task(peer, task, prepared)
     notes = _add_current_repository(peer, tasks) if use_current_repository else []
-    _check_pull_requests(peer, prepared)
+    _check_request(peer, prepared)
     if plan is not None or not prepared.list_existing(peer):
         _add_snapshots(peer, prepared)
     if plan is not None:
@@ -281,14 +283,13 @@ def _require_present(peer: LocalPeer, options: TaskOptions) -> None:
             )
 
 
-def _check_pull_requests(peer: LocalPeer, prepared: PreparedTasks) -> None:
-    """Refuse tasks that could not be published, while the user is there to provide a token."""
-    requests = [task.options for task in prepared.tasks.values() if task.options.pull_request]
-    for options in requests:
-        _validate_pull_request(peer, options, prepared)
-    if prepared.channel != "internal" and prepared.origin.forge is None:
-        for path in {options.repo for options in requests}:
-            prepared.warnings.extend(require_login(peer, path))
+def _check_request(peer: LocalPeer, prepared: PreparedTasks) -> None:
+    """Refuse tasks that may not be published, or that another extension objects to."""
+    for task in prepared.tasks.values():
+        if task.options.pull_request:
+            _validate_pull_request(peer, task.options, prepared)
+    for hooks in list_hooks(TaskHooks):
+        hooks.check_request(peer, prepared)
 
 
 def _validate_pull_request(peer: LocalPeer, options: TaskOptions, prepared: PreparedTasks) -> None:

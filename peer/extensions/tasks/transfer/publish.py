@@ -14,15 +14,13 @@ from __future__ import annotations
 from peer.extensions.tasks.budgets.portions import get_reserved_portion
 from peer.extensions.tasks.lifecycle import faults, leases, offers, transitions, updates
 from peer.extensions.tasks.lifecycle.context_files import (
-    TEAM_CHARTER,
     collect_context_files,
-    format_charter,
 )
-from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.transfer import artifacts, records
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.extensions.tasks.wire.task_messages import (
@@ -34,9 +32,9 @@ from peer.extensions.tasks.wire.task_messages import (
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.delivery import pushes
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import limits
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Attachment
@@ -123,7 +121,7 @@ def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -
             if not may_pack:
                 return False
             task, files = _pack_attachments(peer, task, address)
-        message = _add_insights(peer, task, _build_message(peer, task, address), may_embed=may_pack)
+        message = _add_context(peer, task, _build_message(peer, task, address), may_embed=may_pack)
         message = records.fit_message(peer, message, address)
     except CommitsMissingError:
         return False
@@ -192,17 +190,14 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
     return TaskState(task=record, epoch=peer.home.state.epoch, assignment=assignment)
 
 
-def _add_insights(peer: LocalPeer, task: Task, message: TaskState, *, may_embed: bool) -> TaskState:
-    """Add the insights, goals and values to a message that assigns an agent's task to a pool."""
+def _add_context(peer: LocalPeer, task: Task, message: TaskState, *, may_embed: bool) -> TaskState:
+    """Add the context files of other extensions to a message that assigns a task."""
     assignment = message.assignment
-    if not (assignment and is_pool_worker(task.assignee or "") and uses_agent(peer, task.method)):
+    if assignment is None:
         return message
-    # Deferred: idle ticks load this module.
-    from peer.extensions.pools.insights import select_pool_insights
-
-    texts = assignment.context_files | select_pool_insights(peer, task, may_embed=may_embed)
-    if charter := format_charter(peer, task):  # A pool worker has no key to the charter's texts.
-        texts[TEAM_CHARTER] = charter
+    texts = dict(assignment.context_files)
+    for hooks in list_hooks(TaskHooks):
+        texts |= hooks.collect_context(peer, task, may_embed=may_embed)
     return replace(message, assignment=replace(assignment, context_files=texts))
 
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from typing import Any
 
-from peer.extensions.chat import notifier_exchange as notifiers
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.budgets.funding import get_terms
 from peer.extensions.tasks.lifecycle import faults, leases, updates
@@ -21,12 +20,14 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import UNASSIGNED, PendingCommand, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.transfer import allowances, artifacts, records
 from peer.extensions.tasks.wire.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskSubmission
 from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.extensions.tasks.wire.tasks import State
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
@@ -108,7 +109,8 @@ def send_submissions(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         ):
             continue
         try:
-            recipients += notifiers.publish_state(peer)
+            for hooks in list_hooks(TaskHooks):
+                recipients += hooks.queue_messages(peer)
             if _send_batch(peer, coordinator, tasks):
                 recipients.append(coordinator)
         except (OSError, SomaError) as error:

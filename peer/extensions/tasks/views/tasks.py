@@ -9,14 +9,17 @@ from peer.extensions.code.views.results import (
     get_handoff_state,
     list_open_results,
     needs_acceptance,
-    summarize_pull_request,
 )
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.tasks.budgets.cluster import find_exhausted_reason
 from peer.extensions.tasks.dispatch.candidates import get_run_engine
 from peer.extensions.tasks.labels import format_label
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, list_changed_tests
-from peer.extensions.tasks.lifecycle.merge_records import is_reverted, is_stranded
+from peer.extensions.tasks.lifecycle.merge_records import (
+    find_pull_request,
+    is_reverted,
+    is_stranded,
+)
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.policy.provenance import is_approved
@@ -92,7 +95,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         reverted=is_reverted(peer, task),
         stranded=is_stranded(peer, task),
         handoff=get_handoff_state(task),
-        pull_request=summarize_pull_request(peer, task),
+        pull_request=find_pull_request(peer, task),
         pending_action=task.pending_action,
         pending_answer=next(answers, None),
         agent=str(ran or runs[-1].engine) if runs else None,

@@ -11,13 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.extensions.chat.machine_commands import LABEL as CHAT_LABEL
-from peer.extensions.chat.scan import has_targets, is_scan_due
-from peer.extensions.chat.sync import sync_notifications
 from peer.extensions.code.queue.merge_thread import MergeQueueThread
 from peer.extensions.code.workspace.check_slots import clean_up_checks
-from peer.extensions.forge.polling.poll import poll_forges
-from peer.extensions.forge.schedule import is_poll_due
 from peer.extensions.sessions.runtime.exchange import fetch_spending, publish_presence
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.budgets.portions import set_local_portion
@@ -49,6 +44,7 @@ from peer.extensions.tasks.storage.worker_files import (
     slot_lock_name,
 )
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.task_hooks import TaskHooks, WorkerStage
 from peer.extensions.tasks.tool_servers.approvals import list_task_requests
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.transfer import artifacts
@@ -56,7 +52,6 @@ from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.worker.adopted_work import find_adopted_outcome
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.fault_handling import repeat_after_faults
-from peer.extensions.tasks.worker.methods import reload_settings
 from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
 from peer.extensions.tasks.worker.resumption import resume_attempt
 from peer.extensions.tasks.worker.tool_servers import check_approvals
@@ -66,6 +61,7 @@ from peer.kernel.base.child_process import kill_leftover_processes
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.departure import DEPARTURE_REASON, is_departing
 from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.sleep import SleepInhibitor
 from peer.trust.governance.authorization import get_authorization
 from soma_registry.batch import get_batching
@@ -124,20 +120,19 @@ def _run_until_idle(
         return stat_identity_files(peer.folder) != identity_files
 
     total = 0
-    _notify_user(peer, force=True)
+    _run_jobs(peer, "start")
     while True:
         faults.review_fault(peer)
         recover_orphaned_tasks(peer)
         artifacts.unpack_all(peer)
-        if is_poll_due(peer):
-            poll_forges(peer)
+        _run_jobs(peer, "before_tasks")
         _dispatch_tasks(peer)
         count = _run_in_free_slot(peer, make_runner)
         total += count or 0
         if count:
             publish_announcements(peer)
         merge_thread.wake()
-        _notify_user(peer)
+        _run_jobs(peer, "after_tasks")
         release_workspaces(peer)
         if merge_thread.is_busy:
             update_inhibitor(peer, inhibitor)
@@ -204,7 +199,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
         assign.sync_tasks(peer, [task], in_background=True)
         if task.leaves_lesson:
             lessons.publish_lessons_now(peer)
-        _notify_user(peer, force=CHAT_LABEL in task.options.labels)
+        _run_jobs(peer, "after_tasks", task)
         count += 1
 
 
@@ -258,11 +253,9 @@ def _wait_for_servers(peer: LocalPeer, task: Task) -> bool:
     return outcome is not None
 
 
-def _notify_user(peer: LocalPeer, *, force: bool = False) -> None:
-    """Poll Telegram and send notifications if any may be due, or in any case with `force`."""
-    if (force and has_targets(peer)) or is_scan_due(peer):
-        reload_settings(peer)  # A target that the user has removed must not be used again.
-        sync_notifications(peer)
+def _run_jobs(peer: LocalPeer, stage: WorkerStage, task: Task | None = None) -> None:
+    for hooks in list_hooks(TaskHooks):
+        hooks.run_jobs(peer, stage, task)
 
 
 def recover_orphaned_tasks(peer: LocalPeer) -> None:

@@ -18,7 +18,6 @@ from peer.extensions.code.workspace.checks import build_task_check_script
 from peer.extensions.code.workspace.setup import list_excluded_paths
 from peer.extensions.code.workspace.worktree import PreparedWorkspace
 from peer.extensions.engines.base.transcript import TranscriptEntry, read_transcript, summarize_call
-from peer.extensions.handoff.prompt import describe_conversation
 from peer.extensions.memory.selection.formatting import CONVENTIONS_HEADING, NOTES_HEADING
 from peer.extensions.memory.selection.selector import record_shown, select_insights
 from peer.extensions.memory.selection.situation import Situation, identify_task_conversation
@@ -46,7 +45,8 @@ from peer.extensions.tasks.storage.rows import AgentRun
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.submission.agent_plan import MAX_AGENT_PLAN_TASKS, MAX_DRAFT_BYTES
-from peer.extensions.tasks.task_paths import CONVERSATION, FILES
+from peer.extensions.tasks.task_hooks import TaskHooks
+from peer.extensions.tasks.task_paths import FILES
 from peer.extensions.tasks.views.task_notes import LIMITS_REMINDER, format_note
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.wire.tasks import PLAN
@@ -55,6 +55,7 @@ from peer.extensions.tasks.worker.equipment import describe_equipment
 from peer.kernel.base.skill_format import DIRECTORY_PLACEHOLDER
 from peer.kernel.base.text import truncate
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
+from peer.kernel.extension_points import list_hooks
 from peer.knowledge.insights.relevance import build_scope
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.records import replace
@@ -421,8 +422,8 @@ def _describe_input_files(attempt: Attempt) -> Iterator[str]:
         directory = os.path.join(attempt.inputs_directory, FILES)
         names = quote_untrusted("\n".join(files))
         yield f"These files for the task are in {directory}:\n{names}"
-    if attempt.task.origin.is_handoff:
-        yield describe_conversation(os.path.join(attempt.inputs_directory, FILES, CONVERSATION))
+    for hooks in list_hooks(TaskHooks):
+        yield from hooks.describe_inputs(attempt)
 
 
 def _describe_commands(attempt: Attempt) -> Iterator[str]:

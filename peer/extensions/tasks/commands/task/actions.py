@@ -102,12 +102,9 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str, into:
     _exit_with_failures(diff.failures)
 
 
-@group.command(
-    "merge", examples=["peer task merge", "peer task merge k3vab2c7", "peer task merge --pr"]
-)
+@group.command("merge", examples=["peer task merge", "peer task merge k3vab2c7"])
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @_into_option
-@click.option("--pr", is_flag=True, help="Open or update a pull request instead")
 @click.option("--no-recheck", is_flag=True, help="Do not repeat the checks of another coordinator")
 @click.option("--edit", is_flag=True, help="Edit each commit message in git's editor")
 @click.option(
@@ -119,11 +116,11 @@ def merge_tasks(
     ids: tuple[str, ...],
     *,
     into: str,
-    pr: bool,
     no_recheck: bool,
     edit: bool,
     signoff: bool | None,
     no_verify: bool,
+    pull_request: bool = False,
 ) -> None:
     """Merge done tasks into your branch.
 
@@ -139,20 +136,20 @@ def merge_tasks(
     editor = open_editor if edit else None
     messages = MessageOptions(editor=editor, signoff=signoff, verify=not no_verify)
     prefixes = [prefix.lower() for prefix in ids]
-    ask_about_findings(peer, prefixes, into, pull_request=pr)
+    ask_about_findings(peer, prefixes, into, pull_request=pull_request)
     try:
         with Progress() as progress:
             outcome = Code(peer).merge_tasks(
                 prefixes,
                 into=into,
-                pull_request=pr,
+                pull_request=pull_request,
                 recheck=not no_recheck,
                 messages=messages,
                 log=progress.update,
             )
     except AcceptanceNeededError as error:
         print_refusal(peer, error.findings)
-        suggest_alternatives(peer, prefixes, error.findings, "" if pr else into)
+        suggest_alternatives(peer, prefixes, error.findings, "" if pull_request else into)
         output.print_result(invocation, {"merged": [], "findings": error.findings}, list)
         raise
     except MergeError as error:
@@ -173,7 +170,7 @@ def merge_tasks(
         _mention_other_repositories(peer)
     if findings:
         print_refusal(peer, findings)
-        suggest_alternatives(peer, prefixes, findings, "" if pr else into)
+        suggest_alternatives(peer, prefixes, findings, "" if pull_request else into)
     _exit_with_failures(outcome.failures)
 
 

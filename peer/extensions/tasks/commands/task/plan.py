@@ -26,7 +26,7 @@ from soma_protocol.errors import UsageError
 _OPTIONS_OF_DO = (
     *("attach", "wait", "timeout", "budget", "private"),
     *("on", "squad", "engine", "model", "level"),
-    *("repo", "no_repo", "uncommitted", "pull_request", "allow_secret", "send_copies"),
+    *("repo", "no_repo", "uncommitted", "allow_secret", "send_copies"),
 )
 
 

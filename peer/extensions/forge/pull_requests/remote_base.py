@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import NamedTuple
 
 from peer.extensions.engines.git.command import Git, GitError
 from peer.extensions.forge.clients.connection import log_in, open_forge
@@ -14,18 +13,11 @@ from peer.extensions.forge.clients.errors import UnknownForgeError
 from peer.extensions.forge.clients.locations import locate_forge
 from peer.extensions.forge.clients.tokens import git_environment
 from peer.extensions.tasks.git.user_repository import UserRepository
+from peer.extensions.tasks.repository.repositories import RemoteBase
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import SomaError, UsageError
 
 _TRANSPORTS = "file:git:http:https:ssh"
-
-
-class RemoteBase(NamedTuple):
-    """A remote's name, one of its branches, and that branch's latest commit."""
-
-    remote: str
-    branch: str
-    commit: str
 
 
 def fetch_base(

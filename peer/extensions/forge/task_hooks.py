@@ -1,0 +1,82 @@
+"""Poll forges from a worker, and connect tasks with their pull requests."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from peer.extensions.forge.schedule import is_poll_due
+from peer.extensions.tasks.task_hooks import TaskHooks, WorkerStage
+from peer.kernel.storage.statistics import is_watching
+
+if TYPE_CHECKING:
+    from peer.extensions.tasks.repository.repositories import RemoteBase
+    from peer.extensions.tasks.storage.rows import Task
+    from peer.extensions.tasks.submission.prepare import PreparedTasks
+    from peer.extensions.tasks.views.models import PullRequestSummary
+    from peer.kernel.base.local_peer import LocalPeer
+    from soma_protocol.errors import SomaError
+
+
+class ForgeTaskHooks(TaskHooks):
+    """The polls, daily budgets and pull requests of repositories on forges."""
+
+    def needs_worker(self, peer: LocalPeer) -> bool:
+        """Return whether a poll is due."""
+        return is_poll_due(peer)
+
+    def run_jobs(self, peer: LocalPeer, stage: WorkerStage, task: Task | None = None) -> None:
+        """Poll before tasks are dispatched, because a poll may add or cancel some."""
+        if stage == "before_tasks" and is_poll_due(peer):
+            from peer.extensions.forge.polling.poll import poll_forges
+
+            poll_forges(peer)
+
+    def describe_duty(self, peer: LocalPeer) -> str:
+        """Say whether this machine watches a repository."""
+        return "it watches issues" if is_watching(peer.home.db) else ""
+
+    def check_request(self, peer: LocalPeer, prepared: PreparedTasks) -> None:
+        """Refuse tasks that could not be published, while the user is there to provide a token."""
+        paths = {task.options.repo for task in prepared.tasks.values() if task.options.pull_request}
+        if paths and prepared.channel != "internal" and prepared.origin.forge is None:
+            from peer.extensions.forge.pull_requests.remote_base import require_login
+
+            for path in paths:
+                prepared.warnings.extend(require_login(peer, path))
+
+    def get_daily_budget(self, peer: LocalPeer, repository: str) -> int:
+        """Return the budget of the latest `peer forge watch`, if any."""
+        from peer.extensions.forge.storage.forge import ForgeRepositoryStore
+
+        watched = peer.home[ForgeRepositoryStore].find(repository)
+        return watched.daily_budget if watched else 0
+
+    def fetch_base(self, peer: LocalPeer, path: str, branch: str) -> RemoteBase:
+        """Fetch the branch, with the forge's token if there is one."""
+        from peer.extensions.forge.pull_requests.remote_base import fetch_base
+
+        return fetch_base(peer, path, branch)
+
+    def find_pull_request(self, peer: LocalPeer, task: Task) -> PullRequestSummary | None:
+        """Return the state of the pull request of an own task with a repository."""
+        if task.is_foreign or task.code.queue is None:
+            return None
+        from peer.extensions.forge.pull_requests.state import summarize_pull_request
+
+        return summarize_pull_request(peer, task)
+
+    def publish_results(self, peer: LocalPeer, ids: Sequence[str]) -> SomaError | None:
+        """Open the pull requests that these tasks were submitted for."""
+        from peer.extensions.forge.polling.commands import publish_requested
+
+        return publish_requested(peer, ids)
+
+    def reject_result(self, peer: LocalPeer, task: Task, reason: str) -> Task | None:
+        """Let the agent continue from the head of the task's pull request, if it has one."""
+        from peer.extensions.forge.pull_requests.rounds import return_task
+        from peer.extensions.forge.storage.pull_requests import PullRequestStore
+
+        if peer.home[PullRequestStore].find_by_task(task.id) is None:
+            return None
+        return return_task(peer, task, reason)

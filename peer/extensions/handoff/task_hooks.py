@@ -1,0 +1,24 @@
+"""Give the agent of a handoff the conversation that it continues."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from peer.extensions.tasks.task_hooks import TaskHooks
+
+if TYPE_CHECKING:
+    from peer.extensions.tasks.worker.attempt import Attempt
+
+
+class HandoffTaskHooks(TaskHooks):
+    """The prompt of a handoff."""
+
+    def describe_inputs(self, attempt: Attempt) -> Iterator[str]:
+        """Quote the conversation, if the task is a handoff."""
+        if attempt.task.origin.is_handoff:
+            from peer.extensions.handoff.prompt import describe_conversation
+            from peer.extensions.tasks.task_paths import CONVERSATION, FILES
+
+            yield describe_conversation(os.path.join(attempt.inputs_directory, FILES, CONVERSATION))

@@ -1,0 +1,88 @@
+"""The places at which other extensions take part in the life of a task.
+
+Ticks load the subclasses, so their modules import little until they have work. No restriction on a
+task depends on a hook, because a peer that lacks the extension must enforce it too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:
+    from peer.extensions.tasks.progress.start import StartStatus
+    from peer.extensions.tasks.repository.repositories import RemoteBase
+    from peer.extensions.tasks.storage.rows import Task
+    from peer.extensions.tasks.submission.prepare import PreparedTasks
+    from peer.extensions.tasks.views.models import PullRequestSummary
+    from peer.extensions.tasks.worker.attempt import Attempt
+    from peer.kernel.base.local_peer import LocalPeer
+    from peer.kernel.base.text import Row
+    from soma_protocol.errors import SomaError
+
+WorkerStage = Literal["start", "before_tasks", "after_tasks"]
+
+
+class TaskHooks:
+    """The calls from submitters, coordinators and workers to other extensions."""
+
+    def needs_worker(self, peer: LocalPeer) -> bool:
+        """Return whether a worker has to start for `run_jobs`, even without a task."""
+        return False
+
+    def run_jobs(self, peer: LocalPeer, stage: WorkerStage, task: Task | None = None) -> None:
+        """Do the work that is due and too slow for a tick. A worker calls this at each stage.
+
+        Args:
+            peer: The local peer.
+            stage: The worker's place in its loop.
+            task: The task whose attempt has just ended, if any.
+        """
+
+    def describe_duty(self, peer: LocalPeer) -> str:
+        """Return a reason why this machine has to stay on even without tasks, or ""."""
+        return ""
+
+    def check_request(self, peer: LocalPeer, prepared: PreparedTasks) -> None:
+        """Add warnings to new tasks before they are stored, or refuse them with a SomaError."""
+
+    def queue_messages(self, peer: LocalPeer) -> list[str]:
+        """Queue the messages that must precede a submission, and return their recipients."""
+        return []
+
+    def describe_start(
+        self, peer: LocalPeer, tasks: Sequence[Task], status: StartStatus
+    ) -> tuple[Row, list[str]]:
+        """Return further JSON fields about submitted tasks, and notes for remote ones."""
+        return {}, []
+
+    def get_daily_budget(self, peer: LocalPeer, repository: str) -> int:
+        """Return a repository's present daily budget, or 0 to use the one in a task's origin."""
+        return 0
+
+    def collect_context(self, peer: LocalPeer, task: Task, *, may_embed: bool) -> dict[str, str]:
+        """Return further context files for a task's assignee, by name.
+
+        `may_embed` is False in a tick, which must not load the embedding model.
+        """
+        return {}
+
+    def describe_inputs(self, attempt: Attempt) -> Iterable[str]:
+        """Return the sections of an agent's prompt that follow the list of its input files."""
+        return ()
+
+    def fetch_base(self, peer: LocalPeer, path: str, branch: str) -> RemoteBase | None:
+        """Fetch the remote's branch at which a pull request from the clone at `path` starts."""
+        return None
+
+    def find_pull_request(self, peer: LocalPeer, task: Task) -> PullRequestSummary | None:
+        """Return the stored state of a task's pull request, or None if it is not to have one."""
+        return None
+
+    def publish_results(self, peer: LocalPeer, ids: Sequence[str]) -> SomaError | None:
+        """Publish the results that the user has waited for. Return the reason if one is left."""
+        return None
+
+    def reject_result(self, peer: LocalPeer, task: Task, reason: str) -> Task | None:
+        """Return a published result to its agent, or return None if it was not published."""
+        return None
