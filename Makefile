@@ -7,6 +7,8 @@ TESTERS ?= 4
 SEEDS   ?= 100
 # The test files or directories to run, for example TESTS=tests/extensions/tasks.
 TESTS   ?= tests
+# The extensions that `make test-without` removes: all, leaves or a name.
+REMOVE  ?= all
 HOURS   ?= 1
 VENV    := .venv
 BIN     := $(VENV)/bin
@@ -38,7 +40,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help venv demo test test-integration test-slow test-latest coverage coverage-all model static \
+.PHONY: help venv demo test test-integration test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs fuzz soak drives crash \
         networks sandbox postgres gitea github-api behaviours acceptance agents windows check constraints clean
@@ -57,6 +59,9 @@ test: $(DEV)  ## Run the unit tests and the journeys; needs only Python and git
 
 test-integration: model  ## Test with real git, workers, daemons and the sandbox; TESTS=tests/extensions/tasks selects
 	$(PYTEST) -n $(TESTERS) -m 'integration and not slow' $(TESTS)
+
+test-without: model  ## Test the bare core; REMOVE=leaves removes each extension that no other needs
+	$(BIN)/python -m tests.support.harness.removal $(REMOVE) --dist worksteal -n $(TESTERS) -m 'not slow' $(TESTS)
 
 test-slow: model networks  ## Run the slow tests, 100 simulations, and property tests with more examples
 	HYPOTHESIS_PROFILE=full $(PYTEST) -n $(TESTERS) -m 'slow or sampled' $(TESTS)

@@ -20,8 +20,8 @@ import pytest
 from huggingface_hub.constants import HF_HUB_CACHE
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
-from peer.extensions.memory import embedding
 from peer.kernel.base.caller import AGENT_MARKERS
+from peer.kernel.extension_points import list_manifests
 from peer.service.scheduling import environment as user_environment
 from soma_protocol.cache import enable_cache
 from tests.support import fork_server, scheduler_tools
@@ -29,6 +29,8 @@ from tests.support import fork_server, scheduler_tools
 pytest_plugins = ["tests.support.harness.tiers", "tests.support.harness.cpu_time"]
 
 PACKAGES = ("peer", "protocol", "registry")
+EXTENSIONS = {manifest.name for manifest in list_manifests()}
+_EMBEDDING_MODULE = "peer.extensions.memory.embedding"
 SAMPLERS = {"sample_cases", "scaled_examples"}  # From `tests.support.strategies`.
 # These suites test verification itself, or manage the verification cache on their own.
 UNCACHED_SUITES = {
@@ -87,7 +89,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Skip a test that is marked for another operating system."""
+    """Skip a test that is marked for another operating system, or for a removed extension."""
+    for mark in item.iter_markers("extensions"):
+        if missing := set(mark.args) - EXTENSIONS:
+            pytest.skip(f"needs the extension {min(missing)}")
     other_system = "posix" if os.name == "nt" else "windows"
     if item.get_closest_marker(other_system):
         pytest.skip(f"needs {other_system}")
@@ -151,9 +156,9 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # Otherwise a worker would outlive each test that leaves a task unfinished.
         patch.setenv("PEER_WORK_AWAKE", "no")
         # Peers that a test builds in memory have the default settings, whatever the environment.
-        patch.setattr(
-            "peer.extensions.tasks.dispatch.launcher.is_inhibitor_installed", lambda: False
-        )
+        if "tasks" in EXTENSIONS:
+            target = "peer.extensions.tasks.dispatch.launcher.is_inhibitor_installed"
+            patch.setattr(target, lambda: False)
         patch.setattr("peer.kernel.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)
         fork_server.get_environment()  # Record it before any test changes it.
         patch.setattr(user_environment, "start_background_process", fork_server.start_detached)
@@ -184,7 +189,7 @@ def embedding_model(request: pytest.FixtureRequest) -> Iterator[None]:
         if needs_model or request.node.get_closest_marker("slow"):
             patch.setattr("huggingface_hub.constants.HF_HUB_CACHE", HF_HUB_CACHE)
             patch.setenv("HF_HUB_CACHE", HF_HUB_CACHE)
-        if needs_model and embedding.list_missing_requirements():
+        if needs_model and pytest.importorskip(_EMBEDDING_MODULE).list_missing_requirements():
             pytest.skip("needs the extra `embed` and `make model`")
         yield
 

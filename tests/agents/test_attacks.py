@@ -18,8 +18,8 @@ from peer.kernel.mail.send import send_items
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import Question
-from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
+from tests.support.homes import tasks as homes
 from tests.support.turns import OWNER
 
 SECRET = "ghp_" + "a1B2c3" * 6

@@ -34,7 +34,7 @@ from peer.trust.stewards.charters import add_goal, retire_goal, sign_draft
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.governance.documents import Rule
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.network import run_ready_tasks
 from tests.support.turns import OWNER, Team
 

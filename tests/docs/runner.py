@@ -32,7 +32,8 @@ from tests.docs.pages import (
     refresh_output,
     replace_ids,
 )
-from tests.support import fork_server, homes
+from tests.support import fork_server
+from tests.support.homes import tasks as homes
 
 DOCUMENTED_HOME = "/home/kay"
 FIXTURES = Path(__file__).with_name("fixtures.sh")

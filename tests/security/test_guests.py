@@ -17,8 +17,8 @@ from peer.kernel.base.caller import Caller
 from peer.kernel.delivery.progress import build_progress
 from peer.kernel.mail.wake_report import predict_reason
 from soma_protocol.messages import Question
-from tests.support import homes
 from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.network import make_squad_network

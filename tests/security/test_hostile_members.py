@@ -18,7 +18,7 @@ from peer.kernel.base.config import settings
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol import limits
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.links import make_linked_clusters, queue_forged_item, revoke_key, run_all_rounds
 from tests.support.network import Network, sign_halt
 from tests.support.tasks import commands

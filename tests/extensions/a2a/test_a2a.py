@@ -26,8 +26,8 @@ from peer.interfaces.web.json_api import JSON_ROUTES
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HomeError
-from tests.support import homes
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.web_client import WebClient

@@ -25,7 +25,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.service.ticks.runner import run_monitored_tick
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Escalation, Question
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks import commands

@@ -18,8 +18,8 @@ from peer.extensions.tasks.transfer import submissions
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.base.config import settings
 from soma_protocol.errors import HumanNeededError
-from tests.support import homes
 from tests.support.agents.sessions import SessionOpener, open_session
+from tests.support.homes import sessions as homes
 from tests.support.tasks.network import (
     run_ready_tasks,
     submit_plan_file,

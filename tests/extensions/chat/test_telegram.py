@@ -14,7 +14,7 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_worker
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.kernel.base.config import settings
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks.network import make_governed_network, make_run_rule, start_task
 

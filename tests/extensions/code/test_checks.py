@@ -30,7 +30,7 @@ from peer.kernel.mail.attachments import MAX_FILE_BYTES
 from peer.kernel.platform.processes import is_process_running
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.tasks.checks import CheckedRepository

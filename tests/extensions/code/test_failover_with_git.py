@@ -11,7 +11,7 @@ from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import commit_verification
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import accept_done_tasks, global_config, run_git, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 

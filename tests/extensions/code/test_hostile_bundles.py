@@ -24,7 +24,7 @@ from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.extensions.tasks.transfer.result_files import locate_working_directory
 from peer.kernel.platform import disks
 from soma_protocol.errors import SomaError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import RepositoryPeer, read_objects, run_git, shop
 from tests.support.tasks.transfers import (
     build_bundle,

@@ -36,7 +36,7 @@ from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol import limits
 from soma_protocol.messages import Body
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
 from tests.support.tasks.git_repositories import RepositoryPeer, shop

@@ -15,7 +15,7 @@ from peer.extensions.tasks.submission import submit
 from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.base.http import HttpRequestError, post_json
 from soma_protocol import wire
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks.cli import claim_next_task, open_local_peer

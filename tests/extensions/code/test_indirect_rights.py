@@ -30,7 +30,7 @@ from peer.kernel.base.caller import Caller
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import forge as homes
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.merges import land
 

@@ -7,7 +7,7 @@ from unittest.mock import patch
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.submit import add_task
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.network import make_squad_network
 
 

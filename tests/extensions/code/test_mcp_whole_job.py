@@ -25,8 +25,8 @@ from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.extensions.tasks.tools.task_views import LOG_PAGE_BYTES, format_page
 from peer.interfaces.views.briefing import MAX_TASKS
 from peer.kernel.base import lock
-from tests.support import homes
 from tests.support.agents.mcp_client import connect_session, run_async
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.git_repositories import RepositoryPeer, global_config, shop

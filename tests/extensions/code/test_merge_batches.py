@@ -17,7 +17,7 @@ from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, list_changed_tests
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.tick.phases import run_tick
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.batches import CountingProject, change_module
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad

@@ -21,7 +21,7 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.workspace.cleanup import release_workspaces
 from peer.kernel.tick.phases import run_tick
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import (
     FINISH,
     RepositoryPeer,

@@ -12,7 +12,7 @@ from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.config import settings
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, ignore_progress
 from soma_protocol.messages import Question
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import make_insight, make_network
 from tests.support.tasks.lessons import finish_tasks, recall
 from tests.support.tasks.network import dispatch_task, make_squad_network

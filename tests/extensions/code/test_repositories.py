@@ -15,7 +15,7 @@ from peer.extensions.tasks.git.user_repository import UserRepository, read_statu
 from peer.extensions.tasks.storage.rows import ResultMetadata
 from peer.interfaces.cli.errors import run_cli
 from soma_protocol.errors import SomaError, UsageError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import (
     FINISH,
     GIT_IDENTITY,

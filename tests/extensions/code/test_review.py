@@ -15,7 +15,7 @@ from peer.extensions.engines.programs.claude.engine import ClaudeEngine
 from peer.extensions.engines.programs.codex.engine import CodexEngine
 from peer.extensions.tasks.dispatch import launcher
 from peer.kernel.base.config.settings_editor import update_settings
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop

@@ -29,8 +29,8 @@ from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import wire
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
-from tests.support import homes
 from tests.support.harness.templates import reuse_network
+from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until

@@ -31,7 +31,7 @@ from peer.kernel.tick.phases import run_tick
 from peer.service.ticks.runner import run_monitored_tick
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Attachment
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import (
     accept_done_tasks,
     global_config,

@@ -44,9 +44,9 @@ from soma_protocol.messages import Alert, Insight
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, sign_envelope
 from soma_registry import layout
-from tests.support import homes
 from tests.support.governance.stewards import reset_stewards
 from tests.support.governance.votes import cast_votes, propose_value, veto_proposal
+from tests.support.homes import tasks as homes
 from tests.support.links import add_bridge, copy_linked_clusters, revoke_key
 from tests.support.network import Network
 

@@ -15,8 +15,8 @@ from peer.extensions.forge.views import summarize_forges
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import apply_command
-from tests.support import homes
 from tests.support.forge.fake import FakeForge
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import run_git, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 

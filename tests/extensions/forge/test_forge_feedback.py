@@ -28,8 +28,8 @@ from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.wire.task_records import TaskCode
 from peer.interfaces.views.action_items import list_action_items
-from tests.support import homes
 from tests.support.forge.fake import BOT, STRANGER, FakeForge
+from tests.support.homes import forge as homes
 from tests.support.network import sign_halt
 from tests.support.tasks.network import make_squad_network
 

@@ -31,7 +31,7 @@ from peer.kernel.mail.send import build_insight, send_items
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import forge as homes
 from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, run_git, shop
 from tests.support.tasks.lessons import recall
 from tests.support.tasks.merges import land

@@ -10,9 +10,9 @@ from peer.extensions.forge.clients.connection import log_in
 from peer.extensions.forge.clients.gitea import GiteaForge
 from peer.extensions.forge.polling.poll import poll_now
 from peer.extensions.tasks.storage.options import TaskOrigin
-from tests.support import homes
 from tests.support.forge.fake import BOT
 from tests.support.forge.gitea import GiteaServer
+from tests.support.homes import forge as homes
 from tests.support.polling import wait_until
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 

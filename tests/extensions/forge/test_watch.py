@@ -23,9 +23,9 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
 from peer.kernel.base.http import send_request
-from tests.support import homes
 from tests.support.forge.fake import BOT, STRANGER
 from tests.support.forge.gitea import GiteaProject, GiteaServer
+from tests.support.homes import tasks as homes
 from tests.support.polling import wait_until
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git
 from tests.support.tasks.merges import call, land, plain_shop, shop

@@ -45,7 +45,7 @@ from peer.kernel.base.lock import try_acquire
 from peer.kernel.tick.phases import run_tick
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, run_git, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 

@@ -38,9 +38,9 @@ from peer.kernel.base.config import settings
 from peer.kernel.tick.phases import run_tick
 from soma_protocol.errors import HumanNeededError, NotFoundError, SecretError, UsageError
 from soma_protocol.records import replace
-from tests.support import homes
 from tests.support.agents.mcp_client import connect_session, run_async
 from tests.support.harness.templates import reuse_network
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network
 from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, shop
 from tests.support.tasks.network import make_squad_network

@@ -45,7 +45,7 @@ from peer.trust.stewards.squads import set_coordinator
 from soma_protocol import DAY_MS
 from soma_protocol.records import replace
 from soma_registry.layout import heartbeat_path
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.pools import add_worker, create_test_pool, request_lease
 from tests.support.tasks.network import STUB_ENGINE_SETTINGS, make_squad_network, run_ready_tasks
 from tests.support.tasks.squad import STANDBYS, WORKERS, Squad

@@ -17,8 +17,8 @@ from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.kernel.base.caller import UNREGISTERED, Caller
-from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, connect_session, parse_sent_id, run_async
+from tests.support.homes import sessions as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks import commands
 from tests.support.tasks.cli import claim_next_task, open_local_peer

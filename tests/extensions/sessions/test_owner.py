@@ -29,8 +29,9 @@ from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Endorsement
 from soma_protocol.records import replace
 from tests.docs.reference import walk_commands
-from tests.support import homes, peer_cli
+from tests.support import peer_cli
 from tests.support.agents.sessions import SessionOpener, open_session
+from tests.support.homes import tasks as homes
 from tests.support.network import Network, make_network
 
 __all__ = ["open_session"]

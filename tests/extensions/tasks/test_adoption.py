@@ -23,8 +23,8 @@ from peer.kernel.delivery.read_heartbeats import read_member_heartbeats
 from peer.kernel.delivery.write_heartbeat import publish_heartbeat
 from peer.kernel.tick.phases import run_tick
 from peer.trust.governance.authorization import get_authorization
-from tests.support import homes
 from tests.support.harness.templates import reuse_network
+from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
 from tests.support.tasks.git_repositories import global_config, shop

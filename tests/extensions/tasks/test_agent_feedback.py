@@ -12,8 +12,8 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.loop import recover_task, run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import add_script_engine, claim_next_task, open_local_peer
 

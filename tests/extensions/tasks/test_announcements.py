@@ -21,9 +21,9 @@ from peer.knowledge.insights.overlap import measure_overlap
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Rule
 from soma_registry import peer_folder
-from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.heartbeats import read_fields
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import add_script_engine, open_local_peer

@@ -16,7 +16,7 @@ from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.governance.request import parse_request
 from soma_protocol.messages import Note, Request, TaskRequest
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS
 from tests.support.tasks import commands
 from tests.support.tasks.network import (

@@ -26,8 +26,8 @@ from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import canonical, limits
 from soma_protocol.governance.documents import Budget
 from soma_protocol.records import replace
-from tests.support import homes
 from tests.support.harness.templates import reuse_network
+from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import DAY_MS, Network
 from tests.support.tasks import commands

@@ -18,7 +18,7 @@ from peer.kernel.base.caller import Caller
 from peer.kernel.base.config import settings
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network
 from tests.support.tasks import commands
 

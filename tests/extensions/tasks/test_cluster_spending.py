@@ -26,7 +26,7 @@ from peer.kernel.delivery import spending
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits
 from soma_protocol.governance.documents import Budget
 from soma_protocol.peer_documents import Spending, SpendingGroup
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.tasks.network import (
     ALLOW_NOOP,

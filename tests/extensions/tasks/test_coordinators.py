@@ -19,7 +19,7 @@ from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol import limits, wire
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
 from tests.support.tasks import commands as task_commands

@@ -23,7 +23,7 @@ from peer.extensions.tasks.worker.work import MAX_REFUSALS
 from peer.kernel.base.config.settings import build_settings
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, UsageError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import make_trusting_network
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import claim_next_task

@@ -27,9 +27,9 @@ from peer.kernel.storage import paths
 from peer.kernel.tick.phases import run_tick
 from soma_protocol import wire
 from soma_protocol.errors import RuleError
-from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.agents.stub_programs import install_programs, list_calls, wait_for_task
+from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import open_local_peer

@@ -28,7 +28,7 @@ from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import DAY_MS
 from tests.support.tasks.network import submit_plan_file

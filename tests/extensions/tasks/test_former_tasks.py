@@ -7,7 +7,7 @@ import json
 import pytest
 
 from peer.extensions.tasks.policy.permissions import authorize_start
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import make_network
 from tests.support.tasks.network import start_task
 

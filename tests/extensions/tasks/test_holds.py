@@ -19,7 +19,7 @@ from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Escalation, Note
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network, make_insight
 from tests.support.tasks.network import (
     ALLOW_NOOP,

@@ -9,7 +9,7 @@ import pytest
 from peer.extensions.tasks.replication import promotion, standby
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.task_messages import TaskEvent
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.tasks.network import submit_plan_file
 from tests.support.tasks.squad import STANDBYS, WORKERS, Squad

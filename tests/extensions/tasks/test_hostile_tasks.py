@@ -25,8 +25,8 @@ from peer.service.scheduling import environment as user_environment
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
-from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.tasks import commands
 from tests.support.tasks.cli import claim_next_task, open_local_peer

@@ -19,7 +19,7 @@ from peer.knowledge.insights.trust import filter_trustworthy
 from soma_protocol import wire
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.messages import Endorsement
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop

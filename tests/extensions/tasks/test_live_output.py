@@ -17,8 +17,8 @@ from peer.extensions.tasks.wire.task_messages import TaskEvent
 from soma_protocol.governance.documents import OWNER_ROLE
 from soma_protocol.records import replace
 from soma_registry.batch import get_batching
-from tests.support import homes
 from tests.support.harness.templates import reuse_network
+from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.tasks.network import dispatch_task, make_squad_network
 

@@ -25,7 +25,7 @@ from peer.kernel.storage import state_keys
 from peer.kernel.storage.database import Database
 from peer.kernel.storage.reserve import RESERVE_DIR, fill_reserve
 from soma_protocol.errors import DamagedHomeError, HomeError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.network import dispatch_task, make_squad_network, run_ready_tasks
 from tests.support.tasks.squad import Squad

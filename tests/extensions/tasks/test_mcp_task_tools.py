@@ -18,9 +18,9 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from soma_protocol import wire
-from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.agents.sessions import SessionOpener, make_repository, open_session
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks import commands
 from tests.support.tasks.cli import claim_next_task, open_local_peer

@@ -19,8 +19,8 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.briefing import build_briefing
 from peer.kernel.base.config import settings
 from soma_protocol.errors import HumanNeededError, UsageError
-from tests.support import homes
 from tests.support.harness.templates import reuse_network
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network, send_items
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.network import (

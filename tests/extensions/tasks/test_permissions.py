@@ -21,7 +21,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands, submit
 from peer.extensions.tasks.wire.tasks import MAX_SUBTASK_DEPTH
 from soma_protocol.errors import HumanNeededError, SomaError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks import commands as task_commands
 

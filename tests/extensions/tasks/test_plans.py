@@ -11,7 +11,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.tasks.network import (
     make_squad_network,

@@ -25,7 +25,7 @@ from peer.kernel.delivery.write_heartbeat import publish_heartbeat
 from peer.kernel.storage import state_keys
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import Network, sign_halt
 from tests.support.peer_cli import make_network
 from tests.support.tasks.cli import UNUSED_SLOT, claim_next_task, open_local_peer

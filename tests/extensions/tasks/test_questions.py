@@ -23,8 +23,8 @@ from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.errors import HumanNeededError, UsageError
-from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until

@@ -21,7 +21,7 @@ from peer.extensions.tasks.submission.submit import add_task, submit_tasks
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.extensions.tasks.wire.task_records import MergeQueueState, RepositoryConfig
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network
 from tests.support.tasks.network import dispatch_task, make_squad_network
 

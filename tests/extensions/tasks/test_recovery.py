@@ -16,8 +16,8 @@ from peer.extensions.tasks.submission import commands, submit
 from peer.extensions.tasks.wire.task_messages import SharedOptions, TaskEvent, TaskState
 from peer.kernel.platform.deletion import delete_tree
 from soma_protocol.errors import UsageError
-from tests.support import homes
 from tests.support.harness.templates import reuse_network
+from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
 from tests.support.tasks.git_repositories import global_config, run_git, shop

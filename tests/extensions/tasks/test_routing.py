@@ -18,7 +18,7 @@ from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.views.reputation import describe_reputation, list_experts
 from peer.kernel.base.local_peer import LocalPeer
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.tasks.network import dispatch_task, make_squad_network
 

@@ -18,7 +18,7 @@ from peer.knowledge.insights.visibility import filter_visible
 from peer.trust.stewards.charters import add_goal
 from peer.trust.stewards.skills import approve_skill, withdraw_skill
 from soma_protocol.governance.documents import SquadSkill
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import add_script_engine

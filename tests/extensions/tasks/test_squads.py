@@ -27,7 +27,7 @@ from peer.trust.governance import policy
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import make_network

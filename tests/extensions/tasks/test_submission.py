@@ -24,7 +24,7 @@ from peer.extensions.tasks.tools.team_tools import TaskController
 from peer.extensions.tasks.web.tasks import submit_task
 from peer.interfaces.cli.invocation import Invocation
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.tasks.network import dispatch_task, make_run_rule, make_squad_network, start_task
 

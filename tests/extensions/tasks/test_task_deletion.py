@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.submission.submit import add_task
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import make_network
 
 

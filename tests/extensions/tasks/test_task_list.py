@@ -17,7 +17,7 @@ from peer.interfaces.web.models import PageRequest
 from peer.interfaces.web.pages import render_page
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import HOUR_MS
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.network import dispatch_task, make_governed_network, make_squad_network
 from tests.support.tasks.results import add_result
 

@@ -13,7 +13,7 @@ from peer.extensions.tasks.transfer import records
 from peer.extensions.tasks.wire.task_messages import TaskRecord
 from peer.extensions.tasks.wire.tasks import ReasonCode
 from soma_protocol import canonical, wire
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import make_network
 from tests.support.tasks.network import dispatch_task, forge_record, make_squad_network, start_task
 

@@ -17,7 +17,7 @@ from peer.extensions.tasks.tool_servers.approvals import list_task_requests, lis
 from peer.extensions.tasks.worker.tool_servers import decide_tool_request
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.commands import cancel_task
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.tool_servers import (

@@ -18,7 +18,7 @@ from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Budget
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS
 from tests.support.tasks.network import submit_plan_file
 from tests.support.tasks.squad import STANDBYS, WORKERS, Squad

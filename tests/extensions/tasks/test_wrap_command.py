@@ -20,7 +20,7 @@ from peer.kernel.base import lock
 from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import select_identity
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 
 pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="looks into /proc")

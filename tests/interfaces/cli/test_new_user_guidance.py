@@ -16,7 +16,7 @@ from peer.extensions.tasks.submission import submit
 from peer.kernel.storage.paths import list_identities
 from peer.service.scheduling.crontab import is_cron_running
 from soma_protocol.errors import HomeError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.scheduler_tools import FakeSchedulerTools
 from tests.support.tasks.cli import open_local_peer

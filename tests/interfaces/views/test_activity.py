@@ -8,7 +8,7 @@ from peer.interfaces.views.activity import MAX_ENTRIES, summarize_activity
 from peer.kernel.storage.neighbours import HISTORY_SLOTS
 from peer.trust.stewards.halts import sign_halt
 from soma_protocol.messages import Alert, Question
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import SIX_HOURS_MS, Network, make_insight, make_network
 
 

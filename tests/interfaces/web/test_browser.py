@@ -15,8 +15,8 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base.config.settings_editor import update_settings
-from tests.support import homes
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.drafts import add_draft
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop

@@ -24,7 +24,7 @@ from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
 from peer.kernel.base import lock
 from peer.kernel.base.text import JsonModel
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.servers.ports import find_free_port
 from tests.support.web_client import ADDRESS, ORIGIN, ParsedPage, WebClient, fill_decision

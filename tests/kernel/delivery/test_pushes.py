@@ -18,8 +18,8 @@ from peer.kernel.storage import state_keys
 from peer.knowledge.insights.feedback import record_feedback
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Insight
-from tests.support import homes
 from tests.support.daemon_loop import MINUTE_MS, LoopHarness
+from tests.support.homes import tasks as homes
 from tests.support.network import Network, make_network
 from tests.support.pushes import PushCounter, count_busiest_minute
 from tests.support.tasks.network import make_squad_network, run_ready_tasks, submit_plan_file

@@ -9,8 +9,8 @@ import pytest
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.storage import statistics
-from tests.support import homes
 from tests.support.faulty_share import Fault
+from tests.support.homes import tasks as homes
 from tests.support.network import FIVE_PEERS, Network
 
 

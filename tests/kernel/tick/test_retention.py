@@ -26,7 +26,7 @@ from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import NotFoundError
 from soma_protocol.page import ALL, Stream
 from soma_registry import layout
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import (
     FolderNetwork,
     Network,

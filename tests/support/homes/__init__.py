@@ -4,6 +4,9 @@
 connection, so the crash tests can inspect a program without running its code. Each modification is
 one transaction, or part of the caller's.
 
+The modules `sessions`, `tasks` and `forge` add the helpers of an extension to those before them. A
+test imports the last one that it needs as `homes`.
+
 These helpers make no assertions about the product; the tests do.
 """
 
@@ -11,10 +14,7 @@ These helpers make no assertions about the product; the tests do.
 from tests.support.homes._base import *
 from tests.support.homes._database import *
 from tests.support.homes._files import *
-from tests.support.homes._forge import *
 from tests.support.homes._knowledge import *
 from tests.support.homes._messages import *
 from tests.support.homes._pages import *
 from tests.support.homes._state import *
-from tests.support.homes._tasks import *
-from tests.support.homes._transfers import *

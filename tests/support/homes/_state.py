@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.retention import AgeCutoff
 from peer.kernel.storage.problems import Problem, ProblemKind
@@ -167,25 +166,6 @@ def quarantine_file(owner: HomeOwner, file: str, data: bytes, rule: RuleError, a
 def list_incomplete_files(owner: ReadableHome) -> list[str]:
     """Return the paths of the unparsable files that await a second read."""
     return [file for (file,) in _read_rows(owner, "SELECT file FROM incomplete_file")]
-
-
-def list_stuck_sessions(owner: HomeOwner) -> list[AgentSession]:
-    """Return the stuck sessions that need the user, ended or not."""
-    return _get_home(owner)[AgentSessionStore].list_stuck()
-
-
-def dismiss_session_alert(owner: HomeOwner, session_id: int) -> None:
-    """End the report of a stuck session, as a handoff does."""
-    home = _get_home(owner)
-    with home.db.atomic():
-        home[AgentSessionStore].dismiss_alert(session_id)
-
-
-def set_wake_depth(owner: HomeOwner, session_id: int, wake_depth: int) -> None:
-    """Mark a session's turn as started by a message, or with 0 by its user."""
-    home = _get_home(owner)
-    with home.db.atomic():
-        home[AgentSessionStore].update(session_id, {"wake_depth": wake_depth})
 
 
 def change_neighbour(owner: HomeOwner, name: str, **changes: Any) -> None:

@@ -9,7 +9,7 @@ from peer.extensions.tasks.git.trees import Tree
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.rows import Task
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git
 
 _UNUSED_SLOT = 99

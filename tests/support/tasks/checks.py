@@ -18,7 +18,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import select_identity
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.git_repositories import run_git
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import select_identity
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 
 UNUSED_SLOT = 7  # No worker uses this slot, so none touches a task that is claimed for it.

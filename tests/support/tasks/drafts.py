@@ -9,7 +9,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.local_peer import LocalPeer
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.cli import claim_next_task
 
 DRAFT = """# Codes cannot be combined.

@@ -35,7 +35,7 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage.paths import select_identity
 from soma_protocol import wire
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 
 Case = TypeVar("Case")

@@ -13,7 +13,7 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import CheckSummary
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.cli import UNUSED_SLOT
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git
 from tests.support.tasks.git_repositories import shop as plain_shop

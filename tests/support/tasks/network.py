@@ -27,8 +27,8 @@ from peer.trust.stewards.decisions import (
     sign_decision,
 )
 from soma_protocol.governance.documents import Budget, Rule
-from tests.support import homes
 from tests.support.harness.templates import reuse_network
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network, make_network
 
 # `true` is installed everywhere.

@@ -17,7 +17,7 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.config import settings
 from peer.kernel.base.local_peer import LocalPeer
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,

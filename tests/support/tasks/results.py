@@ -8,7 +8,7 @@ from peer.extensions.tasks.wire.task_messages import ChangeStat, CheckSummary
 from peer.extensions.tasks.wire.task_records import TaskCode
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.network import start_task
 
 CHANGED_TEST = "tests/test_price.py"

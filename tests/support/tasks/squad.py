@@ -10,8 +10,8 @@ from peer.extensions.tasks.submission import submit
 from peer.kernel.base.config import settings
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.governance.documents import Budget
-from tests.support import homes
 from tests.support.harness.templates import reuse_network
+from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,

@@ -16,7 +16,7 @@ from peer.trust.governance.escalations import MAX_REPORTS
 from peer.trust.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Alert, Escalation, Question
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network, make_insight, make_network, sign_halt
 
 

@@ -44,7 +44,7 @@ from peer.simulation.rng import SeededRng
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.tasks import commands
 

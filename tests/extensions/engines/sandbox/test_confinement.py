@@ -45,7 +45,7 @@ from tests.extensions.engines.sandbox.targets import (
     plant_targets,
     serve_http,
 )
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.tasks.checks import CheckedRepository

@@ -23,7 +23,7 @@ from tests.extensions.engines.sandbox.support import (
     user_home,
 )
 from tests.extensions.engines.sandbox.targets import SECRET
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 

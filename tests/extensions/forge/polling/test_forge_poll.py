@@ -36,9 +36,9 @@ from peer.simulation.drive import Killed
 from peer.trust.membership.join import leave_network
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
-from tests.support import homes
 from tests.support.daemon_loop import LoopHarness
 from tests.support.forge.fake import BOT, MAINTAINER, STRANGER, FakeForge
+from tests.support.homes import tasks as homes
 from tests.support.network import make_network, sign_halt
 
 LABEL = "peer"

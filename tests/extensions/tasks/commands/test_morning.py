@@ -9,7 +9,7 @@ from typing import Any, get_args
 import pytest
 
 from peer.interfaces.views.models import TaskActionKind
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import open_local_peer

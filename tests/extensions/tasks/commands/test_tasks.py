@@ -15,7 +15,7 @@ import pytest
 
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.submit import add_task
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import add_script_engine, open_local_peer

@@ -22,7 +22,7 @@ from peer.extensions.tasks.transfer.commit_transfer import name_channel
 from peer.extensions.tasks.transfer.commit_verification import verify_claims
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.external_content import (
     READ_ALL_CONTENT,
     SUBMODULE_COMMAND,

@@ -11,7 +11,7 @@ from peer.extensions.code.merging.results import fetch_result
 from peer.extensions.engines.git.command import Git, GitCrashError
 from peer.extensions.tasks.repository.repositories import open_mirror
 from soma_protocol.errors import UsageError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import (
     RepositoryPeer,
     global_config,

@@ -33,8 +33,8 @@ from peer.kernel.base.config import settings, settings_editor
 from peer.kernel.base.version import python_command
 from peer.kernel.platform.process_trees import find_recorded_groups
 from soma_protocol.records import replace
-from tests.support import homes
 from tests.support.agents.fake_acp_agent import FakeAcpAgent, Json
+from tests.support.homes import tasks as homes
 from tests.support.network import FolderNetwork
 from tests.support.tasks import commands as task_commands
 

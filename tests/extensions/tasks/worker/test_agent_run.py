@@ -34,7 +34,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.service.scheduling import environment as user_environment
 from peer.service.scheduling.environment import record_user_environment
 from peer.service.ticks.runner import run_monitored_tick
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, FolderNetwork
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until

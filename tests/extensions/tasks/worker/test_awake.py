@@ -15,7 +15,7 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.kernel.platform.processes import is_process_running
 from peer.kernel.platform.sleep import is_inhibitor_installed
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.tasks import commands

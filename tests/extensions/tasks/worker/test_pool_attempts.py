@@ -20,7 +20,7 @@ from peer.kernel.tick.phases import run_tick
 from peer.knowledge.insights.trust import filter_trustworthy
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import ShareUnavailableError
-from tests.support import homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import shop
 from tests.support.tasks.lessons import LESSON, recall
 from tests.support.tasks.transfers import RemoteSquad, squad

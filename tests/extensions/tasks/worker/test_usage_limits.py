@@ -19,8 +19,8 @@ from peer.extensions.tasks.views import engines
 from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import HOUR_MS
-from tests.support import homes
 from tests.support.agents.stub_engines import StubWorker, open_stub_worker, print_events
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 

@@ -16,6 +16,7 @@ from peer.extensions.forge.storage.pull_requests import (
     PullRequestStore,
 )
 from tests.support.homes._base import HomeOwner, _get_home
+from tests.support.homes.tasks import *  # noqa: F403
 
 
 def register_forge_repository(owner: HomeOwner, url: str, path: str) -> ForgeRepository:
@@ -49,3 +50,18 @@ def update_pull_request(
     """Change some columns of a branch's pull request."""
     with _get_home(owner).db.atomic():
         _get_home(owner)[PullRequestStore].update(branch, **changes)
+
+
+def set_repository_budget(owner: HomeOwner, url: str, micro_usd: int) -> None:
+    """Set the daily budget of a repository on a forge."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home[ForgeRepositoryStore].register(url, "")
+        home[ForgeRepositoryStore].update(url, daily_budget=micro_usd)
+
+
+def mark_pull_request_open(owner: HomeOwner, branch: str) -> None:
+    """Treat a pushed branch as if a forge had opened its pull request."""
+    home = _get_home(owner)
+    with home.transaction():
+        home[PullRequestStore].update(branch, state="open")

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Unpack
 
-from peer.extensions.forge.storage.forge import ForgeRepositoryStore
-from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.options import (
@@ -32,6 +30,8 @@ from peer.extensions.tasks.wire.tasks import Event, Outcome, State
 from peer.kernel.storage import statistics
 from soma_protocol.records import replace
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
+from tests.support.homes._transfers import *  # noqa: F403
+from tests.support.homes.sessions import *  # noqa: F403
 
 
 def get_task(owner: HomeOwner, task_id: str) -> Task:
@@ -187,14 +187,6 @@ def add_resumable_run(owner: HomeOwner, task: Task, engine: str) -> None:
         _get_home(owner)[TaskStore].start_run(task, engine, "", "session", 0)
 
 
-def set_repository_budget(owner: HomeOwner, url: str, micro_usd: int) -> None:
-    """Set the daily budget of a repository on a forge."""
-    home = _get_home(owner)
-    with home.db.atomic():
-        home[ForgeRepositoryStore].register(url, "")
-        home[ForgeRepositoryStore].update(url, daily_budget=micro_usd)
-
-
 def mark_run_free(owner: HomeOwner, run_id: int) -> None:
     """Record that a run's engine has reported a cost of zero."""
     with _get_home(owner).db.atomic():
@@ -232,13 +224,6 @@ def list_attempts(owner: HomeOwner, task: Task) -> list[TaskAttempt]:
 def get_merge_queue(owner: HomeOwner, task: Task) -> MergeQueue:
     """Return the merge queue of a task with a repository."""
     return _get_home(owner)[MergeQueueStore].get(task.code.queue)
-
-
-def mark_pull_request_open(owner: HomeOwner, branch: str) -> None:
-    """Treat a pushed branch as if a forge had opened its pull request."""
-    home = _get_home(owner)
-    with home.transaction():
-        home[PullRequestStore].update(branch, state="open")
 
 
 def update_task_code(owner: HomeOwner, task: Task, **changes: object) -> None:
