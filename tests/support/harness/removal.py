@@ -73,7 +73,7 @@ def main(choice: str, *pytest_arguments: str) -> int:
         print(f"Testing without: {', '.join(sorted(names))}", flush=True)
         with tempfile.TemporaryDirectory(prefix="removal-") as folder:
             python = copy_without(names, Path(folder, "repository"))
-            command = [python, "-m", "pytest", *pytest_arguments]
+            command = [str(python), "-m", "pytest", *pytest_arguments]
             codes.append(subprocess.run(command, cwd=python.parents[2], check=False).returncode)
     return int(any(codes))
 
