@@ -9,7 +9,15 @@ class Extension(Manifest):
     requires = ("tasks",)
     commands = {
         "task allow": "commands.allow:allow_access",
+        "task diff": "commands.merge:show_task_diff",
+        "task fetch": "commands.merge:fetch_task_result",
         "task init": "commands.init:initialize",
+        "task merge": "commands.merge:merge_tasks",
+        "task rebase": "commands.merge:rebase_tasks",
     }
     command_traits = {"agent": ("task diff", "task fetch")}
-    hooks = {"DemoHooks": "demo.night:NightAct", "SimulationHooks": "simulation.hooks:TaskWorkload"}
+    hooks = {
+        "ResultHooks": "result_hooks:CommitHooks",
+        "DemoHooks": "demo.night:NightAct",
+        "SimulationHooks": "simulation.hooks:TaskWorkload",
+    }

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.extensions.tasks.api import Tasks
-from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.wire.tasks import PLAN
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -160,30 +157,3 @@ class Code:
         return Tasks(self.peer).start_worker_for(
             rebase_queues(self.peer.local, id, log, into=into, failures=failures)
         )
-
-    def review_task(self, id: str) -> TaskSummary:
-        """Return a task as `Tasks.task` does, after comparing its code with the user's branch.
-
-        `more["conflicts"]` lists the files in which they conflict. This runs git.
-        """
-        Tasks(self.peer).refresh_results()
-        task = Tasks(self.peer).task(id)
-        queue = self.peer.home[MergeQueueStore].find(
-            self.peer.home[TaskStore].get(task.id).code.queue
-        )
-        has_code = task.is_unmerged or (task.state == "review" and task.method != PLAN)
-        if queue is None or not task.is_own or not has_code:
-            return task
-        from peer.extensions.code.merging.commit_message import list_commit_messages
-        from peer.extensions.code.merging.unmerged import open_task_branch
-
-        stored = self.peer.home[TaskStore].get(task.id)
-        conflicts = []
-        with suppress(SomaError):  # The task is shown even if its repository is gone.
-            conflicts = open_task_branch(self.peer.local, stored).find_conflicts(stored)
-        messages = []
-        with suppress(SomaError):  # The commits may not have arrived.
-            messages = [
-                message.to_json() for message in list_commit_messages(self.peer.local, stored)
-            ]
-        return replace(task, details=task.details | {"conflicts": conflicts, "messages": messages})

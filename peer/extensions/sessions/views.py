@@ -5,10 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 
-from peer.extensions.code.views.results import (
-    is_unmerged,
-    needs_acceptance,
-)
 from peer.extensions.sessions.runtime.presence import list_cluster_sessions
 from peer.extensions.sessions.runtime.registry import (
     find_successor,
@@ -23,6 +19,10 @@ from peer.extensions.tasks.policy.notifiers import is_own_machine
 from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.results import (
+    is_unmerged,
+    needs_acceptance,
+)
 from peer.extensions.tasks.views.tasks import HIDDEN_STATES, get_displayed_state
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.caller import UNREGISTERED

@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.extensions.tasks.result_hooks import ResultHooks
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import (
     DEFAULT_TASK_OPTIONS,
@@ -180,7 +181,7 @@ class Tasks:
                 and unfinished_ids.isdisjoint(other.id for other in store.list_dependencies(row))
             ]
             if not active:
-                self._update_user_branches(rows)
+                self._publish_results(rows)
                 return [self._as_task(self._mark_seen(store.get(task.id))) for task in tasks]
             remaining_ms = deadline_ms - clock.monotonic_ms()
             if remaining_ms <= 0:
@@ -258,7 +259,7 @@ class Tasks:
             return _is_finished_or_blocked(row) or (row.state == "waiting" and not wait_if_deferred)
 
         task = self._wait_until(task, seconds, is_over)
-        self._update_user_branches([self.peer.home[TaskStore].get(task.id)])
+        self._publish_results([self.peer.home[TaskStore].get(task.id)])
         return task
 
     def wait_for_start(
@@ -340,13 +341,9 @@ class Tasks:
             sleep_ms(_POLL_INTERVAL_MS)
         return self._as_task(self._mark_seen(row))
 
-    def _update_user_branches(self, tasks: Sequence[Task]) -> None:
-        """Bring the tasks' commits into the user's repository, which a worker does only later."""
-        for queue_id in {task.code.queue for task in tasks if task.code.landed}:
-            from peer.extensions.code.merging.peer_branch import update_user_branch
-
-            with suppress(OSError):  # The branch is only a convenience.
-                update_user_branch(self.peer.local, self.peer.home[MergeQueueStore].get(queue_id))
+    def _publish_results(self, tasks: Sequence[Task]) -> None:
+        for hooks in list_hooks(ResultHooks):
+            hooks.publish(self.peer.local, tasks)
 
     def _mark_seen(self, task: Task) -> Task:
         """Return a task, and record that the calling session needs no notice if it has ended."""
@@ -389,14 +386,8 @@ class Tasks:
 
     def refresh_results(self) -> None:
         """Notice changes of results that were made outside peer, such as a merge by hand."""
-        if not self.peer.home[MergeQueueStore].list_all():
-            return
-        from peer.extensions.code.merging.stamps import has_stale_queue
-
-        if has_stale_queue(self.peer.local):
-            from peer.extensions.code.merging.refresh import refresh_queues
-
-            refresh_queues(self.peer.local)
+        for hooks in list_hooks(ResultHooks):
+            hooks.refresh(self.peer.local)
 
     def _is_check_due(self) -> bool:
         """Return whether to tick without new input, because a silent coordinator sends none."""
@@ -491,6 +482,21 @@ class Tasks:
             details |= get_draft_details(self.peer.local, row)
             row = row._replace(result=load_draft(self.peer.local, row).text)
         return self._as_task(row, **details)
+
+    def review_task(self, id: str) -> TaskSummary:
+        """Return a task as `task` does, after comparing any code with the user's branch.
+
+        `details["conflicts"]` lists the files in which they conflict. This may run git.
+        """
+        self.refresh_results()
+        task = self.task(id)
+        is_open = task.is_unmerged or (task.state == "review" and task.method != PLAN)
+        for hooks in list_hooks(ResultHooks) if task.is_own and is_open else ():
+            details = hooks.get_review_details(
+                self.peer.local, self.peer.home[TaskStore].get(task.id)
+            )
+            task = replace(task, details=task.details | details)
+        return task
 
     def tell_task(self, id: str, text: str) -> TaskSummary:
         """Send a note to the agent that is running a task or will run it, and return the task.
@@ -689,12 +695,12 @@ class Tasks:
             UsageError: A task has no result or needs `accept_plan`, or a path has no finding.
             HumanNeededError: The caller is an agent, or a result has changed since it was shown.
         """
-        from peer.extensions.code.merging.gate import accept_results
+        from peer.extensions.tasks.submission.accept import accept_results
 
         require_user(self.peer.caller, "accept a result")
         tasks = list(dict.fromkeys(map(self.peer.home[TaskStore].get, ids)))
         findings = accept_results(self.peer.local, tasks, paths, shown)
-        self._update_user_branches(tasks if paths else ())
+        self._publish_results(tasks if paths else ())
         if not all(task.is_finished for task in tasks):
             self.start_worker_for(())
         return findings

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.code.submission.checkout_warnings import (
+from peer.extensions.tasks.git.user_repository import UserRepository
+from peer.extensions.tasks.submission.checkout_warnings import (
     list_checkout_warnings,
     list_local_only_paths,
 )
-from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.submission.commands import submit_command
 from tests.support.tasks.external_content import add_external_content, needs_lfs
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop

@@ -15,12 +15,13 @@ from peer.extensions.code.merging import diff, gate
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.merging.results import fetch_result
 from peer.extensions.code.views.result_items import list_result_items
-from peer.extensions.code.views.results import needs_acceptance
 from peer.extensions.forge.pull_requests.publish import publish_tasks
 from peer.extensions.tasks.storage.options import TaskOrigin
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
+from peer.extensions.tasks.views.results import needs_acceptance
 from peer.extensions.tasks.views.task_items import summarize_last_day
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.interfaces.api.peer import Peer
@@ -82,13 +83,13 @@ def test_workflow_leaves_by_no_way_until_the_user_names_it(
     task = land(shop, {path: "on: push\n"})
     later = run_task(shop, "echo 1 > later")  # Its worker updates the user's `peer/` branch.
     assert needs_acceptance(shop.peer, task)
-    gate.accept_results(shop.peer, [task])
+    accept_results(shop.peer, [task])
     with pytest.raises(UsageError):
-        gate.accept_results(shop.peer, [task], [".github/*"])
+        accept_results(shop.peer, [task], [".github/*"])
     with monkeypatch.context() as patch:
         patch.setenv("PEER_AGENT", "1")
         with pytest.raises(HumanNeededError):
-            gate.accept_results(shop.peer, [task], [path])
+            accept_results(shop.peer, [task], [path])
     run_git(shop.repo, "remote", "add", "origin", str(shop.repo))
     for deliver in (merge_tasks, publish_tasks):
         with pytest.raises(gate.AcceptanceNeededError):
@@ -110,7 +111,7 @@ def test_merge_into_uncommitted_changes_passes_the_gate(shop: RepositoryPeer) ->
     assert needs_acceptance(shop.peer, task)
     with pytest.raises(gate.AcceptanceNeededError):
         merge_tasks(shop.peer, ())
-    gate.accept_results(shop.peer, [task], [".npmrc"])
+    accept_results(shop.peer, [task], [".npmrc"])
     assert merge_tasks(shop.peer, ()).working_trees
 
 
@@ -156,7 +157,7 @@ def test_acceptance_survives_a_rebase_but_not_other_evidence(shop: RepositoryPee
     """GATE-4."""
     shop.commit_files({".envrc": "1\n", "list": "1\n2\n3\n"})
     task = run_task(shop, "echo 4 | tee -a list >> .envrc", check="")
-    gate.accept_results(shop.peer, [task], [".envrc"])
+    accept_results(shop.peer, [task], [".envrc"])
     shop.advance_branch({"list": "0\n1\ntwo\n3\n"})
     shop.run_until_idle("exit 1")
     rebased = shop.reload(task)
@@ -172,17 +173,17 @@ def test_content_that_is_swapped_after_it_was_shown_is_not_accepted(shop: Reposi
     task = run_task(shop, "echo harmless > .envrc", check="")
     other = land(shop, {".envrc": "harmful\n"})
     diff.read_task_diff(shop.peer, task, is_review=True)
-    gate.accept_results(shop.peer, [task], [".envrc"])
+    accept_results(shop.peer, [task], [".envrc"])
     homes.update_task_code(shop.peer, task, landed=other.code.landed)
     assert needs_acceptance(shop.peer, shop.reload(task))
     with pytest.raises(HumanNeededError):
-        gate.accept_results(shop.peer, [shop.reload(task)], [".envrc"])
+        accept_results(shop.peer, [shop.reload(task)], [".envrc"])
     assert list_open_findings(shop, task) == {"": "unchecked", ".envrc": "environment"}
 
 
 def test_one_acceptance_covers_a_review_and_its_weak_evidence(shop: RepositoryPeer) -> None:
     task = run_task(shop, "echo 1 > a", check="", review=True)
-    assert [finding.reason for finding in gate.accept_results(shop.peer, [task])] == ["unchecked"]
+    assert [finding.reason for finding in accept_results(shop.peer, [task])] == ["unchecked"]
     shop.run_merge_queues()
     assert merge_tasks(shop.peer, ()).merged == (task.id,)
 
@@ -192,7 +193,7 @@ def test_result_without_a_change_blocks_no_merge_and_outlasts_it(shop: Repositor
     task = run_task(shop, "echo 1 > a")
     assert merge_tasks(shop.peer, ()).merged == (task.id,)
     assert needs_acceptance(shop.peer, shop.reload(idle))
-    gate.accept_results(shop.peer, [shop.reload(idle)])
+    accept_results(shop.peer, [shop.reload(idle)])
     assert not needs_acceptance(shop.peer, shop.reload(idle))
 
 
@@ -233,7 +234,7 @@ def test_accepted_lines_are_not_accepted_in_another_place(shop: RepositoryPeer) 
     """GATE-4."""
     shop.commit_files({".envrc": "if false\nthen :\nfi\nif true\nthen :\nfi\n"})
     task = land(shop, {".envrc": "if false\nthen :\nrun\nfi\nif true\nthen :\nfi\n"})
-    gate.accept_results(shop.peer, [task], [".envrc"])
+    accept_results(shop.peer, [task], [".envrc"])
     other = land(shop, {".envrc": "if false\nthen :\nrun\nfi\nif true\nthen :\nrun\nfi\n"})
     homes.update_task_code(shop.peer, task, landed=other.code.landed)
     assert list_open_findings(shop, task) == {".envrc": "environment"}
@@ -276,7 +277,7 @@ def test_attached_file_that_runs_is_fetched_only_as_it_was_accepted(
         source.write_text(content)
         shop.cli(*fetch, code=6)
         assert not (shop.repo / name).exists()
-        gate.accept_results(shop.peer, [task], [name])
+        accept_results(shop.peer, [task], [name])
     shop.cli(*fetch)
     assert (shop.repo / name).read_text() == "harmful"
 
@@ -291,7 +292,7 @@ def test_views_offer_no_task_behind_a_held_one(shop: RepositoryPeer) -> None:
     assert (counts["to_accept"], counts["held"], counts["to_merge"]) == (1, 1, 0)
     assert call(shop, "status", "report")["ready"] == []
     assert [item.kind for item in list_result_items(shop.peer)] == ["unaccepted"]
-    gate.accept_results(shop.peer, [held], [".envrc"])
+    accept_results(shop.peer, [held], [".envrc"])
     shown = call(shop, "task", "show", dependant.id)
     assert (shown["held_by"], shown["result_metadata"]["branch"]) == ([], BRANCH)
     merge_tasks(shop.peer, [held.id])

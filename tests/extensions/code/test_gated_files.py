@@ -8,9 +8,9 @@ from urllib.parse import unquote
 import pytest
 
 from peer.extensions.code.git.patches import FilePatch
-from peer.extensions.code.merging.gate import encode_path
 from peer.extensions.code.merging.hidden_content import classify_content, list_colliding_paths
 from peer.extensions.code.merging.self_running import Triggers, classify_name, read_install_steps
+from peer.extensions.tasks.policy.acceptance import encode_path
 
 
 def add_file(path: str, text: str = "text") -> FilePatch:

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from peer.extensions.code.merging import merge
-from peer.extensions.code.views.results import list_open_results
 from peer.extensions.tasks.budgets.limits import find_exhausted_budget
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.policy import confinement, permissions
@@ -18,6 +17,7 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import NO_METADATA, Task
 from peer.extensions.tasks.submission import commands, submit
 from peer.extensions.tasks.transfer import records
+from peer.extensions.tasks.views.results import list_open_results
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.wire.task_messages import (
     Assignment,

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.code.submission.checkout_warnings import list_config_warnings
 from peer.extensions.engines.git.command import Git
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.copies import list_copied_files
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission.checkout_warnings import list_config_warnings
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from soma_protocol.errors import UsageError
 from tests.support.tasks.checks import write_config

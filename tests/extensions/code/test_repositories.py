@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.code.commands.merge import fetch_task_result as fetch_command
 from peer.extensions.code.merging.results import fetch_result
-from peer.extensions.tasks.commands.task.actions import fetch_task_result as fetch_command
 from peer.extensions.tasks.git.user_repository import UserRepository, read_status
 from peer.extensions.tasks.storage.rows import ResultMetadata
 from peer.interfaces.cli.errors import run_cli

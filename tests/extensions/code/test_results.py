@@ -7,9 +7,7 @@ from typing import get_args
 import pytest
 
 from peer.extensions.chat.task_events import list_notifications
-from peer.extensions.code.merging.gate import accept_results
 from peer.extensions.code.merging.merge import merge_tasks
-from peer.extensions.code.views.results import needs_acceptance
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import format_task_details, format_task_outcome
 from peer.extensions.tasks.learning.lessons import publish_lessons_now
@@ -19,10 +17,12 @@ from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence, 
 from peer.extensions.tasks.lifecycle.merge_state import mark_merged
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.views.report import build_report
+from peer.extensions.tasks.views.results import needs_acceptance
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.base.local_peer import LocalPeer

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.code.merging.gate import AcceptanceNeededError, accept_results
+from peer.extensions.code.merging.gate import AcceptanceNeededError
 from peer.extensions.code.merging.merge import merge_tasks
-from peer.extensions.tasks.formatting.tasks import format_merge
+from peer.extensions.code.views.merge import format_merge
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission.accept import accept_results
 from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
 
 pytestmark = pytest.mark.integration

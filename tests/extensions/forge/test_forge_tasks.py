@@ -20,6 +20,7 @@ from peer.extensions.tasks.replication import standby
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.tools.task_tools import build_task_tools
@@ -262,7 +263,7 @@ def test_every_result_for_a_strangers_issue_needs_acceptance(shop: RepositoryPee
         with pytest.raises(gate.AcceptanceNeededError) as raised:
             gate.require_acceptance(shop.peer, [task])
         assert [finding.reason for finding in raised.value.findings] == ["stranger"]
-        gate.accept_results(shop.peer, [task])
+        accept_results(shop.peer, [task])
         gate.require_acceptance(shop.peer, [task])
         shop.command(task, "reject", "No", forge=wire.dump(FEEDBACK))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.code.merging.errors import MergeError
-from peer.extensions.code.merging.gate import AcceptanceNeededError, accept_results
+from peer.extensions.code.merging.gate import AcceptanceNeededError
 from peer.extensions.code.merging.merge import Publication, merge_tasks
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.code.views.result_items import list_result_items
@@ -26,6 +26,7 @@ from peer.extensions.tasks.policy.user_review import record_diff
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.views.task_items import summarize_last_day
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin

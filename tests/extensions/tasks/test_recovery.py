@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.code.merging import recovery
-from peer.extensions.tasks.replication import lost_tasks
+from peer.extensions.tasks.replication import lost_tasks, recovery
 from peer.extensions.tasks.replication.lost_tasks import list_lost_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task

@@ -26,6 +26,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.task_paths import MIRRORS, get_task_dir
 from peer.extensions.tasks.worker.loop import run_slot
@@ -65,7 +66,7 @@ def accept_done_tasks(peer: LocalPeer) -> None:
     for task in select_tasks(peer, ())[0]:
         if findings := gate.list_findings(peer, [task]):
             paths = [finding.path for finding in findings if finding.path]
-            gate.accept_results(peer, [task], paths, [finding.digest for finding in findings])
+            accept_results(peer, [task], paths, [finding.digest for finding in findings])
 
 
 class RepositoryPeer:

@@ -9,19 +9,19 @@ from contextlib import suppress
 import click
 
 from peer.extensions.code.api import Code
-from peer.extensions.code.merging.gate import encode_path, list_findings
+from peer.extensions.code.merging.gate import list_findings
 from peer.extensions.code.merging.hooks import MergeHooks
 from peer.extensions.code.merging.merge import list_mergeable_tasks, list_unaffected_tasks
-from peer.extensions.code.views.diff import (
+from peer.extensions.code.views.diff import format_patches
+from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.formatting.findings import (
     format_accept_command,
     format_findings,
-    format_patches,
     format_task_command,
 )
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import list_changed_tests
-from peer.extensions.tasks.policy.acceptance import Finding, record_shown
+from peer.extensions.tasks.policy.acceptance import Finding, encode_path, record_shown
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output

@@ -15,11 +15,9 @@ commit removes is still in the history. An error of git ends the command, so not
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from hashlib import file_digest
-from urllib.parse import quote
 
 from peer.extensions.code.git.patches import FilePatch, escape_bytes, read_patches
 from peer.extensions.code.merging.hidden_content import classify_content, list_colliding_paths
@@ -27,12 +25,11 @@ from peer.extensions.code.merging.ranges import Range, list_ranges
 from peer.extensions.code.merging.self_running import Triggers, classify_attachment
 from peer.extensions.code.merging.unmerged import TaskCommit, recall_commit
 from peer.extensions.code.verification.detected_check import list_check_changing_paths
-from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.saved_work import find_message_secret
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, describe_evidence
-from peer.extensions.tasks.lifecycle.merge_records import find_pull_request, recall_landing
+from peer.extensions.tasks.lifecycle.merge_records import find_pull_request
 from peer.extensions.tasks.policy import acceptance
 from peer.extensions.tasks.policy.acceptance import FileReason, Finding, compute_digest
 from peer.extensions.tasks.policy.user_review import list_shown_commits
@@ -40,15 +37,11 @@ from peer.extensions.tasks.repository.locations import locate_repository
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.submission.commands import stage_command
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer.artifacts import unpack_received
-from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.records import replace
 
 _DESCRIPTIONS: dict[FileReason, str] = {
     "hook": "runs as a git hook",
@@ -82,13 +75,6 @@ class AcceptanceNeededError(HumanNeededError):
         command = f"peer task diff {ids[0]}" if len(ids) == 1 else "peer task diff"
         super().__init__(f"{subject} your acceptance", f"see `{command}`")
         self.findings = tuple(findings)
-
-
-def encode_path(path: str) -> str:
-    """Return a name for `--path` that can be printed and pasted, percent-encoded if necessary."""
-    # Shells disagree about quotes and backslashes, even within single quotes.
-    is_plain = path.isprintable() and re.fullmatch(r"[\w ./@+,=:()\[\]-]*", path)
-    return path if is_plain else quote(path)
 
 
 def require_acceptance(
@@ -159,71 +145,6 @@ def list_gated_files(peer: LocalPeer, step: TaskCommit) -> list[Finding]:
     """Return the findings of a commit that no task names, such as one from before a rebase."""
     ranges = [(step.parent, step.commit)]
     return _Inspector(peer, step.task).inspect_files(ranges, ranges)
-
-
-def accept_results(
-    peer: LocalPeer,
-    tasks: Sequence[Task],
-    paths: Collection[str] = (),
-    shown: Collection[str] | None = None,
-) -> list[Finding]:
-    """Accept the evidence of some tasks and the named files, and end any wait for a review.
-
-    Args:
-        peer: The local peer.
-        tasks: The tasks.
-        paths: Paths of findings, as they are or as `encode_path` returns them.
-        shown: The digests of the findings that the caller has shown. By default, those of the
-            user's latest diff or refused merge, if there was one.
-
-    Returns:
-        All findings of the tasks, including those that are still not accepted.
-
-    Raises:
-        HumanNeededError: The caller is an agent, or a result has changed since it was shown.
-        UsageError: A path has no finding, or a task has nothing to accept.
-    """
-    require_user(peer.caller, "accept a result")
-    tasks = [recall_landing(task) for task in tasks]
-    findings = list_findings(peer, tasks)
-    names = {spell(item.path): item.path for spell in (str, encode_path) for item in findings}
-    if unknown := set(paths) - names.keys():
-        raise UsageError(
-            f"no acceptance is needed for {format_paths(unknown)}",
-            f"name each file as `peer task diff {tasks[0].id[:8]} --stat` does",
-        )
-    selected = {"", *(names[path] for path in paths)}
-    with peer.home.transaction():
-        for task in tasks:
-            chosen = [item for item in findings if item.task == task.id and item.path in selected]
-            _accept_result(peer, task, chosen, shown)
-    # The caller reports the remaining findings, but that does not replace an earlier view.
-    unseen = {task.id for task in tasks if acceptance.load_shown_digests(peer, task) is None}
-    acceptance.record_shown(peer, unseen & {item.task for item in findings if item.path}, findings)
-    sync_tasks(peer, [task for task in tasks if not task.is_finished])
-    return [replace(item, is_accepted=True) if item.path in selected else item for item in findings]
-
-
-def _accept_result(
-    peer: LocalPeer, task: Task, findings: Sequence[Finding], shown: Collection[str] | None
-) -> None:
-    digests = {finding.digest for finding in findings if not finding.is_accepted}
-    if shown is None:
-        shown = acceptance.load_shown_digests(peer, task)
-    is_replaced = list_shown_commits(peer.home[TaskStore].get(task.id)) != list_shown_commits(task)
-    if is_replaced or (shown is not None and not digests.issubset(shown)):
-        raise HumanNeededError(
-            f"task {task.id[:8]} has changed since you saw it, so nothing was accepted",
-            f"review it with `peer task diff {task.id[:8]}`",
-        )
-    is_undecided = task.state in ("review", "reviewing") or task.is_stopped_short
-    is_undecided = is_undecided and task.is_own and task.pending_action != "accept"
-    has_result = task.is_own and task.state == "done" and derive_evidence(task) is not None
-    if is_undecided or not (has_result or any(finding.path for finding in findings)):
-        stage_command(peer, task, "accept")  # This raises the error for any other state.
-    if task.is_stopped_short and not task.result_metadata.changed:
-        digests.add(acceptance.digest_empty_result(task, "no_change"))
-    acceptance.record_acceptance(peer, task, digests)
 
 
 def _inspect_evidence(task: Task, content: str) -> Iterator[Finding]:

@@ -27,7 +27,6 @@ from peer.extensions.code.queue.batch_check import (
 )
 from peer.extensions.code.queue.batching import BatchPlanner, Placement
 from peer.extensions.code.queue.merge_batches import list_candidates
-from peer.extensions.code.submission.checkout_warnings import list_missing_dependencies
 from peer.extensions.code.verification.fingerprints import fingerprint_directory
 from peer.extensions.code.workspace import checks
 from peer.extensions.code.workspace.worktree import has_state
@@ -52,6 +51,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import name_merge_lock
+from peer.extensions.tasks.submission.checkout_warnings import list_missing_dependencies
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError

@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from peer.extensions.code.merging.gate import encode_path
+from peer.extensions.tasks.formatting.findings import (
+    escape_path,
+    format_accept_command,
+    format_findings,
+    format_task_command,
+)
 from peer.extensions.tasks.lifecycle.evidence import describe_evidence
-from peer.extensions.tasks.policy.acceptance import Finding
 from peer.interfaces.formatting import output
-from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.kernel.base.text import format_count
-from peer.kernel.platform.shell import quote_argument
 
 if TYPE_CHECKING:
     from peer.extensions.code.merging.diff import FileDiff, TaskDiff
 
-_COLUMNS = 80
 _LINE_STYLES = {"+": output.style_success, "-": output.style_error, "@": output.dim}
 
 
@@ -30,36 +31,6 @@ def format_diff(diff: TaskDiff, *, with_patches: bool) -> Iterator[str]:
             yield f"{task_id[:8]}  evidence: {describe_evidence(evidence)}"
     yield from format_findings(diff.findings)
     yield from format_accept_command(diff.findings)
-
-
-def format_findings(findings: Sequence[Finding]) -> Iterator[str]:
-    """Yield the accepted findings and then the others, each group under a heading."""
-    for heading, is_accepted in (("accepted:", True), ("needs your acceptance:", False)):
-        group = [finding for finding in findings if finding.is_accepted == is_accepted]
-        if group:
-            yield heading
-        for finding in group:
-            subject = f"  {finding.task[:8]}  {escape_path(finding.path) or 'evidence:'}"
-            if len(line := f"{subject} {finding.description}") <= _COLUMNS:
-                yield output.Verbatim(line)
-            else:
-                yield output.Verbatim(subject)
-                yield from (f"{'':14}{reason}" for reason in finding.description.split("; "))
-
-
-def format_accept_command(findings: Sequence[Finding]) -> Iterator[str]:
-    """Yield the command that accepts the remaining findings, if there are any."""
-    if remaining := [finding for finding in findings if not finding.is_accepted]:
-        yield "to accept this after your review:"
-        paths = [finding.path for finding in remaining if finding.path]
-        yield format_task_command("accept", [finding.task for finding in remaining], paths)
-
-
-def format_task_command(verb: str, ids: Iterable[str], paths: Iterable[str] = ()) -> str:
-    """Return an indented `peer task` command that can be pasted although paths are untrusted."""
-    short_ids = " ".join(dict.fromkeys(task_id[:8] for task_id in ids))
-    options = [f" --path {quote_argument(encode_path(path))}" for path in dict.fromkeys(paths)]
-    return output.Verbatim(complete_hints(f"  peer task {verb} {short_ids}") + "".join(options))
 
 
 def _format_files(diff: TaskDiff, with_patches: bool) -> Iterator[str]:
@@ -125,11 +96,6 @@ def describe_file_change(file: FileDiff) -> str:
     if file.is_binary:
         facts.append("binary or larger than 16 MiB")
     return ", ".join(facts)
-
-
-def escape_path(path: str) -> str:
-    """Return a path on one line, with control and invisible characters as visible codes."""
-    return output.sanitize_text(path.replace("\n", "<0a>").replace("\t", "<09>"))
 
 
 def _has_repeated_paths(diff: TaskDiff) -> bool:

@@ -6,12 +6,6 @@ from collections.abc import Iterator, Sequence
 from typing import get_args
 
 from peer.extensions.code.merging.hooks import MergeHooks
-from peer.extensions.code.views.results import (
-    find_holders,
-    list_gated_paths,
-    list_open_results,
-    needs_acceptance,
-)
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import (
     Evidence,
@@ -24,6 +18,12 @@ from peer.extensions.tasks.policy.acceptance import STRANGER_DESCRIPTION, has_un
 from peer.extensions.tasks.progress.assess import lacks_commits
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.views.questions import is_awaiting_user
+from peer.extensions.tasks.views.results import (
+    find_holders,
+    list_gated_paths,
+    list_open_results,
+    needs_acceptance,
+)
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, one_line

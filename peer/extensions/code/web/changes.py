@@ -14,9 +14,10 @@ from itertools import groupby
 
 from peer.extensions.code.merging.diff import FileDiff, TaskDiff, read_task_diff, read_unmerged_diff
 from peer.extensions.code.merging.merge import select_tasks
-from peer.extensions.code.views.diff import describe_file_change, escape_path
+from peer.extensions.code.views.diff import describe_file_change
 from peer.extensions.code.web.highlight import highlight_snippets
 from peer.extensions.code.web.patches import DiffLine, mark_changed_words, parse_patch
+from peer.extensions.tasks.formatting.findings import escape_path
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore

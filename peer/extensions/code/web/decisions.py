@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.extensions.code.merging.commit_message import edit_commit_message, list_commit_messages
-from peer.extensions.code.merging.gate import encode_path, list_findings
+from peer.extensions.code.merging.gate import list_findings
 from peer.extensions.code.merging.unmerged import describe_target
-from peer.extensions.code.views.diff import escape_path, format_task_command
 from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.formatting.findings import escape_path, format_task_command
 from peer.extensions.tasks.lifecycle.merge_records import get_target
-from peer.extensions.tasks.policy.acceptance import Finding
+from peer.extensions.tasks.policy.acceptance import Finding, encode_path
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary

@@ -9,10 +9,11 @@ import click
 
 from peer.extensions.code.commands.acceptance import print_refusal
 from peer.extensions.code.merging.gate import AcceptanceNeededError
-from peer.extensions.code.views.diff import escape_path, format_diff
+from peer.extensions.code.views.diff import format_diff
 from peer.extensions.handoff import take_back
 from peer.extensions.handoff.api import Handoffs
 from peer.extensions.handoff.commands import group
+from peer.extensions.tasks.formatting.findings import escape_path
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output

@@ -116,3 +116,11 @@ def _get_commands(peer: Peer, task: TaskSummary) -> Row | None:
 def dump_submitted_task(peer: Peer, task: TaskSummary) -> Row:
     """Return the JSON of a new task, with the `commands` of its repository."""
     return task.to_json() | {"commands": _get_commands(peer, task)}
+
+
+def open_synced_peer(invocation: Invocation) -> Peer:
+    """Open the peer and receive its tasks' results. A merge does not, so it adds no unseen work."""
+    peer = invocation.open_peer()
+    Tasks(peer).sync_tasks()
+    output.print_warning(peer.warning)
+    return peer

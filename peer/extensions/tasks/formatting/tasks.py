@@ -34,8 +34,6 @@ from peer.kernel.base.text import (
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.extensions.code.merging.merge import MergeOutcome, Publication
-    from peer.extensions.tasks.storage.rows import Task
     from peer.extensions.tasks.views.models import TaskSummary
     from peer.kernel.base.text import Row
 
@@ -529,43 +527,6 @@ def _describe_delivery(task: TaskSummary) -> str:
         return f"a person merges its pull request: {place}"
     alternative = "" if task.handoff else "; adding --pr opens a pull request instead"
     return f"your user merges it: `{task.merge_command}`{alternative}"
-
-
-def format_merge(outcome: MergeOutcome, tasks: Sequence[Task]) -> Iterator[str]:
-    """Yield the merged tasks, the place to which they went, and the tasks that were left out."""
-    for task in tasks:
-        yield truncate_line(
-            f"{task.id[:ID_CHARS]}  {sanitize_line(one_line(task.text, _COLUMNS))}", _COLUMNS
-        )
-    count = format_count(len(tasks), "task")
-    if outcome.pull_requests:
-        for publication in outcome.pull_requests:
-            yield from map(sanitize_line, _format_publication(publication))
-    elif tasks:
-        yield f"merged {count} into {sanitize_line(outcome.describe_targets())}"
-    elif not outcome.failures:
-        yield "nothing to merge"
-    if outcome.changed_tests:
-        yield "this changes existing tests or their setup:"
-        yield from (f"  {sanitize_line(path)}" for path in outcome.changed_tests)
-    for name in outcome.checked_by:
-        yield f"the evidence comes from {sanitize_line(name)}; the checks were not repeated here"
-    for task_id in outcome.skipped:
-        yield f"{task_id[:ID_CHARS]} was left out: it depends on an unfinished or reverted task"
-
-
-def _format_publication(publication: Publication) -> Iterator[str]:
-    if publication.url is None:
-        yield f"the work is on the branch {publication.branch} of {publication.remote}"
-        yield "that host is not GitHub, Gitea or Forgejo, so open the request on its web site:"
-        yield f"  from {publication.branch} into {publication.base}"
-    elif publication.is_new:
-        yield f"opened {publication.url}"
-    else:
-        yield f"{'updated' if publication.is_changed else 'already in'} {publication.url}"
-    if publication.omitted_commits:
-        count = format_count(publication.omitted_commits, "local commit")
-        yield f"left out {count} that {publication.base} does not have"
 
 
 def format_claimed_task(task: TaskSummary) -> Iterator[str]:

@@ -12,6 +12,7 @@ import re
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from typing import Any, Literal, NamedTuple
+from urllib.parse import quote
 
 from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence
 from peer.extensions.tasks.policy.user_review import list_shown_commits
@@ -230,3 +231,10 @@ def _load_record(peer: LocalPeer, task_id: str) -> _Record:
 
 def _store_record(peer: LocalPeer, task_id: str, entry: _Record) -> None:
     peer.home.state.put(state_keys.ACCEPTANCE[task_id], json.dumps(entry))
+
+
+def encode_path(path: str) -> str:
+    """Return a name for `--path` that can be printed and pasted, percent-encoded if necessary."""
+    # Shells disagree about quotes and backslashes, even within single quotes.
+    is_plain = path.isprintable() and re.fullmatch(r"[\w ./@+,=:()\[\]-]*", path)
+    return path if is_plain else quote(path)

@@ -2,7 +2,7 @@
 
 A coordinator sends their records when it sees the submitter's new epoch, or is asked (`recall`).
 The submitter only lists them, because it cannot know that it wrote them. Once its user has
-confirmed a task (`peer.extensions.code.merging.recovery`), it sends `recover` and gets the commits.
+confirmed a task (`recovery`), it sends `recover` and gets the commits.
 
 The tasks of a removed machine can go to an *heir*: another machine of the same owner.
 

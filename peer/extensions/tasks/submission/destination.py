@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
-from peer.extensions.code.submission.checkout_warnings import list_local_only_paths
 from peer.extensions.tasks.dispatch.assign import select_coordinator, validate_remote_task
 from peer.extensions.tasks.dispatch.engine_offers import split_engine_option
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
@@ -27,6 +26,7 @@ from peer.extensions.tasks.progress.machines import (
 )
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.submission.checkout_warnings import list_local_only_paths
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.tool_notes import find_unoffered_server
 from peer.extensions.tasks.tool_servers.offers import NO_SERVERS_IN_POOLS

@@ -14,12 +14,6 @@ from dataclasses import field
 from functools import cache, partial
 from typing import get_args
 
-from peer.extensions.code.submission.checkout_warnings import (
-    list_access_warnings,
-    list_checkout_warnings,
-    list_config_warnings,
-    list_missing_check_warnings,
-)
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
@@ -40,6 +34,12 @@ from peer.extensions.tasks.repository.uncommitted import capture_uncommitted, de
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.submission.checkout_warnings import (
+    list_access_warnings,
+    list_checkout_warnings,
+    list_config_warnings,
+    list_missing_check_warnings,
+)
 from peer.extensions.tasks.submission.current_repository import (
     describe_uncommitted_files,
     select_repository,

@@ -17,7 +17,6 @@ from peer.extensions.code.api import Code
 from peer.extensions.code.merging.diff import TaskDiff, read_unmerged_diff
 from peer.extensions.code.merging.merge import select_tasks
 from peer.extensions.code.views.diff import format_diff, format_patches, summarize_diff
-from peer.extensions.code.views.results import list_open_results
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS, format_sync_warning
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import describe_task_state
@@ -28,6 +27,7 @@ from peer.extensions.tasks.tools.task_access import TaskAccess, is_woken
 from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay, request_output
 from peer.extensions.tasks.views.report import build_report
+from peer.extensions.tasks.views.results import list_open_results
 from peer.extensions.tasks.views.tasks import list_tasks, summarize_task
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES, State
 from peer.interfaces.api.peer import Peer

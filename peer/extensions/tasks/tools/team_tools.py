@@ -18,10 +18,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass
 from typing import ClassVar, Literal
 
-from peer.extensions.code.submission.checkout_warnings import (
-    list_config_warnings,
-    list_missing_file_warnings,
-)
 from peer.extensions.engines.settings import WORK
 from peer.extensions.handoff.api import Handoffs
 from peer.extensions.handoff.prepare import prepare_handoff
@@ -33,6 +29,10 @@ from peer.extensions.tasks.progress.assess import has_unsent_messages_for
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission.agent_plan import parse_agent_plan
+from peer.extensions.tasks.submission.checkout_warnings import (
+    list_config_warnings,
+    list_missing_file_warnings,
+)
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask

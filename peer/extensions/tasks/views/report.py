@@ -7,19 +7,7 @@ peers is marked as a quotation. Omitted entries are counted, with a command that
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 
-from peer.extensions.code.merging.diff import read_task_diff
-from peer.extensions.code.merging.gate import list_findings
-from peer.extensions.code.merging.refresh import refresh_queues
-from peer.extensions.code.merging.unmerged import UserBranch, open_task_branch
-from peer.extensions.code.views.results import (
-    find_holders,
-    is_unmerged,
-    list_gated_paths,
-    list_open_results,
-    needs_acceptance,
-)
 from peer.extensions.tasks.budgets.cluster import ClusterBudget, list_cluster_budgets
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import (
@@ -30,17 +18,24 @@ from peer.extensions.tasks.lifecycle.evidence import (
     summarize_evidence,
 )
 from peer.extensions.tasks.lifecycle.merge_records import (
-    get_target,
     is_for_pull_request,
     is_reverted,
     is_stranded,
 )
 from peer.extensions.tasks.lifecycle.review_records import find_reviewed_task, list_reviews
 from peer.extensions.tasks.progress.assess import assess_tasks, lacks_commits
+from peer.extensions.tasks.result_hooks import ResultHooks
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.progress import summarize_incidents
 from peer.extensions.tasks.views.questions import is_awaiting_user
+from peer.extensions.tasks.views.results import (
+    find_holders,
+    is_unmerged,
+    list_gated_paths,
+    list_open_results,
+    needs_acceptance,
+)
 from peer.extensions.tasks.views.task_details import get_check_result
 from peer.extensions.tasks.views.tasks import describe_agent, get_displayed_state, is_hidden_task
 from peer.interfaces.views.action_items import list_action_items, summarize_action_items
@@ -59,10 +54,10 @@ from peer.kernel.base.text import (
     format_usd,
     one_line,
 )
+from peer.kernel.extension_points import list_hooks
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import find_home_peers, has_agents, open_home_peer
 from soma_protocol import HOUR_MS
-from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
 MAX_SECTION_ENTRIES = 8
@@ -281,10 +276,15 @@ def _describe_ready_task(task: Row) -> Entry:
 
 
 def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
-    branches: dict[tuple[str | None, str], UserBranch] = {}
-    for task in filter(is_awaiting_user, filter(is_unmerged, list_open_results(peer))):
-        if is_stranded(peer, task) or is_for_pull_request(peer, task):  # It has an action item.
-            continue
+    tasks = [
+        task
+        for task in filter(is_awaiting_user, filter(is_unmerged, list_open_results(peer)))
+        if not (is_stranded(peer, task) or is_for_pull_request(peer, task))  # These have items.
+    ]
+    changes: dict[str, Row] = {}
+    for hooks in list_hooks(ResultHooks) if with_changes and tasks else ():
+        changes |= hooks.measure_changes(peer, tasks)
+    for task in tasks:
         check = get_check_result(task)
         micro_usd = sum(
             run.micro_usd
@@ -293,18 +293,7 @@ def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
         )
         review = task.result_metadata.review
         is_accepted = review is not None and review.verdict == "accept"
-        row: Row = dict.fromkeys(("files", "added", "removed", "conflicts"))
-        with suppress(SomaError):  # The report is needed even if a repository is unusable.
-            if with_changes:
-                list_findings(peer, [task])
-                files = read_task_diff(peer, task, with_patches=False).files
-                row["files"] = len(files)
-                row["added"] = sum(file.added for file in files)
-                row["removed"] = sum(file.removed for file in files)
-                key = (task.code.queue, get_target(peer, task))
-                if key not in branches:
-                    branches[key] = open_task_branch(peer, task)
-                row["conflicts"] = branches[key].find_conflicts(task)
+        row = dict.fromkeys(("files", "added", "removed", "conflicts")) | changes.get(task.id, {})
         if lacks_commits(peer, task):  # It has an action item too.
             continue
         yield row | {
@@ -348,8 +337,8 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
             must not.
     """
     since_ms = peer.clock.wall_ms() - round(hours * HOUR_MS)
-    if with_changes:
-        refresh_queues(peer, may_move=False)
+    for hooks in list_hooks(ResultHooks) if with_changes else ():
+        hooks.refresh(peer, may_move=False)
     unmerged = [*_list_unmerged_rows(peer, with_changes)]  # The action items use its findings.
     action_items = list_action_items(peer)
     tasks = [*_list_task_rows(peer, since_ms)]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from peer.extensions.code.views.results import is_on_peer_branch
 from peer.extensions.tasks.dispatch.candidates import get_run_engine
 from peer.extensions.tasks.git.user_repository import name_integration_branch
 from peer.extensions.tasks.lifecycle import baselines
@@ -12,6 +11,7 @@ from peer.extensions.tasks.storage.rows import AgentRun, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.views.progress import summarize_incidents
+from peer.extensions.tasks.views.results import is_on_peer_branch
 from peer.extensions.tasks.views.tasks import name_peer
 from peer.extensions.tasks.wire.task_messages import SharedMetadata
 from peer.kernel.base.caller import format_author

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator
 
-from peer.extensions.code.views.results import find_holders, list_open_results, needs_acceptance
 from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, is_stranded
@@ -13,6 +12,7 @@ from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.questions import is_awaiting_user, list_task_questions
+from peer.extensions.tasks.views.results import find_holders, list_open_results, needs_acceptance
 from peer.extensions.tasks.views.tasks import (
     MAX_LISTED_TASKS,
     describe_agent,

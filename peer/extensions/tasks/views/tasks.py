@@ -4,12 +4,6 @@ from __future__ import annotations
 
 from typing import get_args
 
-from peer.extensions.code.views.results import (
-    find_holders,
-    get_handoff_state,
-    list_open_results,
-    needs_acceptance,
-)
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.tasks.budgets.cluster import find_exhausted_reason
 from peer.extensions.tasks.dispatch.candidates import get_run_engine
@@ -29,6 +23,12 @@ from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, AgentR
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.views.results import (
+    find_holders,
+    get_handoff_state,
+    list_open_results,
+    needs_acceptance,
+)
 from peer.extensions.tasks.wire.tasks import Lifecycle, State
 from peer.extensions.tasks.workspace.hints import list_task_hints
 from peer.kernel.base.caller import format_author

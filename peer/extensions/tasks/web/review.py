@@ -10,10 +10,10 @@ import re
 
 from peer.extensions.code.api import Code
 from peer.extensions.code.merging.diff import FileDiff
-from peer.extensions.code.views.diff import escape_path
 from peer.extensions.code.web.changes import index_files
 from peer.extensions.code.web.patches import parse_patch
 from peer.extensions.engines.base.transcript import parse_entries, read_transcript
+from peer.extensions.tasks.formatting.findings import escape_path
 from peer.extensions.tasks.transfer.attempt_logs import load_preview
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer

@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import cast
 
-from peer.extensions.code.api import Code
 from peer.extensions.code.web import decisions, merging
 from peer.extensions.code.web.changes import build_changes
 from peer.extensions.engines.settings import WORK
@@ -91,7 +90,7 @@ def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str,
 def build_task_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of one task, with its question, result, check, diff and transcript."""
     result_id = decisions.identify_result(peer, request.path["id"])
-    task = Code(peer).review_task(request.path["id"])
+    task = Tasks(peer).review_task(request.path["id"])
     is_being_merged = merging.is_being_merged(peer, task.id)
     buttons = () if is_being_merged else _list_buttons(peer, task)
     merge = _plan_merge(peer, task) if "merge" in buttons else None

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 import click
 
-from peer.extensions.code.views.results import list_open_results
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.formatting.tasks import (
@@ -16,6 +15,7 @@ from peer.extensions.tasks.formatting.tasks import (
 )
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.views.results import list_open_results
 from peer.extensions.tasks.views.tasks import HIDDEN_STATES
 from peer.interfaces.cli.arguments import number_option
 from peer.interfaces.cli.invocation import Invocation

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator, Sequence
 
 import click
 
-from peer.extensions.code.merging import recovery
 from peer.extensions.tasks.commands.task import group
+from peer.extensions.tasks.replication import recovery
 from peer.extensions.tasks.replication.lost_tasks import LostTask, list_lost_tasks
 from peer.extensions.tasks.repository.locations import find_current_worktree
 from peer.extensions.tasks.storage.store import TaskStore

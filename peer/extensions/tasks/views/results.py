@@ -12,10 +12,12 @@ from peer.extensions.tasks.lifecycle.baselines import list_merge_predecessors
 from peer.extensions.tasks.lifecycle.merge_records import is_reverted
 from peer.extensions.tasks.lifecycle.merge_state import is_left_behind
 from peer.extensions.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
+from peer.extensions.tasks.result_hooks import ResultHooks
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import parse_label
+from peer.kernel.extension_points import list_hooks
 
 
 def list_open_results(peer: LocalPeer, label: str = "") -> list[Task]:
@@ -54,9 +56,8 @@ def list_gated_paths(peer: LocalPeer, task: Task) -> list[str]:
         return []
     if (paths := list_unaccepted_paths(peer, task)) is not None:
         return paths
-    from peer.extensions.code.merging.self_running import classify_name
-
-    return list(filter(classify_name, task.result_metadata.changed or ()))
+    changed = task.result_metadata.changed or ()
+    return [path for hooks in list_hooks(ResultHooks) for path in hooks.filter_gated_paths(changed)]
 
 
 def find_holders(peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, list[Task]]:

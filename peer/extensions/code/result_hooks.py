@@ -1,0 +1,90 @@
+"""Let the views and commands of tasks inspect the commits of results."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from peer.extensions.tasks.result_hooks import ResultHooks
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from soma_protocol.errors import SomaError
+
+if TYPE_CHECKING:
+    from peer.extensions.tasks.policy.acceptance import Finding
+    from peer.extensions.tasks.storage.rows import Task
+    from peer.kernel.base.local_peer import LocalPeer
+    from peer.kernel.base.text import Row
+
+
+class CommitHooks(ResultHooks):
+    """Compares the commits of results with the user's repository."""
+
+    def refresh(self, peer: LocalPeer, *, may_move: bool = True) -> None:
+        """Make the merge state and the `peer/` branches follow git."""
+        if not peer.home[MergeQueueStore].list_all():
+            return
+        from peer.extensions.code.merging.stamps import has_stale_queue
+
+        if has_stale_queue(peer):
+            from peer.extensions.code.merging.refresh import refresh_queues
+
+            refresh_queues(peer, may_move=may_move)
+
+    def publish(self, peer: LocalPeer, tasks: Sequence[Task]) -> None:
+        """Bring the tasks' commits into the `peer/` branches of the user's repositories."""
+        for queue_id in {task.code.queue for task in tasks if task.code.landed}:
+            from peer.extensions.code.merging.peer_branch import update_user_branch
+
+            with suppress(OSError):  # The branch is only a convenience.
+                update_user_branch(peer, peer.home[MergeQueueStore].get(queue_id))
+
+    def filter_gated_paths(self, paths: Sequence[str]) -> list[str]:
+        """Return the files that run by themselves."""
+        from peer.extensions.code.merging.self_running import classify_name
+
+        return list(filter(classify_name, paths))
+
+    def list_findings(self, peer: LocalPeer, tasks: Sequence[Task]) -> list[Finding]:
+        """Return the findings of the gate."""
+        from peer.extensions.code.merging.gate import list_findings
+
+        return list_findings(peer, tasks)
+
+    def measure_changes(self, peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, Row]:
+        """Count the changed files and lines, list the conflicts, and record the gate's findings."""
+        from peer.extensions.code.merging.diff import read_task_diff
+        from peer.extensions.code.merging.unmerged import UserBranch, open_task_branch
+        from peer.extensions.tasks.lifecycle.merge_records import get_target
+
+        branches: dict[tuple[str | None, str], UserBranch] = {}
+        rows: dict[str, Row] = {}
+        for task in tasks:
+            with suppress(SomaError):  # A report is needed even if a repository is unusable.
+                self.list_findings(peer, [task])
+                files = read_task_diff(peer, task, with_patches=False).files
+                rows[task.id] = {
+                    "files": len(files),
+                    "added": sum(file.added for file in files),
+                    "removed": sum(file.removed for file in files),
+                }
+                key = (task.code.queue, get_target(peer, task))
+                if key not in branches:
+                    branches[key] = open_task_branch(peer, task)
+                rows[task.id]["conflicts"] = branches[key].find_conflicts(task)
+        return rows
+
+    def get_review_details(self, peer: LocalPeer, task: Task) -> Row:
+        """Return the `conflicts` with the user's branch, and the commit `messages`."""
+        if peer.home[MergeQueueStore].find(task.code.queue) is None:
+            return {}
+        from peer.extensions.code.merging.commit_message import list_commit_messages
+        from peer.extensions.code.merging.unmerged import open_task_branch
+
+        conflicts = []
+        with suppress(SomaError):  # The task is shown even if its repository is gone.
+            conflicts = open_task_branch(peer, task).find_conflicts(task)
+        messages = []
+        with suppress(SomaError):  # The commits may not have arrived.
+            messages = [message.to_json() for message in list_commit_messages(peer, task)]
+        return {"conflicts": conflicts, "messages": messages}

@@ -1,0 +1,56 @@
+"""Format the outcome of a merge for a terminal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from peer.extensions.code.merging.merge import MergeOutcome, Publication
+from peer.extensions.tasks.storage.rows import Task
+from peer.interfaces.formatting.output import (
+    ID_CHARS,
+    sanitize_line,
+)
+from peer.interfaces.formatting.terminal import truncate_line
+from peer.kernel.base.text import (
+    format_count,
+    one_line,
+)
+
+_COLUMNS = 80
+
+
+def format_merge(outcome: MergeOutcome, tasks: Sequence[Task]) -> Iterator[str]:
+    """Yield the merged tasks, the place to which they went, and the tasks that were left out."""
+    for task in tasks:
+        yield truncate_line(
+            f"{task.id[:ID_CHARS]}  {sanitize_line(one_line(task.text, _COLUMNS))}", _COLUMNS
+        )
+    count = format_count(len(tasks), "task")
+    if outcome.pull_requests:
+        for publication in outcome.pull_requests:
+            yield from map(sanitize_line, _format_publication(publication))
+    elif tasks:
+        yield f"merged {count} into {sanitize_line(outcome.describe_targets())}"
+    elif not outcome.failures:
+        yield "nothing to merge"
+    if outcome.changed_tests:
+        yield "this changes existing tests or their setup:"
+        yield from (f"  {sanitize_line(path)}" for path in outcome.changed_tests)
+    for name in outcome.checked_by:
+        yield f"the evidence comes from {sanitize_line(name)}; the checks were not repeated here"
+    for task_id in outcome.skipped:
+        yield f"{task_id[:ID_CHARS]} was left out: it depends on an unfinished or reverted task"
+
+
+def _format_publication(publication: Publication) -> Iterator[str]:
+    if publication.url is None:
+        yield f"the work is on the branch {publication.branch} of {publication.remote}"
+        yield "that host is not GitHub, Gitea or Forgejo, so open the request on its web site:"
+        yield f"  from {publication.branch} into {publication.base}"
+    elif publication.is_new:
+        yield f"opened {publication.url}"
+    else:
+        yield f"{'updated' if publication.is_changed else 'already in'} {publication.url}"
+    if publication.omitted_commits:
+        count = format_count(publication.omitted_commits, "local commit")
+        yield f"left out {count} that {publication.base} does not have"
