@@ -50,8 +50,8 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
         publish_forgery(bridge.local, "pia@plant", Endorsement(text="yes"), re=endorsed)
     lab("tick", "--all")
     commands = [
-        "knowledge search setup --keywords-only",
-        "knowledge search setup --keywords-only --json",
+        "knowledge search setup",
+        "knowledge search setup --json",
         "inbox",
         "status",
         f"message show {forged}",

@@ -60,7 +60,7 @@ def index(peer: PeerCli, name: str) -> Any:
 
 
 def recall_first(peer: PeerCli, query: str) -> Any:
-    return peer("knowledge", "search", "--as", "scout", query, "--hybrid", "--json").json["hits"][0]
+    return peer("knowledge", "search", "--as", "scout", query, "--json").json["hits"][0]
 
 
 def get_doctor_level(peer: PeerCli) -> str:

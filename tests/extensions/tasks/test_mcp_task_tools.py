@@ -205,7 +205,7 @@ def test_own_task_recalls_earlier_results_only_through_its_tool(
 ) -> None:
     """LESSON-5: a command does not check who can read the task's result."""
     finish_earlier_task(peer, "The copper was stolen.")
-    command = ("knowledge", "search", "copper", "--keywords-only", "--as", "core", "--json")
+    command = ("knowledge", "search", "copper", "--as", "core", "--json")
     assert len(peer(*command).json["hits"]) == 1
     use_attempt("core", start_task(peer, "core"), "core")
     assert "stolen" in recall_as_agent(peer, "copper")

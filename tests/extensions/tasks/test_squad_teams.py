@@ -72,8 +72,8 @@ def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) ->
     kay("tick", "--all")
     kay("tick", "--all")
     views = [
-        ("knowledge", "search", "glaze", "--keywords-only"),
-        ("knowledge", "search", "--since", "1d", "--keywords-only"),
+        ("knowledge", "search", "glaze"),
+        ("knowledge", "search", "--since", "1d"),
         ("knowledge", "list", "kiln"),
         (
             "knowledge",

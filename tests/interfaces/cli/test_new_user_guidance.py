@@ -59,7 +59,7 @@ def test_steward_can_search_for_an_insight_and_see_the_peers_that_disputed_it(
     peer.tick_all()
     peer("knowledge", "dispute", insight, "--reason", "not mine", "--as", "scout")
     peer("tick", *KAY)
-    hits = peer("knowledge", "search", "copper", "--keywords-only", "--json", *KAY).json["hits"]
+    hits = peer("knowledge", "search", "copper", "--json", *KAY).json["hits"]
     assert [row["id"] for row in hits] == [insight]
     assert "scout" in peer("knowledge", "show", insight, *KAY).stdout
 

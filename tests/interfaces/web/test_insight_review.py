@@ -27,7 +27,7 @@ def share(cli: PeerCli, *arguments: str) -> Any:
 
 
 def list_current(cli: PeerCli) -> list[Any]:
-    result = cli("knowledge", "search", "port", "--keywords-only", "--as", "core", "--json").json
+    result = cli("knowledge", "search", "port", "--as", "core", "--json").json
     return [hit for hit in result["hits"] if hit["state"] == "current"]
 
 

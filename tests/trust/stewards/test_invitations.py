@@ -169,6 +169,6 @@ def test_absorbing_an_admission_quarantines_nothing_and_loses_nothing(
         assert (report["quarantined"], report["problems"]) == (0, [])
     for machine in (kay, bob, ann):
         assert list_quarantine_rules(machine) == []
-        hits = machine("knowledge", "search", "valves", "--keywords-only", "--json").json["hits"]
+        hits = machine("knowledge", "search", "valves", "--json").json["hits"]
         assert [hit["text"] for hit in hits] == ["valves stick when cold"]
     assert list_inbox(kay) == ["under way"]

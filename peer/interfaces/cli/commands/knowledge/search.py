@@ -47,30 +47,18 @@ from peer.knowledge.insights.recall import RecallResult
     ),
 )
 @number_option("--limit", 1, 1_000, default=20, help="Maximum number of results")
-@click.option("--keywords-only", is_flag=True, help="Use only full-text search")
-@click.option("--hybrid", is_flag=True, help="Also use semantic search; fail if it is unavailable")
-def command(
-    invocation: Invocation,
-    /,
-    query: tuple[str, ...],
-    keywords_only: bool,
-    hybrid: bool,
-    **filters: Any,
-) -> None:
+def command(invocation: Invocation, /, query: tuple[str, ...], **filters: Any) -> None:
     """Search the stored knowledge; not every word has to match, and the best hit comes first.
 
     Each hit shows its author, date and certainty; outdated hits come last. The output ends with
     a cursor: --since CURSOR without a QUERY lists newer items.
     After `peer knowledge index`, semantic search is used as well.
     """
-    if keywords_only and hybrid:
-        raise click.UsageError("--keywords-only cannot be combined with --hybrid")
     peer = invocation.open_peer()
     with Progress() as progress:
         results = peer.recall(
             " ".join(query),
             **filters,
-            hybrid=False if keywords_only else hybrid or None,
             private=not os.environ.get("PEER_TASK"),  # Other peers may read the task's result.
             all_squads=not is_called_by_agent(),
             progress=lambda done, total, unit: progress.update(f"{done} of {total} {unit}"),
