@@ -18,6 +18,7 @@ from benchmarks import corpus
 from benchmarks.measure import Trial, compare, measure, print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
 from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding.search import ModelSearch
 from peer.extensions.memory.embedding.semantic import SemanticIndex
 from peer.extensions.memory.storage.vectors import NodeVector, VectorStore
 from peer.kernel.mail.send import send_items
@@ -114,8 +115,10 @@ def _compare_searches(path: str, rounds: int) -> None:
 
 
 def _search(home: Home, text: str, *, semantic: bool = False) -> RecallResult:
-    query = Query(text=text, semantic=semantic)
-    return KnowledgeSearch(home, LOCAL_PEER, NOW).run(query, ignore_progress)
+    search = KnowledgeSearch(
+        home, LOCAL_PEER, NOW, semantic=ModelSearch(home) if semantic else None
+    )
+    return search.run(Query(text=text), ignore_progress)
 
 
 def _compare_ingestion(rounds: int) -> None:

@@ -21,6 +21,7 @@ from benchmarks.measure import print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
 from benchmarks.questions import Pair, TeamInsight
 from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding.search import ModelSearch
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.send import send_items
 from peer.kernel.tick.phases import run_tick
@@ -148,8 +149,9 @@ def _measure_fired(reader: LocalPeer, semantic: bool) -> float:
 
 
 def search_texts(reader: LocalPeer, question: str, semantic: bool) -> list[str]:
-    search = KnowledgeSearch(reader.home, reader.address, reader.clock.wall_ms())
-    query = Query(text=question, kinds=(Insight.kind,), limit=10, semantic=semantic)
+    model = ModelSearch(reader.home) if semantic else None
+    search = KnowledgeSearch(reader.home, reader.address, reader.clock.wall_ms(), semantic=model)
+    query = Query(text=question, kinds=(Insight.kind,), limit=10)
     return [hit.text for hit in search.run(query, ignore_progress).hits]
 
 

@@ -35,6 +35,7 @@ class Manifest:
     command_summaries: Mapping[str, str] = {}  # For `peer help`, which hides the other commands.
     command_traits: Mapping[str, Sequence[str]] = {}  # See `list_commands_with`.
     options: Mapping[str, str] = {}  # `ExtraOptions` for the commands of others, by their words.
+    vetoes: Mapping[str, str] = {}  # By noun, a lookup of the items that a steward may deny.
 
     def __init__(self, package: str) -> None:
         self.package = package

@@ -35,7 +35,7 @@ def recall(network: Network, text: str, **options: Any) -> tuple[RecallHit, ...]
     peer = network.peers["core"]
     trustworthy = partial(filter_trustworthy, peer)
     search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms(), trustworthy=trustworthy)
-    query = Query(text=text, semantic=False, **options)
+    query = Query(text=text, **options)
     return search.run(query, ignore_progress).hits
 
 

@@ -8,6 +8,11 @@ class Extension(Manifest):
 
     tables = "schema.sql"
     item_kinds = {"proposal": "wire.voting:Proposal", "vote": "wire.voting:Vote"}
+    hooks = {
+        "KnowledgeHooks": "knowledge_hooks:CollectiveKnowledgeHooks",
+        "GossipHooks": "gossip_hooks:CollectiveGossipHooks",
+    }
+    vetoes = {"proposal": "voting.vetoes:find_vetoable_proposal"}
     commands = {
         "charter vote": "commands.vote:command",
         "network clusters": "commands.clusters:command",

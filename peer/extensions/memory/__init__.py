@@ -9,6 +9,7 @@ class Extension(Manifest):
     requires = ("engines",)
     tables = "schema.sql"
     settings = {"memory": "settings:MEMORY"}
+    hooks = {"KnowledgeHooks": "knowledge_hooks:MemoryKnowledgeHooks"}
     commands = {
         "knowledge export": "commands.files:export_files",
         "knowledge import": "commands.files:import_files",

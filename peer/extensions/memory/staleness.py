@@ -14,6 +14,7 @@ from itertools import takewhile
 
 from peer.extensions.memory.triggers.paths import is_literal, list_cited_paths
 from peer.kernel.base.repository import identify_repository, query_git
+from peer.kernel.base.text import format_timestamp, one_line
 from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace
@@ -21,6 +22,7 @@ from soma_protocol.records import record, replace
 MAX_COMMITS = 1_000  # Along first parents, so a merged branch counts as one.
 MAX_REPORTED_PATHS = 3
 _MAX_RENAMES = 10
+_MAX_SHOWN_PATH_CHARS = 120
 _GIT_TIMEOUT_S = 1.5
 # Only exact renames can be found without reading the files, which a partial clone lacks.
 _DIFF_OPTIONS = ("-z", "-M100%", "--name-status", "--diff-filter=DR", "--ignore-submodules")
@@ -56,6 +58,10 @@ class FileHistory:
         self._directory = directory
         self._commit = commit
         self._known_repository = repository
+
+    def describe_removed(self, insight: Insight) -> str:
+        """Return a line for each of the paths from `list_removed`."""
+        return "\n".join(map(_describe_removal, self.list_removed(insight)))
 
     def list_removed(self, insight: Insight) -> list[RemovedPath]:
         """Return the first few removed paths that an insight cites or is limited to."""
@@ -160,3 +166,13 @@ def _get_literal_prefix(glob: str) -> str:
     """Return the components before the first wildcard, or "" if they could leave the checkout."""
     parts = list(takewhile(is_literal, filter(None, glob.split("/"))))
     return "" if ".." in parts or re.search(r"[:\\\0]", glob) else "/".join(parts)
+
+
+def _describe_removal(removal: RemovedPath) -> str:
+    change = "removed or renamed"
+    if removal.new_path:
+        change = f"renamed to {one_line(removal.new_path, _MAX_SHOWN_PATH_CHARS)}"
+    when = "in an uncommitted change"
+    if removal.at_ms is not None:
+        when = f"on {format_timestamp(removal.at_ms)[:10]}"
+    return f"{one_line(removal.path, _MAX_SHOWN_PATH_CHARS)} was {change} {when}"

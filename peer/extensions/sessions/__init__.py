@@ -9,6 +9,7 @@ class Extension(Manifest):
     requires = ("engines", "memory")
     tables = "schema.sql"
     settings = {"sessions": "settings:SESSIONS"}
+    hooks = {"KnowledgeHooks": "knowledge_hooks:SessionKnowledgeHooks"}
     commands = {
         "agent sessions": "commands.sessions:command",
         "connect": "commands.connect:command",

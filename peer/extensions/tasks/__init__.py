@@ -54,4 +54,7 @@ class Extension(Manifest):
         "common": ("do", "task"),
         "urgent": ("work",),
     }
-    hooks = {"ServiceHooks": "service_hooks:TaskServiceHooks"}
+    hooks = {
+        "KnowledgeHooks": "knowledge_hooks:TaskKnowledgeHooks",
+        "ServiceHooks": "service_hooks:TaskServiceHooks",
+    }

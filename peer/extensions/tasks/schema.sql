@@ -237,7 +237,7 @@ CREATE TABLE IF NOT EXISTS lesson (
     PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 
--- See `PrivateRecord`. `cause` is the task's cause. The index refers to `row_id`, so it is never
+-- See `PrivateRecordStore`. `cause` is the task's cause. The index refers to `row_id`, so it is never
 -- reused.
 CREATE TABLE IF NOT EXISTS private_record (
     row_id  INTEGER PRIMARY KEY AUTOINCREMENT,

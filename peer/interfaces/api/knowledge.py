@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from peer.extensions.memory.settings import MEMORY
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.api.base import PeerBase
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.caller import get_agent_name, require_user
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import open_home_in
 from peer.kernel.storage.paths import read_identity
 from soma_protocol.errors import HomeError, RuleError, UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.extensions.memory.staleness import FileHistory
-    from peer.extensions.tasks.storage.private_records import PrivateRecord
+    from peer.knowledge.hooks import PathHistory, PrivateRecord
     from peer.knowledge.insights.provenance import InsightExplanation, Provenance, RatedInsight
     from peer.knowledge.insights.recall import RecallResult
 
@@ -40,7 +36,7 @@ class KnowledgeApi(PeerBase):
         since: str | None = None,
         kinds: Iterable[str] = (),
         limit: int = 20,
-        hybrid: bool | None = None,
+        hybrid: bool = True,
         private: bool = True,
         all_squads: bool = False,
         progress: Callable[[int, int, str], None] = lambda done, total, label: None,
@@ -53,36 +49,31 @@ class KnowledgeApi(PeerBase):
             author: Return only items by this peer, given as a name or an address.
             since: A time such as `7d`, or the cursor of an earlier result. With a cursor and no
                 query, the items after the cursor are returned in order.
-            kinds: The item kinds to search: insight, answer, question or announcement, or the
-                private records result, failure, decision or turn. Defaults to all.
+            kinds: The kinds to search: insight, answer, question or announcement, or a kind of
+                private record, such as turn. Defaults to all.
             limit: The maximum number of hits.
-            hybrid: Add semantic search, which needs the `embed` extra. None uses it if it is
-                installed, and falls back to full-text search with a logged warning if the model
-                fails.
-            private: Also search the results and failures of tasks, which are never shown to a
-                session that another peer has woken, and the summaries of turns. The user finds
-                those of the agents on this machine, and an agent only its own.
+            hybrid: Add semantic search if it is installed. If it fails, a warning is logged.
+            private: Also search the private records, which an agent never finds while it acts for
+                another peer. Of the summaries of turns, the user finds those of the agents on this
+                machine, and an agent only its own.
             all_squads: Also search the items of squads that this peer is not in. Do not set it
                 for an agent.
             progress: Called during long work with the completed count, the total and a label.
 
         Raises:
             UsageError: An argument is invalid.
-            SomaError: `hybrid` is True and the `embed` extra is not installed.
         """
-        from peer.extensions.memory.embedding.postgres import open_shared_index
         from peer.kernel.base.clock import SystemClock
-        from peer.kernel.base.config.settings import load_settings
         from peer.kernel.base.validation import validate_topics
+        from peer.knowledge.hooks import KnowledgeHooks
         from peer.knowledge.insights.recall import KnowledgeSearch, Query
+        from peer.knowledge.insights.scope import describe_caller
         from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy
         from peer.trust.governance.squads import load_own_squads
 
         if topic is not None:
             [topic] = validate_topics(topic)
-        if not self.folder:  # A simulated peer must not depend on this machine's embedding model.
-            hybrid = False
-        session = self.home[AgentSessionStore].get(self.caller.session_id or 0)
+        context = describe_caller(self.home, self.caller)
         request = Query(
             text=query,
             topic=topic,
@@ -90,12 +81,15 @@ class KnowledgeApi(PeerBase):
             since=since,
             kinds=(kinds,) if isinstance(kinds, str) else tuple(kinds),
             limit=limit,
-            semantic=hybrid,
-            private=private and not (session and session.wake_depth),
+            private=private and (context is None or context.may_read_private),
         )
         has_squad_items = self.home.knowledge.has_squad_items()
         squads = load_own_squads(self.home, self.identity) if has_squad_items else ()
-        url = "" if hybrid is False else load_settings(self.folder, os.environ)[MEMORY].postgres
+        # A simulated peer must not depend on the models of this machine.
+        searches = (
+            hooks.open_semantic_search(self.home, self.folder, self.identity)
+            for hooks in (list_hooks(KnowledgeHooks) if hybrid and self.folder else ())
+        )
         search = KnowledgeSearch(
             self.home,
             self.address,
@@ -104,42 +98,35 @@ class KnowledgeApi(PeerBase):
             squads=None if all_squads else squads,
             # Few searches find a correction, and the others need not open the `LocalPeer`.
             trustworthy=lambda nodes: filter_trustworthy(self.local, nodes),
-            shared=open_shared_index(url, self.identity),
-            history=self._open_file_history(),
+            semantic=next(filter(None, searches), None),
+            history=self._open_history(),
             summaries=self._search_summaries,
         )
         return search.run(request, progress)
 
     def _search_summaries(self, words: Sequence[str]) -> list[PrivateRecord]:
         """Return the caller's readable summaries of turns that have all words, newest first."""
-        from peer.extensions.tasks.learning.private_search import convert_turn
+        from peer.knowledge.insights.private_search import convert_turn
 
         turns = self.home.turns.search_turns(words, _MAX_SUMMARIES)
-        records = [convert_turn(turn, self.address) for turn in turns]
+        records = [convert_turn(turn, self.address, words) for turn in turns]
         is_user = not (self.caller.is_agent or get_agent_name(self.caller))
         for folder in list_agent_folders(self.folder) if is_user else ():
             with suppress(HomeError), closing(open_home_in(folder)) as home:
                 address = read_identity(folder).address
                 turns = home.turns.search_turns(words, _MAX_SUMMARIES)
-                records += [convert_turn(turn, address) for turn in turns]
-        return sorted((entry for entry in records if entry.outcome), key=lambda entry: -entry.at)
+                records += [convert_turn(turn, address, words) for turn in turns]
+        return sorted((entry for entry in records if entry.text), key=lambda entry: -entry.at)
 
-    def _open_file_history(self) -> FileHistory | None:
+    def _open_history(self) -> PathHistory | None:
         """Return the history of the repository in which the caller works, if there is one."""
-        from peer.extensions.memory.staleness import FileHistory
-        from peer.kernel.base.repository import find_repository
+        from peer.knowledge.hooks import KnowledgeHooks
 
-        if self.caller.task is not None:
-            from peer.extensions.tasks.learning.file_history import open_task_history
-
-            return open_task_history(self.local, self.home[TaskStore].get(self.caller.task.id))
-        directory = self.caller.directory
-        if self.caller.is_agent:
-            from peer.knowledge.insights.scope import find_caller_directory
-
-            directory = find_caller_directory(self.local)
-        repository = find_repository(directory) if directory else None
-        return FileHistory(repository.root) if repository else None
+        histories = (
+            hooks.open_history(self.caller, lambda: self.local)
+            for hooks in list_hooks(KnowledgeHooks)
+        )
+        return next(filter(None, histories), None)
 
     def topics(self) -> dict[str, int]:
         """Return the number of insights on each topic, largest first."""
@@ -174,7 +161,7 @@ class KnowledgeApi(PeerBase):
 
         explanation = self._provenance.explain_insight(id)
         if explanation.state == "current":
-            caveats = find_caveats(self.local, explanation.id, self._open_file_history())
+            caveats = find_caveats(self.local, explanation.id, self._open_history())
             explanation = replace(explanation, caveats=caveats)
         home = get_home_root(self.folder)
         cluster = self.identity.cluster

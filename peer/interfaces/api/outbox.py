@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING
 
 from peer.interfaces.api.base import PeerBase
 from peer.kernel.base.caller import get_agent_name, require_user
+from peer.kernel.extension_points import list_hooks
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.records import replace
@@ -217,10 +218,10 @@ class OutboxApi(PeerBase):
             NotFoundError: An id is unknown.
             UsageError: The scope is invalid.
         """
-        from peer.extensions.memory.learning.lessons import close_cues, complete_lesson
         from peer.kernel.mail.publication import extend_superseded
         from peer.kernel.mail.replies import resolve_id_prefixes
         from peer.kernel.mail.send import build_insight
+        from peer.knowledge.hooks import KnowledgeHooks
         from peer.knowledge.insights.scope import resolve_repository, resolve_squad
 
         superseded_ids = extend_superseded(self.local, resolve_id_prefixes(self.local, supersedes))
@@ -242,9 +243,10 @@ class OutboxApi(PeerBase):
             from peer.knowledge.insights.curation.editing import complete_replacement
 
             body = complete_replacement(self.local, body)
-        body, answered_cues = complete_lesson(self.local, body)
-        sent = self._publish(body)
-        close_cues(self.local, answered_cues)
+        with ExitStack() as stack:
+            for hooks in list_hooks(KnowledgeHooks):
+                body = stack.enter_context(hooks.prepare_insight(self.local, body))
+            sent = self._publish(body)
         return replace(sent, repository=body.repository, squad=body.squad)
 
     def ask(
@@ -395,9 +397,12 @@ class OutboxApi(PeerBase):
 
     def _check_may_withdraw(self, id: str, verb: str) -> None:
         """Refuse an agent that wants to withdraw an item of its user. Lessons are agents' work."""
+        from peer.knowledge.hooks import KnowledgeHooks
+
         message = self.home.messages.get(id)
-        if message.kind == "proposal":
-            require_user(self.caller, f"{verb} {message.id[:8]}, on which others may have voted")
+        for hooks in list_hooks(KnowledgeHooks):
+            if reason := hooks.protected_kinds.get(message.kind):
+                require_user(self.caller, f"{verb} {message.id[:8]}, {reason}")
         if message.is_local and message.has_content and not message.agent:
             body = canonical.decode(message.data).get("body") or {}
             if not (message.kind == "insight" and body.get("task")):

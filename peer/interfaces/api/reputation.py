@@ -17,7 +17,7 @@ class ReputationApi(PeerBase):
     def reputation(self, name: str | None = None) -> list[ReputationSummary]:
         """Return the reputation of all other peers, or of one peer with its evidence.
 
-        A score follows from this peer's opinions, its agents' feedback, the results of its tasks,
+        A score follows from this peer's opinions, its agents' feedback, results of work,
         proofs of misbehaviour, and the capped opinions of trusted peers.
 
         Raises:

@@ -33,7 +33,7 @@ _REFRESH_PAUSE_MS = 10_000
 
 
 def load_report(peer: Peer) -> Row:
-    """Return the report of `Regions.clusters`, reading the shared folder unless it was just read."""
+    """Return the report of `Regions.clusters`, reading the folder unless it was just read."""
     clock = peer.local.clock
     refreshed_ms, _, warning = (peer.home.state.get(state_keys.CLUSTERS_REFRESH) or "0").partition(
         " "

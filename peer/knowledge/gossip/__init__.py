@@ -6,11 +6,10 @@ original author's signature.
 
 - `forward` gossips published knowledge, within a budget. `selection` orders it, with the evidence
   from `appraisal`.
-- `questions` routes questions to the clusters that can answer them.
+- `hooks` routes questions, and lets an extension do that better.
 - `alerts` forwards critical alerts.
 - `routing` forwards direct messages hop by hop.
 - `erasure` forwards erasures.
 - `ingest` accepts the items that a bridge has forwarded.
-- `summarize` describes the local cluster, and `summaries` passes such summaries on.
 - `status` creates links and reports their state, and `bridges` signs them.
 """

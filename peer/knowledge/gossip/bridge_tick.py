@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.extensions.collective.regions.summaries import exchange_summaries
 from peer.kernel.base import lock
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
@@ -20,8 +19,10 @@ from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import key_state
 from peer.kernel.delivery.pending import deliver_pending
 from peer.kernel.delivery.write_heartbeat import load_bundle_head, publish_current_heartbeat
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.mail.sent import UnsentMonitor
 from peer.knowledge.gossip.forward import forward_knowledge
+from peer.knowledge.gossip.hooks import GossipHooks
 from peer.knowledge.gossip.link import open_linked_identity, refresh_linked_documents
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
@@ -104,7 +105,8 @@ def _forward_and_deliver(peer: LocalPeer, report: TickReport) -> None:
         if authorization.may_act:
             forward_knowledge(peer, report)
         with get_batching(peer.share).batch():
-            report.problems += exchange_summaries(peer)
+            for hooks in list_hooks(GossipHooks):
+                report.problems += hooks.finish_round(peer)
             if authorization.may_act and UnsentMonitor(peer.home.db).has_unsent():
                 deliver_pending(peer, report)
             if report.published > published_before or load_bundle_head(peer) != bundle_before:

@@ -22,12 +22,11 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from peer.extensions.collective.routing.answers import AnswerSearch
-from peer.extensions.collective.routing.branches import Router
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.knowledge.relays import PendingForward
 from peer.knowledge.gossip.appraisal import Appraiser, is_outdated
+from peer.knowledge.gossip.hooks import QuestionRouter
 from peer.knowledge.gossip.link import Link, get_target_id, has_body
 from peer.knowledge.gossip.priority import PriorityQuota, Reserve
 from peer.knowledge.insights.visibility import filter_visible
@@ -80,7 +79,6 @@ class Selection:
     """The choice of the items that cross one link in one tick.
 
     Attributes:
-        router: The routes of the questions that were considered.
         priority: The members' quotas for items that go ahead of others.
         due: The queue entries that were considered, by item id.
         chosen: The items to forward by id, best first.
@@ -88,11 +86,10 @@ class Selection:
             items leave the queue.
     """
 
-    def __init__(self, link: Link, router: Router, answers: AnswerSearch) -> None:
+    def __init__(self, link: Link, router: QuestionRouter) -> None:
         self._link = link
         self._peer = link.peer
         self._remote = link.remote
-        self._answers = answers
         self._appraiser = Appraiser(link.remote)
         self._age_ms = link.peer.age_ms
         self._used = link.count_forwarded()
@@ -104,7 +101,7 @@ class Selection:
         self._chosen_sides: set[tuple[str, str]] = set()
         self._loaded: dict[str, KnowledgeNode] = {}
         self._reserve = Reserve(link)
-        self.router = router
+        self._router = router
         self.priority = PriorityQuota(link)
         self.due: dict[str, PendingForward] = {}
         self.chosen: dict[str, KnowledgeNode] = {}
@@ -124,7 +121,7 @@ class Selection:
             )
             if is_urgent and self._try_prioritize(self._remote, candidate.id, candidate.author):
                 self._choose_insight(candidate, may_overdraw=candidate.is_awaited)
-        for question, item_id in self._answers.iter_matches():
+        for question, item_id in self._router.iter_matches():
             is_waiting = item_id in by_id and item_id not in self.chosen
             if is_waiting and self._try_prioritize(self._peer, question.id, question.author):
                 self._choose_insight(by_id[item_id], may_overdraw=True)
@@ -179,7 +176,7 @@ class Selection:
             self._defer(node.id, _HELD, self._peer.next_tick_ms)
             return None
         is_answer = node.kind == Answer.kind and self._is_known(get_target_id(node))
-        is_awaited = is_answer or self.router.is_promising(node.id)
+        is_awaited = is_answer or self._router.is_promising(node.id)
         support = self._appraiser.measure_support(node.author, edges)
         is_old = node.row_id <= self._start_row_id or self._is_overdue(node.id)
         return _Candidate(
@@ -196,7 +193,7 @@ class Selection:
     def _is_on_route(self, node: KnowledgeNode) -> bool:
         """Return False for a question that goes elsewhere, or an answer to one from elsewhere."""
         if node.kind == Question.kind:
-            return self.router.route_question(node).visits > 0
+            return self._router.route_question(node) > 0
         home = self._remote.home
         question = home.knowledge.get(get_target_id(node)) if node.kind == Answer.kind else None
         if question is None or question.kind != Question.kind:

@@ -14,14 +14,15 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Literal
 
-from peer.extensions.memory.settings import MEMORY
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.delivery import pushes
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.publication import queue_publication
 from peer.kernel.mail.send import Sent, send_items
 from peer.kernel.storage.knowledge.graph import KnowledgeNode, OpinionRecord
+from peer.knowledge.hooks import KnowledgeHooks
 from peer.knowledge.insights.beliefs import ID_CHARS, RATED_KINDS
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
@@ -87,11 +88,8 @@ def _rate_insights(
     peer: LocalPeer, prefix: str, verdict: Verdict, reason: str, *, may_wait: bool = False
 ) -> dict[str, Sent]:
     """Rate the insights with an id prefix and return the results by id. Raise if none was rated."""
-    if peer.settings[MEMORY].feedback == "no":
-        raise UsageError(
-            "feedback from agents is disabled; the user can enable it with `peer config set "
-            "memory.feedback yes`"
-        )
+    for hooks in list_hooks(KnowledgeHooks):
+        hooks.check_feedback(peer)
     insights = _find_insights(peer, prefix) if verdict == "wrong" else [find_insight(peer, prefix)]
     sent_by_id = {}
     for insight in insights:

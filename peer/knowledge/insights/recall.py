@@ -1,8 +1,8 @@
-"""Search a home's knowledge by full text and by embedding.
+"""Search a home's knowledge by full text, and by meaning if an extension offers that.
 
 A query is plain words, without operators. Items that are erased or awaiting approval are
 not indexed and are never found. Every hit shows its author, time and certainty, and outdated
-insights rank below current ones; see `ranking`. The owner also finds the outcomes of tasks; see
+insights rank below current ones; see `ranking`. The owner also finds private records; see
 `private_search`.
 
 A cursor is a position in this home's order of arrival. No later item is missed, and after a repair
@@ -11,26 +11,26 @@ every item counts as new.
 
 from __future__ import annotations
 
-import logging
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import chain
 
-from peer.extensions.memory import embedding
-from peer.extensions.memory.embedding.postgres import SharedIndex
-from peer.extensions.memory.embedding.semantic import SemanticIndex
-from peer.extensions.memory.staleness import FileHistory
-from peer.extensions.tasks.learning import private_search
-from peer.extensions.tasks.storage.private_records import PrivateRecord, PrivateRecordStore
 from peer.kernel.base.text import JsonModel
 from peer.kernel.base.validation import check_utf8, parse_duration_ms
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import Home
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
 from peer.kernel.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
-from peer.knowledge.insights import models, ranking
+from peer.knowledge.hooks import (
+    KnowledgeHooks,
+    PathHistory,
+    PrivateRecord,
+    Progress,
+    SemanticSearch,
+)
+from peer.knowledge.insights import models, private_search, ranking
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit, VisibilityFilter
 from peer.knowledge.insights.corrections import Corrections, RelatedInsight
 from peer.knowledge.insights.curation.caveats import Caveat, list_caveats
@@ -47,10 +47,7 @@ from soma_protocol.words import split_query
 MAX_HITS = 1_000
 MAX_COMPARED_HITS = 10  # The best matches are checked for conflicts with each other.
 MIN_RANKED_CANDIDATES = 30  # More are ranked if the query asks for more hits.
-MAX_EMBEDDINGS_PER_SEARCH = 500  # About ten seconds of work.
 _HALF_RELEVANCE_POSITION = 60  # In a list of the newest items.
-
-Progress = Callable[[int, int, str], None]
 
 
 @record
@@ -96,7 +93,7 @@ class RecallResult(JsonModel):
         hits: The matches, best first.
         cursor: Pass it as `since` to search only the items that arrive later.
         omitted: The number of ranked matches that exceeded the limit.
-        unembedded: The number of items that are not in the local vector index yet.
+        unembedded: The number of items that the semantic search has yet to index.
         method: `full-text`, or `hybrid` if semantic search also ran.
     """
 
@@ -120,7 +117,6 @@ class Query:
         author: A short name in the local cluster, or a full address.
         since: A duration such as `7d`, or a cursor. Times are those that the authors state.
         limit: The maximum number of hits.
-        semantic: Whether to use semantic search as well. None uses it if it is installed.
         private: Whether to search the private records too. Never set it for another peer's agent.
     """
 
@@ -130,14 +126,13 @@ class Query:
     kinds: Sequence[str] = ()
     since: str | None = None
     limit: int = 20
-    semantic: bool | None = None
     private: bool = False
 
     def __post_init__(self) -> None:
         """Raise `UsageError` if the query is invalid."""
         check_utf8(self.text, "the query")
         check_utf8(self.author or "", "the author")
-        known_kinds = (*SEARCHABLE_KINDS, *private_search.KINDS)
+        known_kinds = (*SEARCHABLE_KINDS, *private_search.list_kinds())
         if unknown := [kind for kind in self.kinds if kind not in known_kinds]:
             raise UsageError(
                 f"cannot search for items of kind {unknown[0][:40]!r}; choose from "
@@ -191,8 +186,8 @@ class KnowledgeSearch:
         *,
         squads: Collection[str] | None = None,
         trustworthy: VisibilityFilter | None = None,
-        shared: SharedIndex | None = None,
-        history: FileHistory | None = None,
+        semantic: SemanticSearch | None = None,
+        history: PathHistory | None = None,
         summaries: Callable[[Sequence[str]], Iterable[PrivateRecord]] = lambda words: (),
     ) -> None:
         """Open a search.
@@ -204,12 +199,12 @@ class KnowledgeSearch:
             visible: Selects the items that may be returned; None returns all of them.
             squads: In the owner's search, its squads. The items of all others are left out.
             trustworthy: Selects the corrections that rank above the insights that they correct.
-            shared: The cluster's shared vector index, if it has one.
+            semantic: The search by meaning, which is combined with the full-text search.
             history: The reader's repository, in which cited paths are looked up.
             summaries: Returns the summaries of turns that contain all of some words, newest first.
         """
         self._summaries = summaries
-        self._shared = shared
+        self._semantic = semantic
         self._history = history
         self._trustworthy = trustworthy
 
@@ -257,15 +252,16 @@ class KnowledgeSearch:
         if self._squads is not None and self._home.knowledge.has_squad_items():
             search_filter.restrict_scope("squad", self._squads)  # Keeps counts and cursors right.
         if not query.text.strip():
-            _, unembedded = self._search_semantically(query, search_filter, (), progress)
-            return replace(
-                self._list_without_text(query, search_filter, newest), unembedded=unembedded
-            )
+            return self._list_without_text(query, search_filter, newest)
         index = self._home.knowledge_index
         index.update(progress)
         query_words = query.words
         text_scores = index.search(query_words, search_filter, query.max_candidates)
-        cosines, unembedded = self._search_semantically(query, search_filter, text_scores, progress)
+        cosines, unembedded = None, 0
+        if self._semantic is not None:
+            cosines, unembedded = self._semantic(
+                query.text, search_filter, query.max_candidates, text_scores, progress
+            )
         words = index.get_matched_words(query_words, [*text_scores, *(cosines or ())])
         relevance = ranking.compute_relevance(text_scores, words, cosines, query_words)
         with self._home.db.pin_data_version():
@@ -287,24 +283,26 @@ class KnowledgeSearch:
         return corrections.reorder(ranking.reserve_places(hits, words))
 
     def _find_private_records(self, query: Query) -> list[RecallHit]:
-        """Search the outcomes of tasks and turns. Without words, a kind must be named."""
+        """Search the private records. Without words, a kind must be named."""
         if not query.private or query.cursor or not (query.text.strip() or query.kinds):
             return []
-        store = self._home[PrivateRecordStore]
         record_filter = private_search.RecordFilter(
-            kinds=query.kinds or private_search.KINDS,
+            kinds=query.kinds or private_search.list_kinds(),
             topic=query.topic,
             author=query.author and to_full_address(query.author, self._cluster),
             since_ms=self._subtract_age(query.since, "--since (a duration or a cursor)"),
         )
         hits = list[RecallHit]()
-        for entry, words in chain(
-            ((summary, query.words) for summary in self._summaries(query.words)),
-            ((store.find(row_id), words) for row_id, words in store.search(query.words)),
+        for entry in chain(
+            self._summaries(query.words),
+            *(
+                hooks.search_records(self._home, query.words)
+                for hooks in list_hooks(KnowledgeHooks)
+            ),
         ):
-            if entry is not None and record_filter.accepts(entry, self._address):
-                trust = round(self._beliefs.get_trust(entry.worker or self._address), 3)
-                fields = private_search.build_record_fields(entry, words, self._address)
+            if record_filter.accepts(entry, self._address):
+                trust = round(self._beliefs.get_trust(entry.author or self._address), 3)
+                fields = private_search.build_record_fields(entry, self._address)
                 hits.append(RecallHit(**fields, trust=trust))
             if len(hits) >= query.max_candidates:
                 break
@@ -327,54 +325,6 @@ class KnowledgeSearch:
         hits = ranking.rank_hits(self._beliefs, dict.fromkeys(row_ids, 1.0))
         hits.sort(key=lambda hit: hit.node.row_id)
         return _Matches(hits, total, newest_row_id, in_arrival_order=True)
-
-    def _search_semantically(
-        self,
-        query: Query,
-        search_filter: NodeFilter,
-        text_matches: Collection[int],
-        progress: Progress,
-    ) -> tuple[dict[int, float] | None, int]:
-        """Embed new items and run the semantic search, and warn if it has to fall back.
-
-        Returns:
-            The cosine similarity by row id, or None if no semantic search ran, and the number
-            of items that still have no vector.
-
-        Raises:
-            SomaError: The query demands the model, and it is missing or has failed.
-        """
-        try:
-            with embedding.wrap_model_errors():
-                index = self._open_semantic_index(query)
-                if index is None:
-                    return None, 0
-                with closing(index):
-                    unembedded = index.embed_pending(MAX_EMBEDDINGS_PER_SEARCH, progress)
-                    cosines = None
-                    if query.text.strip():
-                        cosines = index.search(
-                            query.text, search_filter, query.max_candidates, text_matches
-                        )
-                if index.source.error is not None:
-                    logging.getLogger(__name__).warning(
-                        "peer: using the local index, because %s", index.source.error
-                    )
-                return cosines, unembedded
-        except embedding.ModelError as error:
-            if query.semantic:
-                raise
-
-            logging.getLogger(__name__).warning(
-                "peer: using full-text search only, because %s", error
-            )
-            return None, 0
-
-    def _open_semantic_index(self, query: Query) -> SemanticIndex | None:
-        is_used = query.semantic
-        if is_used is None:  # Without words there is nothing to compare.
-            is_used = bool(query.text.strip()) and not embedding.list_missing_requirements()
-        return SemanticIndex(self._home, shared=self._shared) if is_used else None
 
     def _build_filter(self, query: Query) -> NodeFilter:
         author = query.author

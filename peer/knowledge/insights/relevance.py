@@ -1,9 +1,9 @@
-"""Select the insights that are relevant to a question, a prompt or a task.
+"""Select the insights that are relevant to a question or a prompt.
 
-`find_relevant_insights` serves automatic answers and `peer knowledge ask`, and
-`peer.extensions.memory.selection` uses the same steps for prompts. They are, in order:
+`find_relevant_insights` serves automatic answers, `peer knowledge ask` and the briefings of turns.
+Its steps are, in order:
 
-1. Full-text search, and semantic search if the model is installed, propose current and unmuted
+1. Full-text search, and semantic search if an extension offers it, propose current and unmuted
    insights within the scope.
 2. Insights that the readers may not see, or that are not trustworthy, are removed.
 3. Equal texts become one result, and so do an insight and its correction.
@@ -16,15 +16,15 @@ The prompt hook imports this module, so it must not load pydantic, click or nump
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import closing
 
-from peer.extensions.memory.settings import MEMORY
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import quote_untrusted
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.knowledge.index import NodeFilter
 from peer.kernel.storage.tokenizer import stem_words
+from peer.knowledge.hooks import KnowledgeHooks
 from peer.knowledge.insights import gate
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.matching import Matcher, extract_heading
@@ -42,8 +42,6 @@ from soma_protocol.words import split_query, split_words
 MAX_TEXT_CHARS = 8_000  # The middle of a longer text is ignored.
 MAX_SEARCH_WORDS = 100
 MAX_CANDIDATES = 30
-MAX_SEMANTIC_CANDIDATES = 10
-MAX_EMBEDDINGS_PER_CALL = 200  # About four seconds of work.
 MAX_CORRECTION_DEPTH = 5  # Corrections can be revised and corrected in turn.
 MAX_REPLACED_INSIGHTS = 5  # At each step of a chain of corrections.
 MAX_SUPPORTED_CANDIDATES = 100
@@ -172,14 +170,14 @@ def find_relevant_insights(
 
     Args:
         peer: The peer whose knowledge and trust are used.
-        text: A question, prompt or task description of any length.
+        text: A question or prompt of any length.
         scope: The repository and squads whose insights apply.
         readers: The full addresses of the other peers that will see the result.
         topics: Topics that favour an insight among relevant ones. They never make it relevant.
         limit: The maximum number of results.
         as_answer: Whether an insight must answer the text, rather than be useful background. There
             is at most one answer.
-        semantic: Whether to use the embedding model if it is installed.
+        semantic: Whether to compare meanings too, if an extension can.
     """
     matches = match_insights(peer, text, scope, readers=readers, topics=topics, semantic=semantic)
     if as_answer:
@@ -202,10 +200,11 @@ def match_insights(
     if not peer.home.knowledge_index.count_insights() or not split_words(text):
         return TextMatches()
     search = _WordSearch(peer, text, scope, _list_backers(peer))
-    uses_model = semantic and peer.settings[MEMORY].semantic == "auto"
-    cosines = (
-        _compare_meanings(peer, search.text, search.filter, search.row_ids) if uses_model else {}
-    )
+    cosines: dict[int, float] = {}
+    for hooks in list_hooks(KnowledgeHooks) if semantic else ():
+        cosines = cosines or hooks.compare_meanings(
+            peer, search.text, search.filter, search.row_ids
+        )
     nodes = peer.home.knowledge.get_by_row_ids([*search.row_ids, *cosines]).values()
     insights = select_usable_insights(peer, nodes, scope, readers, select_wanted)
     if not insights:
@@ -348,37 +347,6 @@ def build_backed_filter(peer: LocalPeer, scope: Scope, backers: Collection[str])
     if not scope.any_repository:
         node_filter.restrict_scope("repository", [scope.repository] if scope.repository else [])
     return node_filter
-
-
-def _compare_meanings(
-    peer: LocalPeer, text: str, node_filter: NodeFilter, row_ids: Collection[int]
-) -> dict[int, float]:
-    """Return the cosines of the full-text matches and of the nearest insights, by row id.
-
-    The result is empty if the model cannot judge all of them, so that the words alone decide.
-    """
-    # The model knows only English, and a simulation must not depend on the machine that runs it.
-    if peer.folder is None or 2 * sum(map(str.isascii, text)) < len(text):
-        return {}
-    from peer.extensions.memory import embedding
-    from peer.extensions.memory.embedding import semantic
-    from peer.extensions.memory.embedding.postgres import open_shared_index
-
-    if embedding.list_missing_requirements():
-        return {}
-    shared = open_shared_index(peer.settings[MEMORY].postgres, peer.identity)
-    try:
-        with (
-            embedding.wrap_model_errors(),
-            closing(semantic.SemanticIndex(peer.home, shared=shared)) as index,
-        ):
-            index.embed_pending(MAX_EMBEDDINGS_PER_CALL, peer.progress)
-            cosines = index.search(
-                text, node_filter, MAX_SEMANTIC_CANDIDATES, row_ids, is_automatic=True
-            )
-    except embedding.ModelError:
-        return {}  # `peer knowledge search` reports a broken model.
-    return cosines if cosines.keys() >= set(row_ids) else {}
 
 
 def _build_candidates(

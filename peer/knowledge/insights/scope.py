@@ -6,11 +6,14 @@ import os
 import re
 from collections.abc import Collection
 
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.base.caller import Caller
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import identify_repository, normalize_url
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.reachability import refresh_if_reachable
+from peer.kernel.storage import Home
+from peer.knowledge.hooks import CallerContext, KnowledgeHooks
 from peer.trust.governance.squads import list_own_squads
 from soma_protocol.errors import UsageError
 
@@ -51,6 +54,12 @@ def resolve_repository(peer: LocalPeer, repository: str | None, *, everywhere: b
     return identifier
 
 
+def describe_caller(home: Home, caller: Caller) -> CallerContext | None:
+    """Return the circumstances of a calling agent, if an extension knows them."""
+    contexts = (hooks.describe_caller(home, caller) for hooks in list_hooks(KnowledgeHooks))
+    return next(filter(None, contexts), None)
+
+
 def find_caller_directory(peer: LocalPeer) -> str | None:
     """Return the directory in which the calling user or agent works, or None for a program."""
     caller = peer.caller
@@ -58,8 +67,8 @@ def find_caller_directory(peer: LocalPeer) -> str | None:
         return None
     if caller.directory or caller.session_id is None:
         return caller.directory
-    if session := peer.home[AgentSessionStore].get(caller.session_id):
-        return session.root
+    if context := describe_caller(peer.home, caller):
+        return context.directory
     try:
         return os.getcwd()  # An agent program starts its MCP server in its own directory.
     except OSError:

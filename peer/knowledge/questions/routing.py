@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable
 
-from peer.extensions.tasks.dispatch.track_record import TrackRecord, rank_by_record
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.knowledge.index import NodeFilter
 from peer.kernel.storage.neighbours import Neighbour
@@ -26,6 +25,7 @@ from peer.knowledge.questions.history import (
     is_trusted,
     list_researchers,
 )
+from peer.knowledge.questions.track_record import TrackRecord, rank_by_record
 from peer.trust.governance.authorization import get_authorization, list_live_members
 from peer.trust.governance.squads import list_squads_of
 from soma_protocol import limits

@@ -21,14 +21,14 @@ DISPUTE_SHARE = 3.0
 
 @record
 class Evidence:
-    """An opinion, a task result or a proof of misbehaviour that bears on a peer's reputation.
+    """An opinion, a result of work or a proof of misbehaviour that bears on a peer's reputation.
 
     Attributes:
         kind: The type of opinion, result or proof.
         good: Whether it is in the peer's favour.
         witness: The full address of the peer that gave the opinion.
         item: The id of the opinion, or None for a result or a proof.
-        subject: The id of the rated item or of the task, or the key that a proof is about.
+        subject: The id of the rated item or work, or the key that a proof is about.
         age_days: The age of the evidence.
         ignored_reason: Why it does not count, or empty if it counts.
         weight: Its weight before decay; one experience weighs 1.

@@ -1,10 +1,10 @@
-"""Compute reputation scores from opinions, task results and proofs of misbehaviour.
+"""Compute reputation scores from opinions, the results of work and proofs of misbehaviour.
 
 First-hand evidence is what the local peer observed:
 
 - Its user's opinions on items that another peer signed. The peers that had already endorsed,
   disputed or forwarded such an insight gain or lose reputation accordingly.
-- Its agents' feedback, and the accepted and rejected results of its tasks. Both are capped.
+- Its agents' feedback, and the accepted and rejected results of work done for it. Both are capped.
 - Proofs of misbehaviour. A proof under a key that a steward declared compromised does not count,
   because the key may have been stolen, restored from a backup or used by another holder.
 
@@ -25,11 +25,12 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
 
-from peer.extensions.tasks.storage.results import TaskResult, TaskResultStore
 from peer.kernel.base.effective_documents import load_effective_roster
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import Home, state_keys, statistics
 from peer.kernel.storage.governance.misbehaviour import MisbehaviourProof
 from peer.kernel.storage.knowledge.graph import OpinionRecord
+from peer.knowledge.hooks import KnowledgeHooks, WorkResult
 from peer.knowledge.reputation.evidence import (
     Evidence,
     cap_evidence,
@@ -58,7 +59,7 @@ REASON_DISCREDITED_WORKER = "does not make up for wrong insights"
 REASON_SUPERSEDED = "replaced by a newer opinion"
 REASON_FORMER_HOLDER = "concerns an earlier peer that had the same name"
 REASON_KEY_COMPROMISED = "a steward declared the key compromised"
-_TABLES = ("node", "edge", "misbehaviour", "document", "forwarded_item", "task_result")
+_TABLES = ("node", "edge", "misbehaviour", "document", "forwarded_item")
 
 EvidenceByPeer = Mapping[str, list[Evidence]]
 
@@ -69,6 +70,10 @@ class ReputationScorer:
     def __init__(self, home: Home, address: str) -> None:
         self.home = home
         self.address = address
+        extra_tables = (
+            name for hooks in list_hooks(KnowledgeHooks) for name in hooks.result_tables
+        )
+        self._tables = (*_TABLES, *extra_tables)
         self._cache: tuple[object, _Ledger] | None = None
 
     @property
@@ -154,9 +159,9 @@ class ReputationScorer:
         opinions = self.home.knowledge.list_opinions_about(author)
         return sum(opinion.witness != self.address for opinion in opinions)
 
-    def list_results(self) -> list[TaskResult]:
-        """Return the task results of the current holders of their names, oldest first."""
-        return self._get_ledger().task_results
+    def list_results(self) -> list[WorkResult]:
+        """Return the results of the current holders of their names, oldest first."""
+        return self._get_ledger().work_results
 
     def convert_opinion(self, opinion: OpinionRecord) -> Evidence:
         """Return an opinion as evidence with the weight 1."""
@@ -169,7 +174,7 @@ class ReputationScorer:
     def _get_ledger(self) -> _Ledger:
         """Return the evidence, which is read again if the home has changed."""
         home = self.home
-        stamp = (home.db.get_change_stamp(*_TABLES), home.state.age_days, list_muted(home))
+        stamp = (home.db.get_change_stamp(*self._tables), home.state.age_days, list_muted(home))
         if self._cache is None or self._cache[0] != stamp:
             self._cache = (stamp, _Ledger(home, self.address))
         return self._cache[1]
@@ -238,11 +243,12 @@ class _Ledger:
         return self._include_bridges(self.judgements, self._user_evidence)
 
     @cached_property
-    def task_results(self) -> list[TaskResult]:
+    def work_results(self) -> list[WorkResult]:
         """The stored results, without those of earlier holders of a reused name."""
         return [
             result
-            for result in self.home[TaskResultStore].list_all()
+            for hooks in list_hooks(KnowledgeHooks)
+            for result in hooks.list_results(self.home)
             if (member := self._find_member(result.worker)) is None
             or not member.reuse_count
             or member.get_key_state(result.key or "") in ("active", "retired")
@@ -252,12 +258,12 @@ class _Ledger:
     def results(self) -> EvidenceByPeer:
         """The accepted and rejected results of other peers."""
         by_worker: dict[str, list[Evidence]] = defaultdict(list)
-        for result in self.task_results:
+        for result in self.work_results:
             if result.worker:
                 kind = "accepted result" if result.is_accepted else "rejected result"
                 age_days = max(self._today - result.day, 0)
                 by_worker[result.worker].append(
-                    Evidence(kind, result.is_accepted, self.address, None, result.task_id, age_days)
+                    Evidence(kind, result.is_accepted, self.address, None, result.id, age_days)
                 )
         return {
             worker: cap_evidence(entries, MAX_RESULTS_WEIGHT)

@@ -8,10 +8,11 @@ displayed as a quotation. The effects of a decision are in
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from operator import itemgetter
 
-from peer.extensions.collective.voting.proposals import find_proposal
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.extension_points import ExtensionPoint
 from peer.trust.governance.document_texts import decrypt_with_own_keys
 from peer.trust.stewards.requests import get_request_state, load_mailbox_requests
 from peer.trust.stewards.signing import SigningSession
@@ -34,16 +35,16 @@ _STANDARD_ATTACHMENT_FIELDS = frozenset(("name", "size", "sha256", "key"))
 
 @record
 class DecisionSubject:
-    """An approval request or a proposal that a steward can decide on.
+    """An approval request, or an extension's item that a steward can veto.
 
     Attributes:
-        id: The id of the item or proposal.
+        id: The id of the item.
         hash: The hash that the decision must name.
         scope: The peer or cluster that the decision applies to.
         description: A locally generated summary.
         quoted: The requester's own text, which is untrusted.
         message_row_id: The database row of the message that carried the request, if any.
-        is_proposal: Whether this is a proposal for a vote, which a steward can only deny.
+        approval_error: The reason why a steward can only deny it, or "" if it can be approved.
         is_withdrawn: Whether the request no longer awaits a decision, although it has none.
     """
 
@@ -53,8 +54,11 @@ class DecisionSubject:
     description: tuple[str, ...]
     quoted: tuple[str, ...]
     message_row_id: int | None = None
-    is_proposal: bool = False
+    approval_error: str = ""
     is_withdrawn: bool = False
+
+
+VETOES = ExtensionPoint[Callable[[LocalPeer, str], DecisionSubject | None]]("vetoes")
 
 
 @record
@@ -62,7 +66,7 @@ class DecisionResult:
     """The outcome of approving or denying a request.
 
     Attributes:
-        subject: The request or proposal.
+        subject: The request or item.
         decision: `approve` or `deny`.
         hash: The hash of the signed decision.
         already_signed: Whether the same decision existed already.
@@ -164,24 +168,8 @@ def _quote_item(item: Item) -> tuple[str, ...]:
     return tuple(lines)
 
 
-def find_vetoable_proposal(peer: LocalPeer, prefix: str) -> DecisionSubject | None:
-    """Return the proposal whose id starts with `prefix`, or None if no proposal matches."""
-    try:
-        proposal = find_proposal(peer, prefix)
-    except (NotFoundError, UsageError):
-        return None
-    return DecisionSubject(
-        proposal.id,
-        proposal.hash,
-        proposal.scope,
-        (proposal.description,),
-        proposal.quoted,
-        is_proposal=True,
-    )
-
-
 def find_decision_subject(peer: LocalPeer, prefix: str) -> DecisionSubject:
-    """Find the approval request or proposal that a steward has received, by a prefix of its id.
+    """Find the approval request or the item to veto that a steward has received, by an id prefix.
 
     Raises:
         UsageError: The prefix is too short or ambiguous.
@@ -189,10 +177,12 @@ def find_decision_subject(peer: LocalPeer, prefix: str) -> DecisionSubject:
     """
     if len(prefix) < MIN_ID_CHARS:
         raise UsageError(f"the id {prefix!r} is too short; give at least {MIN_ID_CHARS} characters")
-    subject = find_request(peer, prefix) or find_vetoable_proposal(peer, prefix)
+    subjects = (find(peer, prefix) for find in (find_request, *VETOES.load_all()))
+    subject = next(filter(None, subjects), None)
     if subject is None:
+        nouns = " or ".join(["request", *VETOES.list_names()])
         raise NotFoundError(
-            f"no request or proposal matches {prefix}; fetch new requests with `peer tick --as "
+            f"no {nouns} matches {prefix}; fetch new requests with `peer tick --as "
             f"{peer.name}` and list them with `peer steward approvals`"
         )
     return subject
@@ -211,19 +201,16 @@ def sign_decision(
     Args:
         signing: The steward's session.
         peer: The steward's mailbox.
-        subject: The request or proposal.
+        subject: The request or item.
         approve: True to approve, False to deny.
         reason: An explanation for the requester.
 
     Raises:
-        UsageError: The subject is a proposal, which cannot be approved.
+        UsageError: The subject can only be denied.
         SomaError: The request was withdrawn, or already denied, which is final.
     """
-    if approve and subject.is_proposal:
-        raise UsageError(
-            "proposals are decided by the peers' votes; a steward can only veto one with `peer "
-            "steward deny`"
-        )
+    if approve and subject.approval_error:
+        raise UsageError(subject.approval_error)
     if subject.is_withdrawn:
         raise SomaError(
             "this request was withdrawn, so a decision would have no effect; list the open ones "

@@ -36,7 +36,7 @@ def test_result_and_failure_are_found_and_never_published() -> None:
     assert [hit.kind for hit in recall(core, "export", topic="export")] == ["result"]
     assert recall(core, "export", author="scout") == ()
     search = KnowledgeSearch(core.home, core.address, core.clock.wall_ms())
-    assert search.run(Query(text="export", semantic=False), ignore_progress).hits == ()
+    assert search.run(Query(text="export"), ignore_progress).hits == ()
     network.send("scout", "core", Question(text="Why does the export hang?"))
     network.run_rounds(3)
     assert not any(b"zlibBuffer" in network.read_file(path) for path in network.list_files())

@@ -9,11 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding import search as model_search
+from peer.extensions.memory.embedding.search import ModelSearch
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.cancel import cancel_message
 from peer.kernel.mail.erase import erase_item
 from peer.kernel.storage import Home, create_home
-from peer.knowledge.insights import recall as recall_module
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, ignore_progress
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.governance.documents import Rule
@@ -38,16 +39,19 @@ LOCAL_ADDRESS = "core@lab.eu"
 UNAVAILABLE = Fault(name="unavailable", times=-1)
 
 
-def search_home(home: Home, text: str = "", **options: Any) -> dict[str, Any]:
-    search = KnowledgeSearch(home, LOCAL_ADDRESS, 1_790_000_000_000)
-    result = search.run(Query(text=text, **{"semantic": False} | options), ignore_progress)
+def search_home(
+    home: Home, text: str = "", *, semantic: bool = False, **options: Any
+) -> dict[str, Any]:
+    model = ModelSearch(home) if semantic else None
+    search = KnowledgeSearch(home, LOCAL_ADDRESS, 1_790_000_000_000, semantic=model)
+    result = search.run(Query(text=text, **options), ignore_progress)
     return result.to_json()
 
 
 def recall_texts(peer: LocalPeer, text: str, **options: Any) -> list[str]:
     """Return the texts of the hits for a peer's query."""
     search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
-    result = search.run(Query(text=text, **{"semantic": False} | options), ignore_progress)
+    result = search.run(Query(text=text, **options), ignore_progress)
     return [hit.text for hit in result.hits]
 
 
@@ -267,10 +271,10 @@ class TestSemanticSearch:
         embedding.load_embedder.cache_clear()
         home = make_home()
         add_item(home, 1, Insight(text="copper"))
-        result = search_home(home, "copper", semantic=None)
+        result = search_home(home, "copper", semantic=True)
         assert (len(result["hits"]), result["method"]) == (1, "full-text")
         with pytest.raises(SomaError, match="pip install"):
-            search_home(home, "copper", semantic=True)
+            embedding.load_embedder()
 
     @pytest.mark.parametrize("failure", [Exception, type("PanicException", (BaseException,), {})])
     def test_search_falls_back_to_full_text_when_embedding_model_fails(
@@ -287,11 +291,9 @@ class TestSemanticSearch:
         monkeypatch.setattr(embedding, "load_embedder", FailingModel)
         home = make_home()
         add_item(home, 1, Insight(text="copper"))
-        result = search_home(home, "copper", semantic=None)
+        result = search_home(home, "copper", semantic=True)
         assert (len(result["hits"]), result["method"]) == (1, "full-text")
         assert [record.levelname for record in caplog.records] == ["WARNING"]
-        with pytest.raises(embedding.ModelError):
-            search_home(home, "copper", semantic=True)
 
     @pytest.mark.integration
     @pytest.mark.model
@@ -303,13 +305,13 @@ class TestSemanticSearch:
             ("no space is left on the disk", "tin melts early", "a poem about the sea")
         ):
             add_item(home, number, Insight(text=text))
-        result = search_home(home, "the drive is full", semantic=None)
+        result = search_home(home, "the drive is full", semantic=True)
         assert result["method"] == "hybrid"
         assert result["unembedded"] == 0
         assert result["hits"][0]["text"] == "no space is left on the disk"
         assert result["hits"][0]["similarity"] > 0.4
         assert search_home(home, "drive full")["hits"] == [], "full-text search finds nothing"
-        monkeypatch.setattr(recall_module, "MAX_EMBEDDINGS_PER_SEARCH", 1)
+        monkeypatch.setattr(model_search, "MAX_EMBEDDINGS_PER_SEARCH", 1)
         add_item(home, 8, Insight(text="my storage is exhausted"))
         add_item(home, 9, Insight(text="the storage has no room"), "smith@lab.eu")
         result = search_home(home, "the drive is full", semantic=True)

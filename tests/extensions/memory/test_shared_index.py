@@ -13,10 +13,10 @@ import pytest
 
 from peer import Peer
 from peer.extensions.memory.embedding import postgres
+from peer.extensions.memory.embedding import search as model_search
 from peer.extensions.memory.embedding.postgres import SharedIndex, SharedIndexError
 from peer.extensions.memory.embedding.semantic import SemanticIndex
 from peer.kernel.storage.knowledge.index import NodeFilter
-from peer.knowledge.insights import relevance
 from peer.knowledge.insights.recall import ignore_progress
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
@@ -150,7 +150,7 @@ def test_direct_question_is_not_sent_to_the_server_as_a_query(
     peer: PeerCli, server: PostgresServer, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """RECALL-9: the recipient looks for an answer while its local index is incomplete."""
-    monkeypatch.setattr(relevance, "MAX_EMBEDDINGS_PER_CALL", 0)
+    monkeypatch.setattr(model_search, "MAX_EMBEDDINGS_PER_CALL", 0)
     index(peer, "core")
     server.record_queries(url)
     question = ("--kind", "question", "Is space left on the disk?")

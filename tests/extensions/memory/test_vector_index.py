@@ -10,12 +10,13 @@ from typing import Any
 import pytest
 
 from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding import search as model_search
 from peer.extensions.memory.embedding import vector_source
 from peer.extensions.memory.embedding.full_index import build_full_index
 from peer.extensions.memory.embedding.postgres import open_shared_index
+from peer.extensions.memory.embedding.search import ModelSearch
 from peer.extensions.memory.embedding.semantic import SemanticIndex
 from peer.kernel.mail.erase import erase_item
-from peer.knowledge.insights import recall
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.knowledge.insights.visibility import filter_visible
 from soma_protocol.messages import Insight
@@ -50,9 +51,13 @@ class Team:
         reader = self.reader
         visible = partial(filter_visible, reader, [for_peer]) if for_peer else None
         search = KnowledgeSearch(
-            reader.home, reader.address, reader.clock.wall_ms(), visible, shared=self.reader_index
+            reader.home,
+            reader.address,
+            reader.clock.wall_ms(),
+            visible,
+            semantic=ModelSearch(reader.home, self.reader_index),
         )
-        query = Query(text=QUERY, semantic=True, **options)
+        query = Query(text=QUERY, **options)
         return search.run(query, ignore_progress).hits
 
     def search_texts(self, **options: Any) -> list[str]:
@@ -73,7 +78,7 @@ def team(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Tea
         return Team("", "postgresql://127.0.0.1:1/none")
     if request.param == "postgres":
         # The reader's local index stays empty, so every hit must come from the server.
-        monkeypatch.setattr(recall, "MAX_EMBEDDINGS_PER_SEARCH", 0)
+        monkeypatch.setattr(model_search, "MAX_EMBEDDINGS_PER_SEARCH", 0)
     url = request.getfixturevalue("server").create_database()
     return Team(url, url)
 
@@ -112,7 +117,7 @@ def test_match_is_found_behind_nearer_notes_that_fail_the_filter(
     monkeypatch.setattr(vector_source, "_SEARCH_LIMITS", (1, 2_000))
     team.publish(make_insight(QUERY))
     search = KnowledgeSearch(team.reader.home, team.reader.address, 0)
-    cursor = search.run(Query(semantic=False), ignore_progress).cursor
+    cursor = search.run(Query(), ignore_progress).cursor
     team.publish(make_insight(MEMORY))
     assert team.search_texts(since=cursor) == [MEMORY]
 
@@ -145,7 +150,7 @@ def test_direct_message_is_found_only_by_its_recipient(
     team: Team, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # A direct message never reaches the server, so the reader has to embed it.
-    monkeypatch.setattr(recall, "MAX_EMBEDDINGS_PER_SEARCH", 10)
+    monkeypatch.setattr(model_search, "MAX_EMBEDDINGS_PER_SEARCH", 10)
     team.publish(make_insight(DISK), to="reader")
     assert team.search_texts() == [DISK]
     assert team.search_texts(for_peer=team.author.address) == []

@@ -9,7 +9,6 @@ import pytest
 
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.dispatch.routing import choose_member
-from peer.extensions.tasks.dispatch.track_record import rank_by_record
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
@@ -18,6 +17,7 @@ from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.views.reputation import describe_reputation, list_experts
 from peer.kernel.base.local_peer import LocalPeer
+from peer.knowledge.questions.track_record import rank_by_record
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.tasks.network import dispatch_task, make_squad_network

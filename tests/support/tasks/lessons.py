@@ -22,5 +22,5 @@ def finish_tasks(peer: LocalPeer, result: str = "Repaired.", lesson: str = LESSO
 def recall(peer: LocalPeer, text: str, **fields: Any) -> tuple[RecallHit, ...]:
     """Return the hits of the owner's full-text search."""
     search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
-    query = Query(text=text, semantic=False, private=True, **fields)
+    query = Query(text=text, private=True, **fields)
     return search.run(query, ignore_progress).hits

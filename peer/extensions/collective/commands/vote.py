@@ -77,8 +77,8 @@ def list_proposals(invocation: Invocation, include_all: bool) -> None:
     """List open, agreed and recent proposals as of your last tick.
 
     open: vote with `peer charter vote cast ID yes|no`. agreed: the decision stands. rejected: too
-    many voted no. lapsed: it was undecided after 24 hours. vetoed: a steward denied it. outdated:
-    another decision on its key stands. untrusted: its author is not in your team.
+    many voted no. lapsed: it was undecided after 24 hours. vetoed: by `peer steward deny ID`.
+    outdated: another decision on its key stands. untrusted: its author is not in your team.
 
     Only for regions: void: a steward closed the vote, or it was decided twice. early: this peer has
     not yet seen an earlier vote on the key finish. unverified: a region reports it as agreed, but

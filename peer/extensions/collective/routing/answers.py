@@ -36,12 +36,11 @@ MAX_ANSWERS_PER_ORIGIN = 6
 CACHE_DAYS = 7
 
 
-class AnswerSearch:
-    """The open questions that a link's destination has sent to its source, and their matches."""
+class AnsweringRouter(Router):
+    """A router that also finds answers to the questions that came from the link's destination."""
 
-    def __init__(self, link: Link, router: Router) -> None:
-        self._router = router
-        self._link = link
+    def __init__(self, link: Link) -> None:
+        super().__init__(link)
         self._state_key = state_keys.LINK_ANSWERS[link.source]
         self._stored = link.peer.home.state.get(self._state_key) or b"{}"
         home = link.remote.home
@@ -125,7 +124,7 @@ class AnswerSearch:
         age_days = self._link.remote.home.state.age_days - node.received_day
         if age_days <= CACHE_DAYS or cluster_of(node.author) == self._link.source:
             return False
-        sketches = (branch.sketch for branch in self._router.branches.values())
+        sketches = (branch.sketch for branch in self.branches.values())
         return not any(is_in_sketch(node.text, sketch) for sketch in sketches if sketch)
 
     def iter_matches(self) -> Iterator[tuple[KnowledgeNode, str]]:

@@ -7,6 +7,7 @@ insight came from there. A branch that often delivers nothing, or junk, loses it
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Collection
 from contextlib import suppress
 from functools import cached_property
 from hashlib import sha256
@@ -26,6 +27,7 @@ from peer.extensions.collective.wire.summary import is_inside
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.knowledge.gossip.hooks import QuestionRouter
 from peer.knowledge.gossip.link import Link
 from peer.knowledge.questions.history import is_discredited, is_disputed
 from peer.knowledge.questions.lookup import match_stored_insights
@@ -39,7 +41,6 @@ from soma_protocol.errors import (
     ShareDeniedError,
     UnknownKeyError,
 )
-from soma_protocol.relay import cluster_of
 from soma_registry import layout
 
 CLAIM_DUE_DAYS = 4  # The time that a branch has to deliver.
@@ -82,21 +83,15 @@ def fetch_sketches(peer: LocalPeer) -> None:
                     state.put(fetched_key, digest)
 
 
-class Router:
-    """Routes the questions in a link's source cluster, for one tick.
-
-    Attributes:
-        routes: The routes of the questions that `route_question` has sent over this link, by id.
-    """
+class Router(QuestionRouter):
+    """Routes the questions in a link's source cluster by its sketches, for one tick."""
 
     def __init__(self, link: Link) -> None:
-        self._link = link
-        self._remote = link.remote
+        super().__init__(link)
         self._home = link.peer.home
-        self._destination = link.peer.identity.cluster
-        self._state_key = state_keys.LINK_CLAIMS[link.source]
-        self._stored = self._home.state.get(self._state_key) or b"{}"
-        self.routes: dict[str, Route] = {}
+        self._claims_key = state_keys.LINK_CLAIMS[link.source]
+        self._stored_claims = self._home.state.get(self._claims_key) or b"{}"
+        self._routes: dict[str, Route] = {}
 
     @cached_property
     def branches(self) -> dict[str, Branch]:
@@ -138,7 +133,7 @@ class Router:
         """The recent claims by question id, with a verdict on those that are due."""
         knowledge = self._remote.home.knowledge
         claims = {}
-        for question_id, row in canonical.decode(self._stored).items():
+        for question_id, row in canonical.decode(self._stored_claims).items():
             claim = Claim(*row)
             age_days = self._home.state.age_days - claim.day
             if age_days > CLAIM_KEPT_DAYS:
@@ -181,37 +176,24 @@ class Router:
             if question and edge.author == question.author
         )
 
-    def route_question(self, question: KnowledgeNode) -> Route:
-        """Return this link's part of a question's visits, which is often none (QUERY-2)."""
-        relays = self._remote.home.relays.list_first_relays(question.id)
-        # Each bridge's copy counts, or one could stop a question by repeating it without visits.
-        route = max(self._route_copy(question, data) for data in relays or [b""])
-        return self.routes.setdefault(question.id, route) if route.visits else route
-
-    def _route_copy(self, question: KnowledgeNode, relay_data: bytes) -> Route:
-        """Divide the visits in one relay, or those of a local question if `relay_data` is empty."""
-        visits, asker = limits.question_visits_max, question.author
-        visited = {cluster_of(question.author)}
-        if relay_data:
-            relay = canonical.decode(relay_data)
-            body = relay.get("body", {})
-            path = body.get("path", ())
-            visits, asker = min(body.get("visits", 0), visits - len(path) - 1), relay["author"]
-            visited.update(map(cluster_of, path))
-        if visits <= 0 or self._destination in visited:
-            return Route()
+    def allot_visits(
+        self, question: KnowledgeNode, visits: int, visited: Collection[str], asker: str
+    ) -> int:
+        """Return this link's part of the visits, by how well each branch's sketch matches."""
         branches = {name: branch for name, branch in self.branches.items() if name not in visited}
         routes = split_visits(question.text, visits, branches)
         if routes and len(branches) > 1:
             best = max(routes, key=lambda name: routes[name].share)
             if routes[best].share > 0:
                 self._record_claim(question, best, asker)
-        return routes.get(self._destination, Route())
+        route = routes.get(self._destination, Route())
+        self._routes[question.id] = max(route, self._routes.get(question.id, route))
+        return route.visits
 
     def is_promising(self, question_id: str) -> bool:
         """Return whether this link's sketch matches a question, or it leads to the parent."""
-        route = self.routes.get(question_id)
-        return route is not None and (route.share > 0 or self.branches[self._destination].is_parent)
+        route = self._routes.get(question_id, Route())
+        return route.visits > 0 and (route.share > 0 or self.branches[self._destination].is_parent)
 
     def _record_claim(self, question: KnowledgeNode, branch: str, asker: str) -> None:
         open_count = sum(
@@ -224,8 +206,8 @@ class Router:
             claim = Claim(branch, asker, self._home.state.age_days, filters)
             self._claims.setdefault(question.id, claim)
 
-    def save_claims(self) -> None:
+    def save_routes(self) -> None:
         """Store the claims if they have changed. Must be called inside a transaction."""
         data = canonical.encode({key: list(claim) for key, claim in self._claims.items()})
-        if data != self._stored:
-            self._home.state.put(self._state_key, data)
+        if data != self._stored_claims:
+            self._home.state.put(self._claims_key, data)

@@ -12,6 +12,8 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from peer.extensions.memory.learning import REQUEST_PREFIX
 from peer.extensions.memory.learning.failures import is_retry
@@ -124,16 +126,18 @@ def _list_open_requests(peer: LocalPeer) -> list[LessonCue]:
     return [cue for cue in cues if cue.author == author]
 
 
-def complete_lesson(peer: LocalPeer, body: Insight) -> tuple[Insight, list[LessonCue]]:
+@contextmanager
+def complete_lesson(peer: LocalPeer, body: Insight) -> Iterator[Insight]:
     """Add the error trigger to a requested lesson, and keep a repository's lesson local.
 
-    Returns:
-        The insight to publish, and the cues to close afterwards. Of several open requests, it
-        answers the one whose error shares the most words with it.
+    Yields:
+        The insight to publish. Of several open requests, it answers the one whose error shares the
+        most words with it. That request is closed unless the block raises.
     """
     cues = _list_open_requests(peer)
     if not cues:
-        return body, []
+        yield body
+        return
     words = _list_words(body.text)
     cue = max(cues, key=lambda cue: (len(words & _list_words(cue.error)), bool(cue.error)))
     topics = add_local_topic(body.topics) if body.repository else body.topics
@@ -142,7 +146,8 @@ def complete_lesson(peer: LocalPeer, body: Insight) -> tuple[Insight, list[Lesso
         triggers = body.triggers or InsightTriggers()
         errors = tuple(dict.fromkeys((cue.error, *triggers.errors)))[: limits.trigger_errors_max]
         body = replace(body, triggers=replace(triggers, errors=errors))
-    return body, [cue]
+    yield body
+    close_cues(peer, [cue])
 
 
 def _list_words(text: str) -> set[str]:

@@ -6,11 +6,11 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from peer.extensions.tasks.dispatch.track_record import rank_by_record
 from peer.extensions.tasks.lifecycle.topics import derive_task_topics
 from peer.extensions.tasks.storage.results import TaskResultStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
+from peer.knowledge.questions.track_record import rank_by_record
 
 
 class WorkerChoice(NamedTuple):

@@ -13,49 +13,26 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
+from peer.kernel.base.text import one_line
 from peer.kernel.storage.database import Store
 from peer.kernel.storage.tokenizer import STEMMING_TOKENIZER
+from peer.knowledge.hooks import PrivateRecord
 from soma_protocol.words import expand_for_index
 
 RESULT: Final = "result"
 FAILURE: Final = "failure"
-DECISION: Final = "decision"  # Only version 0.4 wrote these.
-RECORD_KINDS: Final = (RESULT, FAILURE, DECISION)
 INDEX_TABLE: Final = "private_record_fts"
 MAX_RECORDS_PER_KIND = 2_000  # The oldest are deleted.
 _MAX_REQUEST_CHARS = 1_000
+_MAX_HEADING_CHARS = 160
 _MAX_OUTCOME_CHARS = 16_000
 _STATES_WITH_RESULT = ("merging", "reviewing", "review", "done")
 _STATES_WITHOUT_RESULT = ("open", "running", "failed", "cancelled")
-_COLUMNS = "row_id, task_id, kind, request, outcome, worker, labels, at"
-
-
-class PrivateRecord(NamedTuple):
-    """The outcome of a task.
-
-    Attributes:
-        row_id: The record's row id.
-        task_id: The task's id. The task may have been deleted.
-        kind: One of `RECORD_KINDS`.
-        request: The start of the task's text.
-        outcome: The result with its lesson, the reason for the failure, or the decision.
-        worker: The full address of the peer that produced the outcome, or "" for the local peer.
-        labels_json: The task's labels, as a JSON list.
-        at: The time at which the outcome was recorded.
-    """
-
-    row_id: int
-    task_id: str
-    kind: str
-    request: str
-    outcome: str
-    worker: str
-    labels_json: str
-    at: int
+_COLUMNS = "task_id, kind, request, outcome, worker, labels, at"
 
 
 class PrivateRecordStore(Store):
@@ -131,10 +108,14 @@ class PrivateRecordStore(Store):
         ranked = sorted(matches, key=lambda row: (len(matches[row]), scores[row], row))
         return [(row_id, matches[row_id]) for row_id in reversed(ranked)]
 
-    def find(self, row_id: int) -> PrivateRecord | None:
-        """Return a record, or None if it has been deleted."""
+    def find(self, row_id: int, words: Sequence[str]) -> PrivateRecord | None:
+        """Return a record in which a search found some words, or None if it has been deleted."""
         row = self._db.read_one(f"SELECT {_COLUMNS} FROM private_record WHERE row_id = ?", row_id)
-        return None if row is None else PrivateRecord(*row)
+        if row is None:
+            return None
+        task_id, kind, request, outcome, worker, labels, at = row
+        heading = f"Task: {one_line(request, _MAX_HEADING_CHARS)}\n"
+        return PrivateRecord(task_id, kind, heading, outcome, worker, json.loads(labels), at, words)
 
     def _update_index(self) -> None:
         unindexed = (

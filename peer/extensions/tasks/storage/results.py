@@ -6,47 +6,20 @@ sends it back, or when its agent gives up. Outages, rate limits and merge confli
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, Outcome
 from peer.kernel.storage.database import Store
 from peer.kernel.storage.key_value import KeyValueStore
+from peer.knowledge.hooks import MAX_DESCRIPTION_CHARS, WorkResult
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
 
 MAX_RESULTS_PER_WORKER = 200
 MAX_AGE_DAYS = 365
-MAX_DESCRIPTION_CHARS = 400  # Keywords come from the start of a task's text.
 ACCEPTED_OUTCOMES: Final = ("done", "landed")
 REJECTED_OUTCOMES: Final = ("check_failed", "rejected", "gave_up")
-
-
-class TaskResult(NamedTuple):
-    """The verdict on one attempt at a task.
-
-    Attributes:
-        task_id: The task's id. The task itself may have been deleted.
-        worker: The worker's full address, or "" for the local peer.
-        key: The newest key of the worker at the time, or None if none was known.
-        outcome: One of `ACCEPTED_OUTCOMES` or `REJECTED_OUTCOMES`.
-        labels: The task's labels.
-        keywords: The keywords of its text.
-        day: The home's age in days at the time of the verdict.
-    """
-
-    task_id: str
-    worker: str
-    key: str | None
-    outcome: Outcome
-    labels: frozenset[str]
-    keywords: frozenset[str]
-    day: int
-
-    @property
-    def is_accepted(self) -> bool:
-        """Whether the result counts in its worker's favour."""
-        return self.outcome in ACCEPTED_OUTCOMES
 
 
 class TaskResultStore(Store):
@@ -81,6 +54,8 @@ class TaskResultStore(Store):
         is_judged = options.check or options.review_event or outcome != "done"
         if task.method in BUILTIN_METHODS and not is_judged:
             return
+        from soma_protocol.knowledge import extract_keywords
+
         today = KeyValueStore(self._db).age_days
         self._db.write(
             "INSERT INTO task_result (task_id, attempt, worker, outcome, labels, keywords, day,"
@@ -93,7 +68,7 @@ class TaskResultStore(Store):
             worker,
             outcome,
             "\n".join(options.labels),
-            "\n".join(sorted(extract_task_keywords(task.text))),
+            "\n".join(sorted(extract_keywords(task.text[:MAX_DESCRIPTION_CHARS]))),
             today,
         )
         self._db.write(
@@ -104,25 +79,24 @@ class TaskResultStore(Store):
             MAX_RESULTS_PER_WORKER,
         )
 
-    def list_all(self) -> list[TaskResult]:
+    def list_all(self) -> list[WorkResult]:
         """Return all results, oldest first."""
         rows = self._db.read_cached(
             "SELECT task_id, worker, key, outcome, labels, keywords, day FROM task_result"
             " ORDER BY row_id"
         )
         return [
-            TaskResult._make(
-                (*fields, frozenset(labels.splitlines()), frozenset(words.splitlines()), day)
+            WorkResult(
+                task_id,
+                worker,
+                key,
+                outcome in ACCEPTED_OUTCOMES,
+                frozenset(labels.splitlines()),
+                frozenset(words.splitlines()),
+                day,
             )
-            for *fields, labels, words, day in rows
+            for task_id, worker, key, outcome, labels, words, day in rows
         ]
-
-
-def extract_task_keywords(text: str) -> frozenset[str]:
-    """Return the keywords by which a task without labels is compared with earlier tasks."""
-    from soma_protocol.knowledge import extract_keywords
-
-    return extract_keywords(text[:MAX_DESCRIPTION_CHARS])
 
 
 def _is_evidence(task: Task) -> bool:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.memory.embedding.postgres import open_shared_index
+from peer.extensions.memory.embedding.search import ModelSearch
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.tools import server
@@ -267,17 +268,18 @@ class AttemptTools:
         """Search this peer's knowledge; the best match comes first."""
         visible = partial(filter_visible, peer.local, list_readers(peer.local, self.task))
         trustworthy = partial(filter_trustworthy, peer.local)
+        memory = peer.local.settings[MEMORY]
+        shared = open_shared_index(memory.postgres, peer.local.identity)
         search = KnowledgeSearch(
             peer.home,
             peer.address,
             peer.local.clock.wall_ms(),
             lambda nodes: filter_for_agent(peer.local, visible(nodes)),
             trustworthy=trustworthy,
-            shared=open_shared_index(peer.local.settings[MEMORY].postgres, peer.local.identity),
+            semantic=ModelSearch(peer.home, shared) if memory.semantic == "auto" else None,
             history=open_task_history(peer.local, self.task),
         )
-        semantic = None if peer.local.settings[MEMORY].semantic == "auto" else False
-        request = Query(text=query, limit=MAX_HITS, semantic=semantic)
+        request = Query(text=query, limit=MAX_HITS)
         hits = search.run(request, ignore_progress).hits
         feedback.record_shown_insights(peer.local, self.task, _list_quoted_ids(hits))
         yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"

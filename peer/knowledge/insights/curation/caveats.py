@@ -5,16 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Literal
 
-from peer.extensions.memory.staleness import FileHistory, RemovedPath
-from peer.kernel.base.text import JsonModel, format_timestamp, one_line
+from peer.kernel.base.text import JsonModel, format_timestamp
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.knowledge.hooks import PathHistory
 from peer.knowledge.insights.beliefs import ID_CHARS
 from soma_protocol.messages import Insight
 from soma_protocol.records import record
 
 MAX_CONFLICTS = 2
-_MAX_PATH_CHARS = 120
 
 
 @record
@@ -35,7 +34,7 @@ class Caveat(JsonModel):
 
 def list_caveats(
     node: KnowledgeNode,
-    history: FileHistory | None,
+    history: PathHistory | None,
     conflicting: Iterable[KnowledgeNode],
     unreviewed_ids: Collection[str] = (),
 ) -> tuple[Caveat, ...]:
@@ -49,8 +48,7 @@ def list_caveats(
     """
     caveats = []
     body = node.item.body
-    if history and isinstance(body, Insight) and (removed := history.list_removed(body)):
-        detail = "\n".join(map(_describe_removal, removed))
+    if history and isinstance(body, Insight) and (detail := history.describe_removed(body)):
         caveats.append(Caveat("stale", "may be outdated; a path in it no longer exists:", detail))
     others = sorted(conflicting, key=lambda other: (other.id in unreviewed_ids, -other.at))
     for other in others[:MAX_CONFLICTS]:
@@ -69,13 +67,3 @@ def append_caveats(text: str, insight_id: str, caveats: Iterable[Caveat]) -> str
         if caveat.detail:
             lines.append(quote_untrusted(caveat.detail))
     return "\n".join(lines)
-
-
-def _describe_removal(removal: RemovedPath) -> str:
-    change = "removed or renamed"
-    if removal.new_path:
-        change = f"renamed to {one_line(removal.new_path, _MAX_PATH_CHARS)}"
-    when = "in an uncommitted change"
-    if removal.at_ms is not None:
-        when = f"on {format_timestamp(removal.at_ms)[:10]}"
-    return f"{one_line(removal.path, _MAX_PATH_CHARS)} was {change} {when}"

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from functools import cached_property, partial
 
-from peer.extensions.memory.staleness import FileHistory
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, format_timestamp, one_line
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.knowledge.hooks import PathHistory
 from peer.knowledge.insights import relevance
 from peer.knowledge.insights.curation.caveats import Caveat, list_caveats
 from peer.knowledge.insights.curation.comparison import (
@@ -116,7 +116,7 @@ def find_similar(peer: LocalPeer, insight_id: str) -> list[SimilarInsight]:
 
 
 def find_caveats(
-    peer: LocalPeer, insight_id: str, history: FileHistory | None
+    peer: LocalPeer, insight_id: str, history: PathHistory | None
 ) -> tuple[Caveat, ...]:
     """Return the warnings about a current insight, looking up its paths in `history`."""
     node = peer.home.knowledge.get(insight_id)

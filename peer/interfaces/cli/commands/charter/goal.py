@@ -118,7 +118,7 @@ def list_network_goals(invocation: Invocation, include_all: bool, scope: str | N
 def value_command(invocation: Invocation) -> None:
     """Add, list and retire the values of the network.
 
-    Every turn and every task receives them, as limits that no request overrides.
+    Every agent receives them, as limits that no request overrides.
     """
     context = click.get_current_context()
     if context.invoked_subcommand is None:

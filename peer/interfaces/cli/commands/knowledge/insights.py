@@ -159,7 +159,7 @@ def retract_insight(invocation: Invocation, id: str, reason: str) -> None:
 def list_experts(invocation: Invocation, topics: tuple[str, ...]) -> None:
     """Rank peers by their expertise in the given topics.
 
-    The score counts recent endorsements, accepted answers and the results of your tasks with these
+    The score counts recent endorsements, accepted answers and the results of work with these
     labels, and decays over time. It is a lower confidence bound, so a long record outweighs one
     lucky answer. An unrated peer scores 0.05.
     """

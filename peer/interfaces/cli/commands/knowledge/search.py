@@ -1,4 +1,4 @@
-"""`peer knowledge search QUERY`: search knowledge by keyword and by meaning."""
+"""`peer knowledge search QUERY`: search knowledge by its words."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_search_hit, print_muted_hint
 from peer.kernel.base.caller import is_called_by_agent
-from peer.kernel.base.text import format_count
+from peer.kernel.storage.knowledge.index import SEARCHABLE_KINDS
+from peer.knowledge.insights.private_search import list_kinds
 from peer.knowledge.insights.recall import RecallResult
 
 
@@ -41,10 +42,7 @@ from peer.knowledge.insights.recall import RecallResult
     "kinds",
     multiple=True,
     metavar="K",
-    help=(
-        "Only insight, answer, question, announcement, a task's result, failure or decision, or"
-        " the summary of an agent's turn; repeatable"
-    ),
+    help=f"Only {', '.join([*SEARCHABLE_KINDS, *list_kinds()])}; repeatable",
 )
 @number_option("--limit", 1, 1_000, default=20, help="Maximum number of results")
 def command(invocation: Invocation, /, query: tuple[str, ...], **filters: Any) -> None:
@@ -52,7 +50,6 @@ def command(invocation: Invocation, /, query: tuple[str, ...], **filters: Any) -
 
     Each hit shows its author, date and certainty; outdated hits come last. The output ends with
     a cursor: --since CURSOR without a QUERY lists newer items.
-    After `peer knowledge index`, semantic search is used as well.
     """
     peer = invocation.open_peer()
     with Progress() as progress:
@@ -66,11 +63,6 @@ def command(invocation: Invocation, /, query: tuple[str, ...], **filters: Any) -
     output.print_result(invocation, results, lambda: _format_results(results))
     if not results.hits:
         print_muted_hint(peer.muted())
-    if results.unembedded:
-        count = format_count(results.unembedded, "item is", "items are")
-        output.print_note(
-            f"{count} not in the local semantic index; finish it with `peer knowledge index`"
-        )
 
 
 def _format_results(results: RecallResult) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""`peer steward approve` and `deny`: sign a steward's decision on a request or proposal."""
+"""`peer steward approve` and `deny`: sign a steward's decision on a request."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ def approve_request(invocation: Invocation, id: str, passphrase_file: str | None
 @reason_option()
 @passphrase_option
 def deny_request(invocation: Invocation, id: str, reason: str, passphrase_file: str | None) -> None:
-    """Deny a request, or veto a proposal.
+    """Deny a request, or veto an item.
 
-    ID comes from `peer steward approvals` or `peer charter vote list`.
+    The ID of a request comes from `peer steward approvals`.
     The peer is given the reason and does not send the item. This also works for an item that was
     approved but has not been sent yet.
     """
@@ -48,11 +48,11 @@ def deny_request(invocation: Invocation, id: str, reason: str, passphrase_file: 
 def _decide_request(
     invocation: Invocation, id: str, passphrase_file: str | None, *, approve: bool, reason: str
 ) -> None:
-    """Show an approval request or a proposal, then sign and publish the steward's decision.
+    """Show an approval request or an item, then sign and publish the steward's decision.
 
     Args:
         invocation: Selects the steward and the output format.
-        id: The ID of the request or proposal, or a prefix of it.
+        id: The ID of the request or item, or a prefix of it.
         passphrase_file: A file with the passphrase of the steward's key.
         approve: True to approve, False to deny.
         reason: The explanation that is sent with a denial.
@@ -84,7 +84,7 @@ def _decide_request(
     }
     already = " already" if decision.already_signed else ""
     verb = "approved" if approve else "denied"
-    caveat = "" if approve or subject.is_proposal else ", unless the item has already been sent"
+    caveat = "" if approve or subject.approval_error else ", unless the item has already been sent"
     output.print_committed(
         invocation,
         value,

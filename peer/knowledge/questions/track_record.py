@@ -1,17 +1,17 @@
-"""Rank peers for a task or a question by their record on its topics (ROUTE-1).
+"""Rank peers for a piece of work or a question by their record on its topics (ROUTE-1).
 
 A peer's *record* adds up three kinds of evidence, which lose weight with age:
 
-- its accepted and rejected results in similar tasks that the local peer submitted or coordinated;
+- its accepted and rejected results in similar work that the local peer judged;
 - trusted peers' opinions on its insights and answers on the topics;
-- its published lessons on the topics, which show that other coordinators accepted its work.
+- its published lessons on the topics, which show that other peers accepted its work.
 
 The last two count less with every result of the first kind, because they are hearsay and often
-concern the same tasks.
+concern the same work.
 
 The score is the share of good evidence, starting from an optimistic prior. An untried peer thus
 ranks above one that often fails and below one that reliably succeeds, so a specialist is found in
-a few tasks. Once a leader is established, one choice in ten goes to the least tried peer instead.
+a few choices. Once a leader is established, one choice in ten goes to the least tried peer instead.
 That choice is a hash of the caller's seed, so it is the same whenever it is computed.
 """
 
@@ -22,31 +22,31 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 
-from peer.extensions.tasks.storage.results import TaskResult, extract_task_keywords
 from peer.kernel.base.local_peer import LocalPeer
+from peer.knowledge.hooks import MAX_DESCRIPTION_CHARS, WorkResult
 from peer.knowledge.insights.beliefs import MAX_NODES_PER_TOPIC
 from peer.knowledge.reputation.evidence import Evidence, cap_evidence, sum_evidence
 from peer.knowledge.reputation.scores import ReputationScorer
-from soma_protocol.knowledge import extract_topics
+from soma_protocol.knowledge import extract_keywords, extract_topics
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace
 
 UNTRIED_SCORE = 0.7  # The prior, which weighs as much as one result.
 EXPLORATION_RATE = 0.1
 MIN_LEADER_EVIDENCE = 8.0  # Before the leader has this much, the prior explores enough.
-# First-hand results must be able to outweigh what others say within a few tasks.
+# First-hand results must be able to outweigh what others say within a few choices.
 MAX_WITNESS_WEIGHT = 1.0
 MAX_OPINION_WEIGHT = 2.0
 MAX_LESSON_WEIGHT = 1.0
 INDIRECT_DECLINE = 2.0  # With n results, other evidence weighs 1 / (1 + 2 n) as much.
 MAX_LESSONS = 100  # The insights that are examined, from all authors in turn.
-# If a task has no labels, even unrelated results say a little about a worker.
+# If the work has no labels, even unrelated results say a little about a worker.
 MIN_KEYWORD_SIMILARITY = 0.02
 
 
 @record
 class TrackRecord:
-    """One peer's record on the topics of a task or question.
+    """One peer's record on the topics of some work or a question.
 
     Attributes:
         address: The peer's full address.
@@ -69,18 +69,18 @@ class TrackRecord:
 def rank_by_record(
     peer: LocalPeer, addresses: Sequence[str], topics: Collection[str], text: str, *, seed: str
 ) -> list[TrackRecord]:
-    """Rank peers for a task or question, the best first.
+    """Rank peers for some work or a question, the best first.
 
     Args:
         peer: The peer that chooses.
         addresses: The candidates' full addresses, which may include the peer's own. Candidates
             with equal scores keep this order.
         topics: The labels or topics. They may be empty.
-        text: The task or question. Its keywords are used if there are no topics.
-        seed: Identifies the choice, such as a task's id and attempt.
+        text: The work or question. Its keywords are used if there are no topics.
+        seed: Identifies the choice, so that it is the same whenever it is computed.
     """
     scorer = ReputationScorer(peer.home, peer.address)
-    keywords = extract_task_keywords(text)
+    keywords = extract_keywords(text[:MAX_DESCRIPTION_CHARS])
     knowledge_topics = frozenset(topics or peer.home.knowledge.filter_topics(keywords))
     results = _weigh_results(peer, scorer.list_results(), frozenset(topics), keywords)
     opinions = _weigh_opinions(peer, scorer, knowledge_topics)
@@ -108,16 +108,16 @@ def _should_explore(seed: str) -> bool:
 
 
 def _weigh_results(
-    peer: LocalPeer, results: list[TaskResult], topics: frozenset[str], keywords: frozenset[str]
+    peer: LocalPeer, results: list[WorkResult], topics: frozenset[str], keywords: frozenset[str]
 ) -> dict[str, list[Evidence]]:
-    """Return each worker's results, weighted by how similar their tasks were."""
+    """Return each worker's results, weighted by how similar their work was."""
     if topics:
         # A result without labels is on a topic if its text names the topic.
         similarities = _measure_similarity(topics, map(_get_topics, results))
     else:
         term_sets = [result.labels | result.keywords for result in results]
         coverages = _measure_similarity(keywords, term_sets)
-        # Most words of a text are incidental, so coverage counts relative to the closest task.
+        # Most words of a text are incidental, so coverage counts relative to the closest result.
         closest = max(coverages, default=0.0) or 1.0
         similarities = [max(coverage / closest, MIN_KEYWORD_SIMILARITY) for coverage in coverages]
     today = peer.home.state.age_days
@@ -125,11 +125,11 @@ def _weigh_results(
     for result, similarity in zip(results, similarities, strict=True):
         by_worker[result.worker or peer.address].append(
             Evidence(
-                result.outcome,
+                "result",
                 result.is_accepted,
                 peer.address,
                 None,
-                result.task_id,
+                result.id,
                 today - result.day,
                 weight=similarity,
             )
@@ -137,7 +137,7 @@ def _weigh_results(
     return by_worker
 
 
-def _get_topics(result: TaskResult) -> frozenset[str]:
+def _get_topics(result: WorkResult) -> frozenset[str]:
     return result.labels or result.keywords
 
 

@@ -6,21 +6,19 @@ query words that each hit contains.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from typing import Final, Protocol, TypeVar
 
-from peer.extensions.tasks.storage.private_records import RECORD_KINDS, PrivateRecord
-from peer.kernel.base.text import Row, format_timestamp, one_line
+from peer.kernel.base.text import Row, format_timestamp
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.turns import TurnRecord
+from peer.knowledge.hooks import KnowledgeHooks, PrivateRecord
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 
 TURN: Final = "turn"  # The kind of a record that is the summary of an agent's turn.
-KINDS: Final = (*RECORD_KINDS, TURN)
 MAX_EXCERPT_CHARS = 1_200
-_LEADING_CHARS = 200  # Shown before the first match in a long outcome.
-_MAX_REQUEST_CHARS = 160
+_LEADING_CHARS = 200  # Shown before the first match in a long text.
 
 
 class _Hit(Protocol):
@@ -33,7 +31,7 @@ HitT = TypeVar("HitT", bound=_Hit)
 
 @record(kw_only=True)
 class RecordFilter:
-    """The conditions of a search, as in `NodeFilter`. Labels count as topics."""
+    """The conditions of a search, as in `NodeFilter`."""
 
     kinds: Sequence[str]
     topic: str | None
@@ -42,37 +40,40 @@ class RecordFilter:
 
     def accepts(self, entry: PrivateRecord, address: str) -> bool:
         """Return whether a record meets all conditions. `address` is that of the local peer."""
-        author = entry.worker or address
+        author = entry.author or address
         return (
             entry.kind in self.kinds
-            and self.topic in (None, *json.loads(entry.labels_json))
+            and self.topic in (None, *entry.topics)
             and self.author in (None, author)
             and (self.since_ms is None or entry.at >= self.since_ms)
         )
 
 
-def convert_turn(turn: TurnRecord, address: str) -> PrivateRecord:
+def list_kinds() -> list[str]:
+    """Return the kinds of private records."""
+    return [*(kind for hooks in list_hooks(KnowledgeHooks) for kind in hooks.record_kinds), TURN]
+
+
+def convert_turn(turn: TurnRecord, address: str, words: Sequence[str]) -> PrivateRecord:
     """Return the summary of a turn as a record, given the full address of its agent."""
-    return PrivateRecord(0, str(turn.id), TURN, "", turn.summary, address, "[]", turn.started_at)
+    return PrivateRecord(str(turn.id), TURN, "", turn.summary, address, (), turn.started_at, words)
 
 
-def build_record_fields(entry: PrivateRecord, words: Sequence[str], address: str) -> Row:
+def build_record_fields(entry: PrivateRecord, address: str) -> Row:
     """Return the field values of the `RecallHit` for a private record, except `trust`.
 
     Args:
         entry: The record.
-        words: The query words that occur in it.
         address: The local peer's full address.
     """
-    excerpt = _make_excerpt(entry.outcome, words)
-    heading = "" if entry.kind == TURN else f"Task: {one_line(entry.request, _MAX_REQUEST_CHARS)}\n"
+    excerpt = _make_excerpt(entry.text, entry.words)
     return {
-        "id": entry.task_id,
+        "id": entry.id,
         "agent": None,
-        "sender": to_short_name(entry.worker or address, address.partition("@")[2]),
+        "sender": to_short_name(entry.author or address, address.partition("@")[2]),
         "kind": entry.kind,
-        "text": heading + excerpt,
-        "topics": tuple(json.loads(entry.labels_json)),
+        "text": entry.heading + excerpt,
+        "topics": tuple(entry.topics),
         "at": format_timestamp(entry.at),
         "confidence": None,
         "certainty": None,
@@ -85,9 +86,9 @@ def build_record_fields(entry: PrivateRecord, words: Sequence[str], address: str
         "unverified": False,
         "score": 0.0,
         "re": None,
-        "words": tuple(words),
+        "words": tuple(entry.words),
         "similarity": None,
-        "truncated": excerpt != entry.outcome,
+        "truncated": excerpt != entry.text,
     }
 
 

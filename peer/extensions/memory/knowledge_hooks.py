@@ -1,0 +1,75 @@
+"""Add embeddings, warnings about removed paths, and lessons to shared knowledge."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from peer.extensions.memory.settings import MEMORY
+from peer.knowledge.hooks import KnowledgeHooks
+from soma_protocol.errors import UsageError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection
+    from contextlib import AbstractContextManager
+
+    from peer.kernel.base.caller import Caller
+    from peer.kernel.base.local_peer import LocalPeer
+    from peer.kernel.storage import Home
+    from peer.kernel.storage.knowledge.index import NodeFilter
+    from peer.kernel.storage.paths import Identity
+    from peer.knowledge.hooks import PathHistory, SemanticSearch
+    from soma_protocol.messages import Insight
+
+
+class MemoryKnowledgeHooks(KnowledgeHooks):
+    """The additions of memory."""
+
+    def open_semantic_search(self, home: Home, folder: str, identity: Identity) -> SemanticSearch:
+        """Return the search with the embedding model."""
+        from peer.extensions.memory.embedding.postgres import open_shared_index
+        from peer.extensions.memory.embedding.search import ModelSearch
+        from peer.kernel.base.config.settings import load_settings
+
+        url = load_settings(folder, os.environ)[MEMORY].postgres
+        return ModelSearch(home, open_shared_index(url, identity))
+
+    def compare_meanings(
+        self, peer: LocalPeer, text: str, node_filter: NodeFilter, row_ids: Collection[int]
+    ) -> dict[int, float]:
+        """Compare with the embedding model, unless `memory.semantic` forbids that."""
+        # The model knows only English, and a simulation must not depend on the machine that runs it.
+        is_english = 2 * sum(map(str.isascii, text)) >= len(text)
+        if peer.folder is None or not is_english or peer.settings[MEMORY].semantic != "auto":
+            return {}
+        from peer.extensions.memory.embedding.search import compare_meanings
+
+        return compare_meanings(peer, text, node_filter, row_ids)
+
+    def open_history(
+        self, caller: Caller, open_peer: Callable[[], LocalPeer]
+    ) -> PathHistory | None:
+        """Return the history of the caller's working tree, unless that is untrusted."""
+        from peer.extensions.memory.staleness import FileHistory
+        from peer.kernel.base.repository import find_repository
+        from peer.knowledge.insights.scope import find_caller_directory
+
+        if caller.task is not None:
+            return None
+        directory = find_caller_directory(open_peer()) if caller.is_agent else caller.directory
+        repository = find_repository(directory) if directory else None
+        return FileHistory(repository.root) if repository else None
+
+    def prepare_insight(self, peer: LocalPeer, body: Insight) -> AbstractContextManager[Insight]:
+        """Complete an insight that answers a request for a lesson."""
+        from peer.extensions.memory.learning.lessons import complete_lesson
+
+        return complete_lesson(peer, body)
+
+    def check_feedback(self, peer: LocalPeer) -> None:
+        """Enforce the setting `memory.feedback`."""
+        if peer.settings[MEMORY].feedback == "no":
+            raise UsageError(
+                "feedback from agents is disabled; the user can enable it with `peer config set "
+                "memory.feedback yes`"
+            )

@@ -1,0 +1,157 @@
+"""The places at which shared knowledge calls extensions, and the values that they supply.
+
+Without extensions, knowledge is searched by its words, and reputation follows from opinions alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+if TYPE_CHECKING:
+    from peer.kernel.base.caller import Caller
+    from peer.kernel.base.local_peer import LocalPeer
+    from peer.kernel.storage import Home
+    from peer.kernel.storage.knowledge.index import NodeFilter
+    from peer.kernel.storage.paths import Identity
+    from soma_protocol.messages import Insight
+
+MAX_DESCRIPTION_CHARS = 400  # The keywords of a piece of work come from the start of its text.
+
+Progress = Callable[[int, int, str], None]
+
+
+class WorkResult(NamedTuple):
+    """The local peer's verdict on a piece of work.
+
+    Attributes:
+        id: The id of the work.
+        worker: The worker's full address, or "" for the local peer.
+        key: The newest key of the worker at the time, or None if none was known.
+        is_accepted: Whether the result counts in its worker's favour.
+        labels: The work's labels, which count as topics.
+        keywords: The keywords of its text.
+        day: The home's age in days at the time of the verdict.
+    """
+
+    id: str
+    worker: str
+    key: str | None
+    is_accepted: bool
+    labels: frozenset[str]
+    keywords: frozenset[str]
+    day: int
+
+
+class PrivateRecord(NamedTuple):
+    """A search result that is not an item, and that only the home's owner may find.
+
+    Attributes:
+        heading: Text that precedes every excerpt of `text`.
+        author: A full address, or "" for the local peer.
+        at: The time at which it was recorded, in Unix milliseconds.
+        words: The query words that occur in it.
+    """
+
+    id: str
+    kind: str
+    heading: str
+    text: str
+    author: str
+    topics: Sequence[str]
+    at: int
+    words: Sequence[str]
+
+
+class CallerContext(NamedTuple):
+    """The circumstances of a calling agent.
+
+    Attributes:
+        directory: The directory in which it works.
+        may_read_private: False if it acts for another peer, so that private records are hidden.
+    """
+
+    directory: str | None
+    may_read_private: bool
+
+
+class SemanticSearch(Protocol):
+    """A search by meaning in one home."""
+
+    def __call__(
+        self,
+        text: str,
+        node_filter: NodeFilter,
+        limit: int,
+        row_ids: Collection[int],
+        progress: Progress,
+    ) -> tuple[dict[int, float] | None, int]:
+        """Compare a text with the `limit` nearest items, and with those in `row_ids`.
+
+        Returns:
+            The cosine similarity by row id, or None if the search is unavailable, and the number of
+            items that it has yet to index.
+        """
+
+
+class PathHistory(Protocol):
+    """The present and former files of a reader's repository."""
+
+    def describe_removed(self, insight: Insight) -> str:
+        """Return a line for each path that an insight cites and that no longer exists, or ""."""
+
+
+class KnowledgeHooks:
+    """An extension's additions to the search, publication and rating of knowledge.
+
+    Attributes:
+        record_kinds: The kinds of its private records.
+        result_tables: The tables on which `list_results` depends.
+        protected_kinds: The kinds of items that no agent may withdraw, each with a relative clause
+            that gives the reason.
+    """
+
+    record_kinds: Sequence[str] = ()
+    result_tables: Sequence[str] = ()
+    protected_kinds: Mapping[str, str] = {}
+
+    def describe_caller(self, home: Home, caller: Caller) -> CallerContext | None:
+        """Return the circumstances of a calling agent, or None if they are unknown."""
+        return None
+
+    def open_semantic_search(
+        self, home: Home, folder: str, identity: Identity
+    ) -> SemanticSearch | None:
+        """Return the search by meaning for the explicit queries of the identity in `folder`."""
+        return None
+
+    def compare_meanings(
+        self, peer: LocalPeer, text: str, node_filter: NodeFilter, row_ids: Collection[int]
+    ) -> dict[int, float]:
+        """Return cosine similarities by row id, for the automatic selection of insights.
+
+        The result covers all of `row_ids` and the nearest insights, or else it is empty.
+        """
+        return {}
+
+    def open_history(
+        self, caller: Caller, open_peer: Callable[[], LocalPeer]
+    ) -> PathHistory | None:
+        """Return the history of the repository in which a caller works, if there is one."""
+        return None
+
+    def search_records(self, home: Home, words: Sequence[str]) -> Iterable[PrivateRecord]:
+        """Return the private records that have any of the words, best first, or else all."""
+        return ()
+
+    def list_results(self, home: Home) -> Sequence[WorkResult]:
+        """Return the verdicts that count for reputation and expertise, oldest first."""
+        return ()
+
+    def prepare_insight(self, peer: LocalPeer, body: Insight) -> AbstractContextManager[Insight]:
+        """Return a context that yields the insight to publish. It is published in that context."""
+        return nullcontext(body)
+
+    def check_feedback(self, peer: LocalPeer) -> None:
+        """Raise `UsageError` if the peer's agents may not rate insights."""
