@@ -38,7 +38,7 @@ class MemoryKnowledgeHooks(KnowledgeHooks):
         self, peer: LocalPeer, text: str, node_filter: NodeFilter, row_ids: Collection[int]
     ) -> dict[int, float]:
         """Compare with the embedding model, unless `memory.semantic` forbids that."""
-        # The model knows only English, and a simulation must not depend on the machine that runs it.
+        # The model knows only English, and a simulation must not depend on its machine.
         is_english = 2 * sum(map(str.isascii, text)) >= len(text)
         if peer.folder is None or not is_english or peer.settings[MEMORY].semantic != "auto":
             return {}

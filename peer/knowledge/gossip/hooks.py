@@ -97,5 +97,5 @@ class GossipHooks:
         """Delete the state of the link from a cluster, inside a transaction."""
 
     def finish_round(self, peer: LocalPeer) -> list[str]:
-        """Write further files to the peer's cluster, even during a halt, and return any problems."""
+        """Write further files to the peer's cluster, even during a halt, and return problems."""
         return []

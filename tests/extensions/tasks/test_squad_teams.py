@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.equipment.skill_approval import approve_skill, withdraw_skill
 from peer.extensions.tasks.lifecycle.methods import find_skill, list_skills
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.spending import Usage
@@ -16,7 +17,6 @@ from peer.kernel.base.config import settings
 from peer.kernel.mail.send import build_dispute, build_insight, send_items
 from peer.knowledge.insights.visibility import filter_visible
 from peer.trust.stewards.charters import add_goal
-from peer.trust.stewards.skills import approve_skill, withdraw_skill
 from soma_protocol.governance.documents import SquadSkill
 from tests.support.homes import tasks as homes
 from tests.support.links import make_linked_clusters, run_all_rounds

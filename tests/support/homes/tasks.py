@@ -297,8 +297,8 @@ def get_choices(owner: HomeOwner, task: Task) -> dict[int, str]:
 
 def list_recorded_outcomes(owner: HomeOwner, task: Task) -> list[Outcome]:
     """Return the outcomes of a task that count for or against its workers."""
-    results = _get_home(owner)[TaskResultStore].list_all()
-    return [result.outcome for result in results if result.task_id == task.id]
+    sql = "SELECT outcome FROM task_result WHERE task_id = ? ORDER BY row_id"
+    return [outcome for (outcome,) in _get_home(owner).db.read(sql, task.id)]
 
 
 def update_task(owner: HomeOwner, task: Task, **changes: Unpack[TaskChanges]) -> Task:

@@ -8,6 +8,11 @@ from collections.abc import Iterator, Sequence
 
 import click
 
+from peer.extensions.tasks.equipment.skill_approval import (
+    approve_skill,
+    read_skill_file,
+    withdraw_skill,
+)
 from peer.interfaces.cli.arguments import parse_path
 from peer.interfaces.cli.commands.squad import group
 from peer.interfaces.cli.invocation import Invocation
@@ -17,7 +22,6 @@ from peer.interfaces.formatting.messages import format_quoted_text
 from peer.kernel.base.skill_format import SKILL_FILE, SkillError, parse_skill
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.terminal import is_terminal
-from peer.trust.stewards.skills import approve_skill, read_skill_file, withdraw_skill
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.governance.documents import SquadSkill
 
