@@ -15,7 +15,6 @@ from peer.extensions.code.merging import diff, gate
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.merging.results import fetch_result
 from peer.extensions.code.views.result_items import list_result_items
-from peer.extensions.forge.pull_requests.publish import publish_tasks
 from peer.extensions.tasks.storage.options import TaskOrigin
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import submit
@@ -90,10 +89,8 @@ def test_workflow_leaves_by_no_way_until_the_user_names_it(
         patch.setenv("PEER_AGENT", "1")
         with pytest.raises(HumanNeededError):
             accept_results(shop.peer, [task], [path])
-    run_git(shop.repo, "remote", "add", "origin", str(shop.repo))
-    for deliver in (merge_tasks, publish_tasks):
-        with pytest.raises(gate.AcceptanceNeededError):
-            deliver(shop.peer, ())
+    with pytest.raises(gate.AcceptanceNeededError):
+        merge_tasks(shop.peer, ())
     with pytest.raises(gate.AcceptanceNeededError):
         fetch_result(shop.peer, later.id, None, None)
     assert path not in run_git(shop.repo, "log", "--all", "--name-only")

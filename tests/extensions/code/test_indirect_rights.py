@@ -13,7 +13,6 @@ from peer.extensions.code.merging import gate
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.connect.server_definitions import parse_definition
 from peer.extensions.engines.gateway.gateway_process import ApprovedServer, GatewayProcess
-from peer.extensions.forge.storage.pull_requests import PullRequestRow
 from peer.extensions.tasks.dispatch import claims
 from peer.extensions.tasks.lifecycle import reviews
 from peer.extensions.tasks.policy import confinement
@@ -30,7 +29,7 @@ from peer.kernel.base.caller import Caller
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
-from tests.support.homes import forge as homes
+from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.merges import land
 
@@ -134,17 +133,6 @@ def test_reviewer_confines_the_commits_of_agents_tasks(shop: RepositoryPeer) -> 
     [review] = [row for row in homes.list_tasks(peer, "open", "waiting") if row.origin.review_of]
     shop.get_task_dir(review).mkdir(parents=True, exist_ok=True)
     assert Attempt(peer, review, None, Mock()).sandbox_mode in ("on", "no-shell")
-
-
-def test_correction_of_a_pull_request_that_the_user_opened_is_screened(
-    shop: RepositoryPeer,
-) -> None:
-    """GATE-1: such a correction is pushed without a command."""
-    task = land(shop, {"settings.py": "TOKEN = 'ghp_" + "aB3dE6gH9jK2mN5pQ8sT1vW4yZ7cF0iL3oR6'"})
-    gate.require_acceptance(shop.peer, [task])
-    row = PullRequestRow("peer/a", "", "", "origin", "origin", "main", {task.id: []}, state="open")
-    homes.add_pull_request(shop.peer, row)
-    assert [finding.reason for finding in gate.list_findings(shop.peer, [task])] == ["secret"]
 
 
 def test_every_file_that_rules_import_needs_acceptance(shop: RepositoryPeer) -> None:

@@ -17,7 +17,6 @@ from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.engines.git.command import Git
-from peer.extensions.forge.pull_requests.selection import select_pull_requests
 from peer.extensions.tasks.repository.copies import load_copies
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -280,9 +279,12 @@ def test_into_uses_the_check_of_that_branch_and_one_repository(
     assert read_states(shop, task, other) == "merged offered"
 
 
+@pytest.mark.extensions("forge")
 def test_diff_and_merge_keep_to_the_current_repository(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    from peer.extensions.forge.pull_requests.selection import select_pull_requests  # noqa: PLC0415
+
     task = land(shop, {"a": "1\n"})
     other = land_in_clone(shop)
     monkeypatch.chdir(shop.repo)

@@ -6,7 +6,6 @@ from typing import get_args
 
 import pytest
 
-from peer.extensions.chat.task_events import list_notifications
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import format_task_details, format_task_outcome
@@ -70,7 +69,10 @@ def test_every_view_of_a_result_states_its_evidence(core: LocalPeer, evidence: E
         assert (CHANGED_TEST in text) == (evidence == "tests_changed")
 
 
+@pytest.mark.extensions("chat")
 def test_results_with_equal_evidence_share_an_item_but_not_a_notification(core: LocalPeer) -> None:
+    from peer.extensions.chat.task_events import list_notifications  # noqa: PLC0415
+
     add_result(core, "tests_changed")
     [first] = list_notifications(core)
     assert CHANGED_TEST in first.text

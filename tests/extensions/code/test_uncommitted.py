@@ -12,7 +12,6 @@ from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.code.merging.results import fetch_result
-from peer.extensions.forge.pull_requests.publish import publish_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.plan_file import read_plan
@@ -147,7 +146,10 @@ def test_plan_shares_one_snapshot_and_is_new_only_after_an_edit(shop: Repository
         assert len({task.code.queue for task in submitted.tasks}) == 1
 
 
+@pytest.mark.extensions("forge")
 def test_merge_changes_only_files_while_the_work_is_uncommitted(shop: RepositoryPeer) -> None:
+    from peer.extensions.forge.pull_requests.publish import publish_tasks  # noqa: PLC0415
+
     task = finish_draft(shop)
     scripts = ["true", "git add .; sed -i 1d draft.txt", "git switch -qc b"]
     for script in shop.try_each(scripts):

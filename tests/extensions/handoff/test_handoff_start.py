@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.extensions.chat import replies
 from peer.extensions.engines.base.conversation import Conversation, ConversationEntry
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS
@@ -409,8 +408,11 @@ def test_password_travels_neither_in_a_note_nor_in_returned_turns(desk: Desk) ->
 
 
 @pytest.mark.integration
+@pytest.mark.extensions("chat")
 def test_tail_in_a_chat_has_no_password_of_the_repository(desk: Desk) -> None:
     """HANDOFF-66."""
+    from peer.extensions.chat import replies  # noqa: PLC0415
+
     desk.shop.commit_files({".gitignore": ".env\n"})
     (desk.shop.repo / ".env").write_text("DB_PASSWORD=plumtree77\n")
     desk.open_session("shop")

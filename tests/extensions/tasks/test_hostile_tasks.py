@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.engines.settings import WORK
-from peer.extensions.forge.clients.tokens import StoredToken, store_token
 from peer.extensions.tasks.dispatch import assign, claims, launcher
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -44,6 +43,7 @@ from tests.support.tasks.network import (
     ("earlier_assignee", "extra_variables"),
     [("", {"GITHUB_TOKEN", "OPENAI_API_KEY", "FORGE_KEY"}), ("scout@lab", set())],
 )
+@pytest.mark.extensions("chat", "forge")
 def test_agent_never_inherits_passphrase_and_if_restricted_gets_only_its_login_secrets(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -51,6 +51,8 @@ def test_agent_never_inherits_passphrase_and_if_restricted_gets_only_its_login_s
     extra_variables: set[str],
 ) -> None:
     """TEAM-39, TEAM-46, FORGE-3."""
+    from peer.extensions.forge.clients.tokens import StoredToken, store_token  # noqa: PLC0415
+
     kay = make_network(tmp_path)
     usual = {"ANTHROPIC_API_KEY", "PROXY_KEY", "JAVA_HOME"}
     (tmp_path / "claude").write_text(

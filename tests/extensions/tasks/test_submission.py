@@ -10,9 +10,6 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.extensions.a2a import rpc
-from peer.extensions.a2a.requests import Submission
-from peer.extensions.chat import telegram
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.commands import do
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -91,10 +88,14 @@ def use_task_tool(api: Peer, text: str, **options: str) -> str:
 
 
 def use_a2a(api: Peer, text: str, on: str = "core") -> str:
-    return rpc._send_task(api, on, Submission(text, "task", "", "", "digest"), [])
+    from peer.extensions.a2a import requests, rpc  # noqa: PLC0415
+
+    return rpc._send_task(api, on, requests.Submission(text, "task", "", "", "digest"), [])
 
 
 def use_telegram(api: Peer, text: str) -> str:
+    from peer.extensions.chat import telegram  # noqa: PLC0415
+
     return telegram._handle_text(api.local, text, "telegram:1", lambda: None)
 
 
@@ -107,15 +108,20 @@ WITH_ENGINE: list[Interface] = [
     use_session_tool,
     use_task_tool,
 ]
-WITH_TARGET: list[Interface] = [*WITH_ENGINE, use_a2a]
+NEEDS_A2A = pytest.mark.extensions("a2a")
+NEEDS_CHAT = pytest.mark.extensions("chat")
+INVALID_REQUESTS = [
+    (" ", {}, UsageError),
+    (TEXT, {"on": "nobody"}, NotFoundError),
+    (TEXT, {"on": "all"}, UsageError),
+]
 
 
 @pytest.mark.parametrize(
     ("interface", "text", "options", "error"),
     [
-        *((interface, " ", {}, UsageError) for interface in WITH_TARGET),
-        *((interface, TEXT, {"on": "nobody"}, NotFoundError) for interface in WITH_TARGET),
-        *((interface, TEXT, {"on": "all"}, UsageError) for interface in WITH_TARGET),
+        *((interface, *request) for interface in WITH_ENGINE for request in INVALID_REQUESTS),
+        *(pytest.param(use_a2a, *request, marks=NEEDS_A2A) for request in INVALID_REQUESTS),
         *((interface, TEXT, {"engine": "magic"}, UsageError) for interface in WITH_ENGINE),
     ],
 )
@@ -127,10 +133,12 @@ def test_invalid_request_is_refused(
     assert count_tasks(core) == 1
 
 
+@NEEDS_A2A
+@NEEDS_CHAT
 def test_task_that_the_charter_forbids_is_refused(network: Network, core: Peer) -> None:
     network.sign_charter(make_run_rule("agent", "forbidden"))
     network.run_rounds(1)
-    for interface in WITH_TARGET:
+    for interface in (*WITH_ENGINE, use_a2a):
         with pytest.raises(HumanNeededError):
             interface(core, TEXT)
     with pytest.raises(HumanNeededError) as refusal:
@@ -139,7 +147,7 @@ def test_task_that_the_charter_forbids_is_refused(network: Network, core: Peer) 
     assert count_tasks(core) == 1
 
 
-@pytest.mark.parametrize("interface", [*WITH_ENGINE, use_telegram])
+@pytest.mark.parametrize("interface", [*WITH_ENGINE, pytest.param(use_telegram, marks=NEEDS_CHAT)])
 def test_submitter_gets_every_warning(core: Peer, interface: Interface) -> None:
     reply = interface(core, TEXT)
     assert [warning for warning in WARNINGS.values() if warning not in reply] == []

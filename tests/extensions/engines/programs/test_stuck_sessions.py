@@ -97,6 +97,7 @@ def test_session_waits_reaches_its_limit_recovers_and_dies(team: Team, program: 
 
 
 @pytest.mark.parametrize("program", ["claude", "codex"])
+@pytest.mark.extensions("chat", "handoff")
 def test_open_dialog_notifies_and_quitting_is_no_alarm(team: Team, program: str) -> None:
     """HANDOFF-31, HANDOFF-32."""
     _, desktop = team

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.forge.clients.tokens import StoredToken, store_token
 from peer.extensions.tasks.repository.network_access import (
     decide_access,
     find_access_blocker,
@@ -67,10 +66,13 @@ def test_setup_gets_the_users_indexes_without_credentials(
     assert project.check().output == "wheel\nhttps://uv.example.org/simple"
 
 
+@pytest.mark.extensions("forge")
 def test_check_gets_a_forge_token_from_neither_a_file_nor_an_allowed_variable(
     project: CheckedRepository, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """FORGE-3."""
+    from peer.extensions.forge.clients.tokens import StoredToken, store_token  # noqa: PLC0415
+
     peer, token = project.peer, "0123456789" * 4
     store_token(StoredToken("gitea", "https://forge.example", False, token), peer.folder or "")
     monkeypatch.setenv("BUILD_URL", f"https://{token}@forge.example")

@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.chat.task_events import list_notifications
 from peer.extensions.forge.clients.errors import (
     BadTokenError,
     NotFoundError,
@@ -366,10 +365,13 @@ def test_idle_poll_makes_three_requests_and_still_reads_every_issue(watcher: Wat
         (KeyError("bug"), "failed", "warn"),
     ],
 )
+@pytest.mark.extensions("chat")
 def test_failed_poll_is_shown_backs_off_and_loses_nothing(
     watcher: Watcher, error: Exception, state: str, severity: str
 ) -> None:
     """FORGE-35."""
+    from peer.extensions.chat.task_events import list_notifications  # noqa: PLC0415
+
     watcher.label()
     watcher.forge.errors["*"] = error
     assert [minute for minute in range(31) if watcher.poll()] == [0, 1, 3, 7, 15, 30]

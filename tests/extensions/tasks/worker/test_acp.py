@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.chat.task_events import list_notifications
 from peer.extensions.engines.acp.agent_process import MAX_MESSAGE_BYTES
 from peer.extensions.engines.acp.job import Job, encode_job
 from peer.extensions.engines.acp.permissions import build_question, decide_request
@@ -538,9 +537,12 @@ def test_command_that_a_question_cannot_show_in_full_is_rejected(harness: AcpHar
 
 
 @pytest.mark.integration
+@pytest.mark.extensions("chat")
 def test_notification_that_shortens_a_request_names_the_command_that_shows_it(
     harness: AcpHarness,
 ) -> None:
+    from peer.extensions.chat.task_events import list_notifications  # noqa: PLC0415
+
     harness.save_setting("work.tools", "Edit")
     harness.agent.write_script([{"ask": build_command(f"make test{' ' * 2_000}; make deploy")}])
     short_id = harness.run_task().id[:8]

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.code.merging import gate
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.gate import AcceptanceNeededError
 from peer.extensions.code.merging.merge import Publication, merge_tasks
@@ -356,3 +357,14 @@ def test_rebuild_on_a_private_commit_publishes_nothing(shop: RepositoryPeer, hos
     assert shop.reload(task).code.landed not in ((), task.code.landed)
     accept_results(shop.peer, [shop.reload(task)])
     assert not host.publish().is_changed
+
+
+def test_correction_of_a_pull_request_that_the_user_opened_is_screened(
+    shop: RepositoryPeer,
+) -> None:
+    """GATE-1: such a correction is pushed without a command."""
+    task = land(shop, {"settings.py": "TOKEN = 'ghp_" + "aB3dE6gH9jK2mN5pQ8sT1vW4yZ7cF0iL3oR6'"})
+    gate.require_acceptance(shop.peer, [task])
+    row = PullRequestRow("peer/a", "", "", "origin", "origin", "main", {task.id: []}, state="open")
+    homes.add_pull_request(shop.peer, row)
+    assert [finding.reason for finding in gate.list_findings(shop.peer, [task])] == ["secret"]
