@@ -23,12 +23,13 @@ from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.statistics import has_task_work
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import open_home, statistics
+from peer.kernel.storage import open_home
 from peer.kernel.tick.phases import run_tick
 from peer.trust.stewards.signing import load_current_roster
 from soma_protocol.governance.documents import Roster
@@ -190,9 +191,7 @@ def _measure_idle_check() -> None:
         tick_seconds = measure_median(lambda: run_tick(peer), CLAIMS)
         path = peer.home.db.path
         homes = [stack.enter_context(closing(open_home(path))) for _ in range(CLAIMS)]
-        fraction = (
-            measure_median(lambda: statistics.has_task_work(homes.pop().db), CLAIMS) / tick_seconds
-        )
+        fraction = measure_median(lambda: has_task_work(homes.pop().db), CLAIMS) / tick_seconds
     print(f"\nAn idle tick takes {format_seconds(tick_seconds)}\n")
     bound = f"at most {MAX_IDLE_FRACTION:.0%} of it"
     print_verdict("checking for tasks", bound, f"{fraction:.2%}", fraction <= MAX_IDLE_FRACTION)

@@ -31,6 +31,8 @@ class Manifest:
     secrets: Mapping[str, str] = {}  # Functions that name a variable or file to hide from agents.
     hooks: Mapping[str, str] = {}  # Subclasses of hook classes, by the name of the base class.
     item_kinds: Mapping[str, str] = {}  # The record class of each kind's body.
+    jobs: Mapping[str, str] = {}  # A sequence of `Job` for each stage of a tick.
+    conversions: Mapping[str, str] = {}  # SQL files for old tables; see `storage.migrations`.
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
     command_summaries: Mapping[str, str] = {}  # For `peer help`, which hides the other commands.
     command_traits: Mapping[str, Sequence[str]] = {}  # See `list_commands_with`.

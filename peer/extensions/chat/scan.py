@@ -14,6 +14,7 @@ from peer.extensions.chat.settings import NOTIFY, TELEGRAM
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage.database import Database
 
 SCAN_INTERVAL_MS = 15 * 60_000
 BUSY_SCAN_INTERVAL_MS = 50_000  # Stalls and replies change nothing in the home.
@@ -79,4 +80,24 @@ def _summarize_home(peer: LocalPeer) -> str:
     targets = zlib.crc32(ascii(_list_target_settings(peer)).encode())
     updates = peer.home.state.get(state_keys.NOTIFIER_UPDATES)
     alerts = sum(peer.home[AgentSessionStore].list_alert_times(peer.clock.wall_ms()))
-    return f"{targets} {updates} {alerts} {statistics.summarize_pending_actions(peer.home.db)}"
+    return f"{targets} {updates} {alerts} {summarize_pending_actions(peer.home.db)}"
+
+
+def summarize_pending_actions(db: Database) -> str:
+    """Return a text that changes with the problems, tasks, approvals and agents' needs."""
+    rows = db.read(
+        "SELECT count(*), total(since_ms) FROM problem"
+        " WHERE resolved_at IS NULL AND severity = 'critical'"
+        " UNION ALL SELECT count(*), total(since_ms) FROM task"
+        " WHERE (state = 'review' OR state = 'needs_input' OR state = 'failed')"
+        " UNION ALL SELECT coalesce(max(row_id), 0), 0 FROM task"
+        " UNION ALL SELECT coalesce(max(rowid), 0), 0 FROM task_standby"
+        " UNION ALL SELECT count(*) > 0, 0 FROM task"
+        " WHERE (state = 'open' OR state = 'running' OR state = 'merging')"
+        " UNION ALL SELECT count(*), total(requested_at) FROM approval_request WHERE state = 'open'"
+        " UNION ALL SELECT count(json_extract(agent, '$.reason')),"
+        " total(length(json_extract(agent, '$.reason')))"
+        " + total(json_extract(agent, '$.failed_causes'))"
+        " + total(json_extract(agent, '$.held_causes')) FROM neighbour WHERE agent <> ''"
+    )
+    return " ".join(f"{count}:{total:.0f}" for count, total in rows)

@@ -21,3 +21,4 @@ class Extension(Manifest):
         "DemoHooks": "demo.night:NightAct",
         "SimulationHooks": "simulation.hooks:TaskWorkload",
     }
+    jobs = {"retention": "jobs:RETENTION"}

@@ -27,3 +27,6 @@ class Extension(Manifest):
         ),
         "peer": ("charter vote",),
     }
+    jobs = {"processed": "jobs:PROCESSED", "sending": "jobs:SENDING", "retention": "jobs:RETENTION"}
+    hooks = {"StorageHooks": "storage_hooks:VoteStorageHooks"}
+    conversions = {"'certificate' IN (SELECT name FROM sqlite_master)": "from_0_4.sql"}

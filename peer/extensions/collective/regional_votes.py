@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from peer.extensions.collective.statistics import summarize_votes
 from peer.extensions.collective.summaries import fetch_summaries
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 
 
@@ -12,7 +13,7 @@ def follow_regional_votes(peer: LocalPeer) -> None:
     """Store the ballots in new summaries, and record the results of the local region's votes."""
     fetch_summaries(peer)
     state = peer.home.state
-    votes = statistics.summarize_votes(peer.home.db)
+    votes = summarize_votes(peer.home.db)
     root_version = get_authorization(peer).trust.root.version
     stamp = f"{state.age_days} {root_version} {state.get(state_keys.SUMMARY_REVISION)} {votes}"
     if stamp == state.get(state_keys.REGIONAL_VOTES_STAMP):

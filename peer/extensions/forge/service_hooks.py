@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from peer.extensions.forge.schedule import is_watching
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.statistics import is_watching
 from peer.service.hooks import ServiceHooks
 
 

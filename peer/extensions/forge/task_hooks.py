@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from peer.extensions.forge.schedule import is_poll_due
+from peer.extensions.forge.schedule import is_poll_due, is_watching
 from peer.extensions.tasks.task_hooks import TaskHooks, WorkerStage
-from peer.kernel.storage.statistics import is_watching
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.repository.repositories import RemoteBase

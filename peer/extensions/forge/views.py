@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 
+from peer.extensions.forge.schedule import list_poll_times
 from peer.extensions.forge.storage.forge import (
     ForgeIssue,
     ForgeIssueStore,
@@ -17,7 +18,7 @@ from peer.extensions.tasks.views.tasks import summarize_task
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import Identity
 from peer.service.findings import Findings, finding_critical, finding_warn
 from soma_protocol.errors import SomaError
@@ -76,7 +77,7 @@ def _list_problems(peer: LocalPeer) -> Iterator[ActionItem]:
 
 
 def _list_polled(peer: LocalPeer) -> list[ForgeRepository]:
-    urls = statistics.list_poll_times(peer.home.db)
+    urls = list_poll_times(peer.home.db)
     return [peer.home[ForgeRepositoryStore].get(url) for url in urls]
 
 

@@ -16,3 +16,7 @@ class Extension(Manifest):
         "knowledge index": "commands.index:index_knowledge",
     }
     command_traits = {"agent": ("knowledge export", "knowledge index")}
+    jobs = {"written": "jobs:WRITTEN"}
+    conversions = {
+        "'branches' IN (SELECT name FROM pragma_table_info('imported_path'))": "from_0_4.sql"
+    }

@@ -8,3 +8,4 @@ class Extension(Manifest):
 
     requires = ("code",)
     hooks = {"TaskHooks": "task_hooks:PoolTaskHooks"}
+    jobs = {"processed": "jobs:PROCESSED", "sending": "jobs:SENDING"}

@@ -21,3 +21,8 @@ class Extension(Manifest):
         "naming": ("connect",),
         "urgent": ("hook",),
     }
+    jobs = {"retention": "jobs:RETENTION", "written": "jobs:WRITTEN", "ended": "jobs:ENDED"}
+    hooks = {"StorageHooks": "storage_hooks:SessionStorageHooks"}
+    conversions = {
+        "'is_from_turn' NOT IN (SELECT name FROM pragma_table_info('agent_inbox'))": "from_0_4.sql"
+    }

@@ -57,4 +57,6 @@ class Extension(Manifest):
     hooks = {
         "KnowledgeHooks": "knowledge_hooks:TaskKnowledgeHooks",
         "ServiceHooks": "service_hooks:TaskServiceHooks",
+        "StorageHooks": "storage_hooks:TaskStorageHooks",
     }
+    jobs = {"sending": "jobs:SENDING", "ended": "jobs:ENDED"}

@@ -15,13 +15,13 @@ from contextlib import closing, suppress
 
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle.transitions import release_task
+from peer.extensions.tasks.storage.statistics import list_task_roles
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import list_worker_slots, slot_lock_name
 from peer.kernel.base import lock
 from peer.kernel.base.departure import DEPARTURE_REASON, announce_departure
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import read_identity
-from peer.kernel.storage.statistics import list_task_roles
 from peer.kernel.tick.phases import run_tick
 from peer.service.scheduling.service import wait_until
 from soma_protocol.errors import SomaError

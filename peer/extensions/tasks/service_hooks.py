@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from peer.extensions.tasks.storage.statistics import list_task_roles
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.statistics import list_task_roles
 from peer.service.hooks import ServiceHooks
 
 

@@ -6,9 +6,10 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
 
+from peer.extensions.forge.schedule import list_poll_times
 from peer.extensions.tasks.transfer.disclosures import Disclosures, collect_disclosures
 from peer.kernel.base.effective_documents import apply_revocations
-from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage import state_keys
 from peer.trust.stewards.catalog import DocumentCatalog
 from peer.trust.stewards.confirmations import ConfirmationStatus, collect_confirmations
 from peer.trust.stewards.known_admissions import iter_local_peers, open_network_homes
@@ -118,7 +119,7 @@ def build_revocation_report(
             with open_network_homes(signing.home, signing.identity.network) as homes:
                 address = f"{member.name}@{cluster}"
                 received = collect_disclosures([home for home, _ in homes], address)
-                forges.update(*(statistics.list_poll_times(home.db) for home, _ in homes))
+                forges.update(*(list_poll_times(home.db) for home, _ in homes))
     missing = active = {member.name for member in roster.members if member.active}
     with suppress(ShareError):
         scopes = dict.fromkeys(digests, "*")

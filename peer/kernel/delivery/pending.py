@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from peer.extensions.tasks.storage.statistics import has_any_task
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.read_receipts import read_receipt, requeue_lost_messages
 from peer.kernel.delivery.send import (
@@ -15,7 +16,6 @@ from peer.kernel.delivery.send import (
     sync_recipient_state,
 )
 from peer.kernel.storage import state_keys
-from peer.kernel.storage.statistics import has_any_task
 from soma_protocol.errors import ShareError
 from soma_protocol.page import ALL
 from soma_registry.batch import get_batching

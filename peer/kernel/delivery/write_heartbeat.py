@@ -7,12 +7,13 @@ from typing import Any
 
 from peer.extensions.sessions.runtime import announcements
 from peer.extensions.tasks.heartbeat import announced_tasks, cadence
+from peer.extensions.tasks.storage.statistics import get_busiest_lifecycle, list_task_roles
 from peer.kernel.base import lock, version
 from peer.kernel.base.encryption.keyring import get_writing_key
 from peer.kernel.base.local_peer import LocalPeer, load_announced_interval_ms
 from peer.kernel.delivery import key_state, pushes, spending
 from peer.kernel.delivery.pool_heartbeats import encrypt_for_readers, restrict_heartbeat
-from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage import state_keys
 from peer.trust.governance import refresh
 from peer.trust.governance.admissions import expects_joiners
 from peer.trust.governance.authorization import get_authorization, get_heartbeat_heads
@@ -73,7 +74,7 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
         or has_urgent_presence(peer)
     ):
         return True
-    roles = statistics.list_task_roles(peer.home.db)
+    roles = list_task_roles(peer.home.db)
     # A coordinator counts the slots that it fills itself, and needs to hear only of freed ones.
     if "coordinator" not in roles and _has_freed_slot(last_work, work):
         return True
@@ -102,7 +103,7 @@ def has_urgent_presence(peer: LocalPeer) -> bool:
         return True
     # The spending for a shared task travels with its result.
     return spending.has_unpublished_spending(peer) and not (
-        get_batching(peer.share).is_rate_limited and statistics.list_task_roles(peer.home.db)
+        get_batching(peer.share).is_rate_limited and list_task_roles(peer.home.db)
     )
 
 
@@ -140,9 +141,7 @@ def _is_promise_valid(peer: LocalPeer, age_ms: int, promised_ms: int) -> bool:
 
 def publish_current_heartbeat(peer: LocalPeer, *, halted: bool) -> int:
     """Publish a heartbeat with the peer's present activity, and return its sequence number."""
-    lifecycle = statistics.get_busiest_lifecycle(
-        peer.home.db, peer.home.state, peer.clock.wall_ms()
-    )
+    lifecycle = get_busiest_lifecycle(peer.home.db, peer.home.state, peer.clock.wall_ms())
     if agent := _load_agent_status(peer):
         lifecycle = agent.state
     return publish_heartbeat(peer, "paused" if halted else lifecycle, halted=halted)

@@ -473,11 +473,15 @@ def _copy_read_only(path: str, target: sqlite3.Connection) -> None:
         source.backup(target)
 
 
-def _create_schema(connection: sqlite3.Connection) -> None:
+def _run_script(connection: sqlite3.Connection, path: str) -> None:
     # `executescript` would commit the caller's transaction.
-    with open(_SCHEMA_PATH, encoding="utf-8") as file:
+    with open(path, encoding="utf-8") as file:
         for statement in _split_statements(file):
             connection.execute(statement)
+
+
+def _create_schema(connection: sqlite3.Connection) -> None:
+    _run_script(connection, _SCHEMA_PATH)
     _create_extension_tables(connection)
     connection.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
 
@@ -486,6 +490,10 @@ def _create_extension_tables(connection: sqlite3.Connection) -> None:
     script, stamp = _read_extension_scripts()
     for statement in _split_statements(script.splitlines(keepends=True)):
         connection.execute(statement)
+    for manifest in list_manifests():
+        for condition, name in manifest.conversions.items():
+            if connection.execute(f"SELECT {condition}").fetchone()[0]:
+                _run_script(connection, manifest.get_path(name))
     connection.execute("REPLACE INTO key_value VALUES ('extension_tables', ?)", (stamp,))
 
 

@@ -1,13 +1,15 @@
 """The SQL scripts that convert the database of an earlier version, oldest first.
 
 Each change of `schema.sql` appends one (FORMAT-2).
+
+An extension may be absent when that happens, so its tables have no version. Its manifest's
+`conversions` maps a condition in SQL that holds for old tables to the file that converts them.
 """
 
 _ADD_TURNS = """
 ALTER TABLE neighbour ADD COLUMN agent TEXT NOT NULL DEFAULT '';
 UPDATE neighbour SET work = json_remove(work, '$.answers_questions', '$.results') WHERE work <> '';
 DELETE FROM key_value WHERE name IN ('capacity', 'engines_stamp');
-ALTER TABLE agent_inbox ADD COLUMN is_from_turn INTEGER NOT NULL DEFAULT 0;
 
 CREATE TABLE turn (
     id           INTEGER PRIMARY KEY,
@@ -45,19 +47,7 @@ CREATE TABLE turn_cause (
 CREATE INDEX turn_cause_unhandled ON turn_cause (row_id) WHERE state <> 'handled';
 """
 
-# A region's results are the certificates that were recorded under the id of their proposal.
 _SIMPLIFY_VOTES_AND_MENTORING = """
-CREATE TABLE vote_result (
-    key         TEXT NOT NULL,
-    roster      INTEGER NOT NULL,
-    roster_hash TEXT NOT NULL,
-    version     INTEGER NOT NULL,
-    proposal    TEXT PRIMARY KEY,
-    value       TEXT NOT NULL
-) WITHOUT ROWID;
-INSERT INTO vote_result SELECT key, roster, roster_hash, version, proposal, value
-    FROM certificate WHERE item IN (SELECT id FROM proposal);
-DROP TABLE certificate;
 DELETE FROM problem WHERE kind IN ('double_vote', 'conflicting_certificates');
 DROP TABLE mentoring;
 UPDATE item SET understood = 0 WHERE kind IN ('certificate', 'mentoring');
@@ -68,9 +58,6 @@ _REMOVE_FOLLOWING_AND_SEARCH = """
 DROP TABLE insight_use;
 DROP TABLE IF EXISTS mail_fts;
 DROP TABLE IF EXISTS indexed_item;
-ALTER TABLE imported_path DROP COLUMN is_followed;
-ALTER TABLE imported_path DROP COLUMN fingerprint;
-ALTER TABLE imported_path DROP COLUMN branches;
 DELETE FROM problem WHERE kind IN ('paused_learning', 'failed_import', 'forged_page');
 """
 

@@ -2,98 +2,10 @@
 
 from __future__ import annotations
 
-import zlib
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.database import Database
-from peer.kernel.storage.key_value import KeyValueStore
 from soma_protocol import DAY_MS
-
-_ANY_TASK = "SELECT 1 FROM task UNION ALL SELECT 1 FROM task_standby LIMIT 1"
-# The reason code in `agent_run.state` for a remote attempt whose worker stopped renewing its lease.
-LEASE_EXPIRED: Final = "lease-expired"
-_SESSION_TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
-
-
-def has_task_work(db: Database) -> bool:
-    """Return whether any task is active or has data to send or unpack."""
-    if db.read_one(_ANY_TASK) is None:  # Compiling the next query costs more than running it.
-        return False
-    states = ("open", "running", "waiting", "scheduled", "merging", "reviewing", "submitted")
-    sources = [
-        *(f"task WHERE state = '{state}'" for state in states),
-        "transfer_pending",
-        "task_subscriber WHERE is_standby AND sent_revision < 0",
-        "task_subscriber CROSS JOIN task ON row_id = task_row_id WHERE coordinator = ''"
-        " AND sent_revision < revision",
-    ]
-    query = " UNION ALL ".join(f"SELECT 1 FROM {source}" for source in sources)
-    return db.read_one(f"{query} LIMIT 1") is not None
-
-
-def list_task_roles(db: Database) -> set[str]:
-    """Return the peer's roles in the tasks that it shares with other peers and that are under way.
-
-    The roles are `coordinator`, `worker`, `submitter`, `standby` and otherwise `observer`.
-    Tasks that wait for a person do not count, because that can take days.
-    """
-    if db.read_one(_ANY_TASK) is None:
-        return set()
-    select = (
-        "SELECT CASE WHEN coordinator = '' THEN 'coordinator' WHEN assignee IS NULL THEN 'worker'"
-        " WHEN submitter = '' THEN 'submitter' ELSE 'observer' END FROM task"
-        " WHERE (submitter <> '' OR coordinator <> '' OR json_extract(options, '$.on') <> ''"
-        " OR json_extract(options, '$.squad') <> '')"
-    )
-    states = ("open", "running", "merging", "reviewing", "submitted")
-    conditions = [
-        *(f"state = '{state}'" for state in states),
-        "state = 'waiting' AND open_dependencies + awaiting_approval = 0",
-    ]
-    query = " UNION ".join(f"{select} AND {condition}" for condition in conditions)
-    query += " UNION SELECT 'standby' FROM task_standby WHERE is_active"
-    return {str(row[0]) for row in db.read_cached(query)}
-
-
-def may_use_forge(db: Database) -> bool:
-    """Return whether the home knows a repository on a forge, or has work for a pull request."""
-    return bool(
-        db.read_cached(
-            "SELECT 1 FROM forge_repository UNION ALL SELECT 1 FROM merge_queue"
-            " WHERE submitter = '' AND json_extract(state, '$.pull_request') <> '' LIMIT 1"
-        )
-    )
-
-
-def is_watching(db: Database) -> bool:
-    """Return whether the labelled issues of any repository become tasks."""
-    return bool(db.read_cached("SELECT 1 FROM forge_repository WHERE label <> '' LIMIT 1"))
-
-
-def list_poll_times(db: Database) -> dict[str, int]:
-    """Return the wall-clock time of the next poll, by the URL of each repository that needs one."""
-    return dict(
-        db.read_cached(
-            "SELECT url, next_poll_at FROM forge_repository WHERE label <> ''"
-            " OR url IN (SELECT repository FROM forge_issue WHERE state = 'active'"
-            " OR state = 'ended' AND json_extract(feedback, '$.is_unfinished'))"
-            " OR url IN (SELECT repository FROM pull_request WHERE state = 'open') ORDER BY url"
-        )
-    )
-
-
-def summarize_pull_request_work(db: Database) -> int:
-    """Return a checksum of the user's finished tasks for pull requests, or 0 if there are none."""
-    rows = db.read_cached(
-        "SELECT id, state, json_extract(code, '$.landed') FROM task"
-        " WHERE (state = 'done' OR state = 'cancelled') AND submitter = ''"
-        " AND (json_extract(options, '$.pull_request') OR id IN (SELECT key FROM pull_request,"
-        " json_each(tasks) WHERE state IN ('pending', 'open'))) ORDER BY row_id"
-    )
-    # The user's own publication ends the problem about a failed one.
-    heads = db.read_cached("SELECT head, number FROM pull_request ORDER BY row_id")
-    return zlib.crc32(ascii((rows, heads)).encode()) if rows else 0
 
 
 def summarize_knowledge(db: Database) -> str:
@@ -111,26 +23,6 @@ def summarize_knowledge(db: Database) -> str:
         DAY_MS,
     )
     return repr(tuple(row)) if row[0] else ""
-
-
-def summarize_pending_actions(db: Database) -> str:
-    """Return a text that changes with the problems, tasks, approvals and agents' needs."""
-    rows = db.read(
-        "SELECT count(*), total(since_ms) FROM problem"
-        " WHERE resolved_at IS NULL AND severity = 'critical'"
-        " UNION ALL SELECT count(*), total(since_ms) FROM task"
-        " WHERE (state = 'review' OR state = 'needs_input' OR state = 'failed')"
-        " UNION ALL SELECT coalesce(max(row_id), 0), 0 FROM task"
-        " UNION ALL SELECT coalesce(max(rowid), 0), 0 FROM task_standby"
-        " UNION ALL SELECT count(*) > 0, 0 FROM task"
-        " WHERE (state = 'open' OR state = 'running' OR state = 'merging')"
-        " UNION ALL SELECT count(*), total(requested_at) FROM approval_request WHERE state = 'open'"
-        " UNION ALL SELECT count(json_extract(agent, '$.reason')),"
-        " total(length(json_extract(agent, '$.reason')))"
-        " + total(json_extract(agent, '$.failed_causes'))"
-        " + total(json_extract(agent, '$.held_causes')) FROM neighbour WHERE agent <> ''"
-    )
-    return " ".join(f"{count}:{total:.0f}" for count, total in rows)
 
 
 def get_last_item_row_id(db: Database) -> int:
@@ -156,69 +48,6 @@ def has_urgent_item_after(db: Database, row_id: int) -> bool:
         " AND understood AND json_extract(CAST(data AS TEXT), '$.agent') = 'turn') LIMIT 1"
     )
     return db.read_one(query, row_id) is not None
-
-
-def has_any_task(db: Database) -> bool:
-    """Return whether the home has any task, finished or not."""
-    return bool(db.read_cached(_ANY_TASK))
-
-
-def list_expired_leases(db: Database, since_ms: int) -> list[tuple[int, str, int]]:
-    """Return the five latest remote task attempts whose lease expired at or after `since_ms`.
-
-    A lease is the time for which another peer may hold a task without renewing it.
-
-    Returns:
-        Tuples of the task's row id, the worker's address and the expiry time in milliseconds.
-    """
-    # The condition on `started_at` lets the query use an index.
-    return db.read(
-        "SELECT task_row_id, engine, ended_at FROM agent_run"
-        " WHERE started_at >= ? AND ended_at >= ? AND state = ?"
-        " AND task_row_id IN (SELECT row_id FROM task) ORDER BY row_id DESC LIMIT 5",
-        since_ms - 7 * DAY_MS,
-        since_ms,
-        LEASE_EXPIRED,
-    )
-
-
-def get_busiest_lifecycle(db: Database, state: KeyValueStore, now_ms: int) -> str:
-    """Return the most active state among local agent sessions: busy, warm, paused or idle.
-
-    Args:
-        db: The home's database, for the sessions that run tasks.
-        state: The key-value table, for the interactive session that hooks report on.
-        now_ms: The wall-clock time.
-    """
-    latest_state = (
-        "(SELECT state FROM agent_run WHERE task_row_id = task.row_id ORDER BY row_id DESC LIMIT 1)"
-    )
-    rows = db.read_cached(
-        f"SELECT iif({latest_state} = 'warm', 'warm', 'busy') FROM task"
-        " WHERE state = 'running' AND assignee IS NULL UNION ALL"
-        f" SELECT 'paused' FROM task WHERE state = 'waiting' AND {latest_state} = 'paused'"
-    )
-    hook_state, _, reported_ms = (state.get(state_keys.AGENT_LIFECYCLE) or "idle 0").partition(" ")
-    states = [
-        *(str(row[0]) for row in rows),
-        hook_state if 0 <= now_ms - int(reported_ms) < _SESSION_TIMEOUT_MS else "idle",
-    ]
-    return min(states, key=("busy", "warm", "paused", "idle").index)
-
-
-def has_any_vote(db: Database) -> bool:
-    """Return whether any proposal, ballot or vote result is stored, without the vote store."""
-    return any(
-        db.read_cached(f"SELECT 1 FROM {table} LIMIT 1")
-        for table in ("proposal", "ballot", "vote_result")
-    )
-
-
-def summarize_votes(db: Database) -> str:
-    """Return a text that changes with the proposals, ballots, results and steward documents."""
-    tables = ("proposal", "ballot", "vote_result", "document")
-    counts = ", ".join(f"(SELECT count(*) FROM {table})" for table in tables)
-    return repr(tuple(db.read(f"SELECT {counts}")[0]))
 
 
 def list_published_alerts(db: Database) -> list[bytes]:

@@ -1,4 +1,4 @@
-"""Run one tick: the phases in `_PHASES`, in order.
+"""Run one tick: the phases in `_PHASES`, with the stages for the jobs of extensions among them.
 
 A bridge then ticks its linked identities, and gossips only after them
 (`peer.knowledge.gossip.bridge_tick`).
@@ -14,13 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import NamedTuple
 
-from peer.extensions.engines.settings import WORK
-from peer.extensions.memory.indexing import embed_new_items, prepare_for_hooks
-from peer.extensions.sessions.runtime.withheld import update_wake_problems
-from peer.extensions.tasks.heartbeat.cadence import shorten_promised_interval
-from peer.extensions.tasks.storage.lessons import LessonStore
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
@@ -34,13 +28,14 @@ from peer.kernel.delivery.write_heartbeat import is_heartbeat_due, publish_curre
 from peer.kernel.delivery.write_receipts import audit_own_receipt, write_due_receipts
 from peer.kernel.health.alerts import run_self_checks
 from peer.kernel.health.liveness import update_liveness
-from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage import state_keys
 from peer.kernel.storage.join_files import is_joining
+from peer.kernel.tick.jobs import Job, Tick
 from peer.kernel.tick.question_schedule import is_follow_up_due
 from peer.kernel.tick.receiving import receive_items
 from peer.kernel.tick.retention import apply_retention, withdraw_compromised_pages
 from peer.trust.governance import refresh
-from peer.trust.governance.admissions import has_open_tickets, list_coordinated_pools
+from peer.trust.governance.admissions import has_open_tickets
 from peer.trust.governance.authorization import (
     Authorization,
     cache_halt_status,
@@ -49,13 +44,12 @@ from peer.trust.governance.authorization import (
 )
 from peer.trust.governance.escalations import send_escalations
 from peer.trust.governance.goals import unflag_announcements
-from soma_protocol import HOUR_MS, canonical
+from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, ShareUnavailableError
-from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX, describe_halts
+from soma_protocol.governance.documents import describe_halts
 from soma_protocol.names import get_worker_pool
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
-from soma_registry.layout import PageName
 
 LinkedTick = Callable[[LocalPeer], TickReport | None]
 
@@ -119,60 +113,8 @@ def process_only(peer: LocalPeer) -> None:
             process_items(peer, TickReport(peer.name), lambda: True)
 
 
-class _Tick:
-    """The state that the phases of one tick share.
-
-    Attributes:
-        is_alone: Whether a bridge's other identities are left unticked.
-        is_stopped: Whether the remaining phases are left to the next tick.
-        authorization: The peer's authorization, from the `receive` phase on.
-        received_pages: The pages to delete from the inbox, from the `receive` phase on.
-    """
-
-    authorization: Authorization
-    received_pages: list[PageName]
-
-    def __init__(self, peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
-        self.peer = peer
-        self.report = report
-        self.is_alone = is_alone
-        self.is_stopped = False
-
-    def refresh_permission(self) -> bool:
-        """Re-read the halt orders, at most once a second, and return whether the peer may act."""
-        refresh.refresh_documents(self.peer)
-        self.authorization = get_authorization(self.peer)
-        return self.authorization.may_act
-
-
-class _Phase(NamedTuple):
-    """One step of a tick.
-
-    Attributes:
-        name: A short description.
-        run: Does the work, and adds any problems to the tick's report.
-        is_due: Returns a true value if there may be work. It must be cheap and import nothing.
-        acts: Whether the phase needs permission to act, which a halted or paused peer lacks.
-        in_pools: Whether a pool worker runs the phase.
-    """
-
-    name: str
-    run: Callable[[_Tick], object]
-    is_due: Callable[[_Tick], object] = lambda tick: True
-    acts: bool = True
-    in_pools: bool = True
-
-
 def _run_phases(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
-    tick = _Tick(peer, report, is_alone=is_alone)
-    is_pool_worker = bool(get_worker_pool(peer.name))
-    for phase in _PHASES:
-        if tick.is_stopped:
-            return
-        if is_pool_worker and not phase.in_pools:
-            continue
-        if (not phase.acts or tick.authorization.may_act) and phase.is_due(tick):
-            phase.run(tick)
+    Tick(peer, report, is_alone=is_alone).run_jobs(_PHASES)
 
 
 def _start_tick(peer: LocalPeer, report: TickReport) -> None:
@@ -197,7 +139,7 @@ def _load_documents(peer: LocalPeer, report: TickReport) -> None:
         report.problems += refresh.refresh_documents(peer)
 
 
-def _continue_join(tick: _Tick) -> None:
+def _continue_join(tick: Tick) -> None:
     """Complete a join with an invitation code, or end the tick while it is undecided."""
     from peer.trust.membership.pending_join import check_join, complete_join
 
@@ -291,7 +233,7 @@ def _queue_receipts_for_new_epoch(peer: LocalPeer, authorization: Authorization)
         peer.home.state.delete(state_keys.RECEIPTS_DUE)
 
 
-def _receive(tick: _Tick) -> None:
+def _receive(tick: Tick) -> None:
     tick.authorization, tick.received_pages = receive_items(
         tick.peer, tick.report, will_process=True
     )
@@ -299,175 +241,53 @@ def _receive(tick: _Tick) -> None:
         tick.peer.progress(tick.report.processed, tick.report.received, "items processed")
 
 
-def _admit_joiners(tick: _Tick) -> None:
+def _admit_joiners(tick: Tick) -> None:
     from peer.trust.membership.admitter import admit_joiners
 
     admit_joiners(tick.peer)
     tick.authorization = get_authorization(tick.peer)
 
 
-def _update_leases(tick: _Tick) -> None:
-    from peer.extensions.pools.pool_leases import update_leases
-
-    update_leases(tick.peer)
-    tick.authorization = get_authorization(tick.peer)
-
-
-def _has_known_pools(tick: _Tick) -> bool:
-    roster = tick.authorization.roster
-    has_pools = (roster and roster.pools) or tick.peer.home.state.get(state_keys.POOL_CLEANUP_STAMP)
-    return bool(has_pools) and not tick.authorization.withheld_orders
-
-
-def _remove_departed_workers(tick: _Tick) -> None:
-    from peer.extensions.pools.pool_cleanup import remove_departed_workers
-
-    remove_departed_workers(tick.peer)
-
-
-def _process(tick: _Tick) -> None:
+def _process(tick: Tick) -> None:
     from peer.kernel.tick.process import process_items
 
     process_items(tick.peer, tick.report, tick.refresh_permission)
 
 
-def _count_votes(tick: _Tick) -> None:
-    from peer.extensions.collective.voting.team import record_results
-
-    record_results(tick.peer)
-
-
-def _stop_early(tick: _Tick) -> None:
+def _stop_early(tick: Tick) -> None:
     tick.is_stopped = True
     tick.report.problems.append(
         "the tick was stopped early on request; the next tick will continue its work"
     )
 
 
-def _follow_up_questions(tick: _Tick) -> None:
+def _follow_up_questions(tick: Tick) -> None:
     from peer.kernel.tick.questions import follow_up_questions
 
     with tick.peer.home.db.pin_data_version():
         tick.report.problems += follow_up_questions(tick.peer)
 
 
-def _has_cluster_budgets(tick: _Tick) -> bool:
-    """Return whether the cluster has budgets, or an earlier one may have left something behind."""
-    peer = tick.peer
-    return (
-        bool(tick.authorization.policy.list_cluster_budgets())
-        or statistics.has_any_task(peer.home.db)
-        or bool(peer.home.problems.list_open("cluster_budget"))
-    )
-
-
-def _review_cluster_budgets(tick: _Tick) -> None:
-    from peer.extensions.tasks.budgets.cluster import review_cluster_budgets
-
-    review_cluster_budgets(tick.peer)
-
-
-def _sync_tasks(tick: _Tick) -> None:
-    """Record task capacity for the heartbeat, requeue abandoned tasks and assign ready ones."""
-    peer, authorization, report = tick.peer, tick.authorization, tick.report
-    member = authorization.member
-    in_squad = member is not None and any(
-        role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
-    )
-    has_offer = peer.settings[WORK].worker != "auto"
-    has_fault = peer.home.problems.list_open("machine_fault")
-    if in_squad or has_offer or has_fault or statistics.has_any_task(peer.home.db):
-        from peer.extensions.tasks.dispatch import announcements, assign, assignee, claims, holds
-        from peer.extensions.tasks.lifecycle.lease_expiry import expire_leases
-        from peer.extensions.tasks.replication import adoption, failover, lost_tasks, takeover
-        from peer.extensions.tasks.transfer import allowances
-
-        takeover.check_own_epoch(peer)
-        claims.release_orphaned_tasks(peer)
-        if authorization.may_act:
-            holds.review_waiting_tasks(peer)
-        assignee.record_capacity(peer, may_act=authorization.may_act)
-        if authorization.may_act:
-            assignee.cancel_unauthorized_tasks(peer)
-            report.problems += expire_leases(peer)
-            report.problems += failover.supervise_coordinators(peer)
-            lost_tasks.notify_reset_submitters(peer)
-            lost_tasks.drop_invalid_records(peer)
-            adoption.advance_adoptions(peer)
-            allowances.top_up_empty_allowances(peer)
-            claims.advertise_tasks(peer)
-            assign.dispatch_pending(peer, may_pack=False)
-            if peer.home[LessonStore].list_due():
-                from peer.extensions.tasks.learning.lessons import settle_lessons
-
-                report.problems += settle_lessons(peer)
-        announcements.record_announcements(peer)
-    elif peer.folder is not None:
-        _advertise_engines(peer, may_act=authorization.may_act)
-
-
-def _advertise_engines(peer: LocalPeer, *, may_act: bool) -> None:
-    """Record the capacity of a peer without tasks, so that it can get one that names an engine.
-
-    The search for programs is too slow for every idle tick, so it is repeated hourly, and after a
-    change of the settings or of the user's environment.
-    """
-    work = peer.settings[WORK]
-    stamp = f"{peer.clock.wall_ms() // HOUR_MS} {may_act} {work.light} {work.normal} {work.hard}"
-    if peer.home.state.get(state_keys.ENGINES_STAMP) == stamp:
-        return
-    from peer.extensions.engines.selection import ranking
-    from peer.extensions.tasks.dispatch import assignee
-
-    if ranking.list_offered_engines(peer) or peer.home.state.get(state_keys.CAPACITY):
-        assignee.record_capacity(peer, may_act=may_act)
-    with peer.home.transaction(durable=False):
-        peer.home.state.put(state_keys.ENGINES_STAMP, stamp)
-
-
-def _update_agent(tick: _Tick) -> None:
+def _update_agent(tick: Tick) -> None:
     from peer.agents.turns.launcher import update_agent
 
     update_agent(tick.peer)
 
 
-def _is_gossip_due(tick: _Tick) -> bool:
+def _is_gossip_due(tick: Tick) -> bool:
     if tick.authorization.linked_clusters:
         return tick.is_alone  # Otherwise the linked identities tick first.
     # The state of a link that was removed must be cleared.
     return bool(tick.peer.home.state.list_suffixes(state_keys.LINK_START_ROW_ID))
 
 
-def _gossip(tick: _Tick) -> None:
+def _gossip(tick: Tick) -> None:
     from peer.knowledge.gossip.forward import forward_knowledge
 
     forward_knowledge(tick.peer, tick.report)
 
 
-def _can_exchange_summaries(tick: _Tick) -> bool:
-    return bool(tick.authorization.linked_clusters) and not tick.authorization.withheld_orders
-
-
-def _exchange_summaries(tick: _Tick) -> None:
-    from peer.extensions.collective.regions.summaries import exchange_summaries
-
-    tick.report.problems += exchange_summaries(tick.peer, publish=tick.is_alone)
-
-
-def _has_regional_votes(tick: _Tick) -> bool:
-    state = tick.peer.home.state
-    return bool(
-        state.list_suffixes(state_keys.BUNDLE_HAS_VOTES) or state.get(state_keys.HAS_REGIONAL_VOTES)
-    )
-
-
-def _follow_regional_votes(tick: _Tick) -> None:
-    from peer.extensions.collective.regional_votes import follow_regional_votes
-
-    follow_regional_votes(tick.peer)
-
-
-def _write_results(tick: _Tick) -> None:
+def _write_results(tick: Tick) -> None:
     peer, authorization, report = tick.peer, tick.authorization, tick.report
     report.problems += [f"halted: {line}" for line in describe_halts(authorization.halts)]
     if authorization.withheld_orders:
@@ -498,24 +318,20 @@ def _write_results(tick: _Tick) -> None:
     must_truncate = authorization.may_act and peer.home.state.get(state_keys.TRUNCATION_DUE)
     previous_seq = peer.home.state.get(state_keys.HEARTBEAT_SEQ)
     with get_batching(peer.share).batch():
-        seq = _write_files(peer, authorization, report, tick.received_pages)
+        seq = _write_files(tick)
     pushes.update_deadline(peer, has_pushed=seq != previous_seq)
     report.seq = seq
     if must_truncate and peer.should_continue():
         truncate_history(peer)
 
 
-def _write_files(
-    peer: LocalPeer,
-    authorization: Authorization,
-    report: TickReport,
-    received_pages: list[PageName],
-) -> int:
+def _write_files(tick: Tick) -> int:
     """Write pages, receipts and the heartbeat, and return the latest heartbeat's number."""
+    peer, authorization, report = tick.peer, tick.authorization, tick.report
     batching = get_batching(peer.share)
     is_due = (
         is_heartbeat_due(peer, halted=authorization.halted)
-        or pushes.has_urgent_receipts(peer, len(received_pages))
+        or pushes.has_urgent_receipts(peer, len(tick.received_pages))
         or pushes.is_deadline_reached(peer)
     )
     if authorization.may_act:
@@ -523,16 +339,16 @@ def _write_files(
     if is_due or batching.has_deferred_writes():
         schedule_progress_receipts(peer)
         write_due_receipts(peer, report)
-        delete_inbox_pages(peer, received_pages, report)
+        delete_inbox_pages(peer, tick.received_pages, report)
     if authorization.may_act:
         withdraw_compromised_pages(peer, report)
-        apply_retention(peer, report)
+        apply_retention(tick)
     if is_due or batching.has_deferred_writes():
         return publish_current_heartbeat(peer, halted=authorization.halted)
     return peer.home.state.get(state_keys.HEARTBEAT_SEQ)
 
 
-def _finish_erasures(tick: _Tick) -> None:
+def _finish_erasures(tick: Tick) -> None:
     home = tick.peer.home
     home.erasures.erase_orphans(home.state.age_days)
     home.erasures.purge_if_needed()
@@ -549,45 +365,30 @@ def _save_report(peer: LocalPeer, report: TickReport) -> None:
 
 
 _PHASES = (
-    _Phase("start", lambda tick: _start_tick(tick.peer, tick.report), acts=False),
-    _Phase("documents", lambda tick: _load_documents(tick.peer, tick.report), acts=False),
-    _Phase("join", _continue_join, lambda tick: is_joining(tick.peer.folder), acts=False),
-    _Phase("preflight", lambda tick: _run_preflight_checks(tick.peer, tick.report), acts=False),
-    _Phase("receive", _receive, acts=False),
-    _Phase("admissions", _admit_joiners, lambda tick: has_open_tickets(tick.peer), acts=False),
-    _Phase("turn", lambda tick: pushes.assign_turn(tick.peer), acts=False),
-    _Phase("goals", lambda tick: unflag_announcements(tick.peer)),
-    _Phase("handlers", _process, lambda tick: tick.peer.home.received.count_ready_items()),
-    _Phase("pools", _update_leases, lambda tick: list_coordinated_pools(tick.peer), acts=False),
-    _Phase("votes", _count_votes, lambda tick: statistics.has_any_vote(tick.peer.home.db)),
-    _Phase("self-checks", lambda tick: run_self_checks(tick.peer, tick.report), in_pools=False),
-    _Phase("stop request", _stop_early, lambda tick: not tick.peer.should_continue(), acts=False),
-    _Phase(
+    Job("start", lambda tick: _start_tick(tick.peer, tick.report), acts=False),
+    Job("documents", lambda tick: _load_documents(tick.peer, tick.report), acts=False),
+    Job("join", _continue_join, lambda tick: is_joining(tick.peer.folder), acts=False),
+    Job("preflight", lambda tick: _run_preflight_checks(tick.peer, tick.report), acts=False),
+    Job("receive", _receive, acts=False),
+    Job("admissions", _admit_joiners, lambda tick: has_open_tickets(tick.peer), acts=False),
+    Job("turn", lambda tick: pushes.assign_turn(tick.peer), acts=False),
+    Job("goals", lambda tick: unflag_announcements(tick.peer)),
+    Job("handlers", _process, lambda tick: tick.peer.home.received.count_ready_items()),
+    Job("extensions", lambda tick: tick.run_stage("processed"), acts=False),
+    Job("self-checks", lambda tick: run_self_checks(tick.peer, tick.report), in_pools=False),
+    Job("stop request", _stop_early, lambda tick: not tick.peer.should_continue(), acts=False),
+    Job(
         "liveness",
         lambda tick: update_liveness(tick.peer, tick.authorization, tick.report),
         acts=False,
     ),
-    _Phase(
+    Job(
         "questions", _follow_up_questions, lambda tick: is_follow_up_due(tick.peer), in_pools=False
     ),
-    _Phase("cluster budgets", _review_cluster_budgets, _has_cluster_budgets, acts=False),
-    _Phase(
-        "heartbeat interval",
-        lambda tick: shorten_promised_interval(tick.peer),
-        lambda tick: tick.peer.is_resident,
-        acts=False,
-    ),
-    _Phase("tasks", _sync_tasks, lambda tick: not is_agent_home(tick.peer.home), acts=False),
-    _Phase("causes", _update_agent, lambda tick: is_agent_home(tick.peer.home), acts=False),
-    _Phase("gossip", _gossip, _is_gossip_due),
-    _Phase("summaries", _exchange_summaries, _can_exchange_summaries, acts=False),
-    _Phase("regional votes", _follow_regional_votes, _has_regional_votes),
-    _Phase(
-        "former workers", _remove_departed_workers, _has_known_pools, acts=False, in_pools=False
-    ),
-    _Phase("pages, receipts and heartbeat", _write_results, acts=False),
-    _Phase("wake problems", lambda tick: update_wake_problems(tick.peer), acts=False),
-    _Phase("erasures", _finish_erasures, acts=False),
-    _Phase("search index", lambda tick: prepare_for_hooks(tick.peer), acts=False),
-    _Phase("embeddings", lambda tick: embed_new_items(tick.peer, tick.report), acts=False),
+    Job("gossip", _gossip, _is_gossip_due),
+    Job("extensions", lambda tick: tick.run_stage("sending"), acts=False),
+    Job("causes", _update_agent, lambda tick: is_agent_home(tick.peer.home), acts=False),
+    Job("pages, receipts and heartbeat", _write_results, acts=False),
+    Job("erasures", _finish_erasures, acts=False),
+    Job("extensions", lambda tick: tick.run_stage("written"), acts=False),
 )

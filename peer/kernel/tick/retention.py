@@ -18,8 +18,9 @@ from contextlib import contextmanager
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery.send import publish_feed
-from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.retention import EMPTY_CUTOFF, AgeCutoff, PageRef, RetentionStore
+from peer.kernel.tick.jobs import Tick
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import (
@@ -47,12 +48,13 @@ INCOMPLETE_FILE_TICKS = 1_000
 ORPHAN_BLOB_DAYS = 3  # For blobs that no message refers to.
 
 
-def apply_retention(peer: LocalPeer, report: TickReport) -> None:
+def apply_retention(tick: Tick) -> None:
     """Expire overdue messages and, once a day, delete old pages, items and blobs.
 
     The peer's published pages (its feed) are pruned at once if there are too many. The insights
     in them are published again first.
     """
+    peer, report = tick.peer, tick.report
     _expire_by_ttl(peer, report)
     retention = peer.home.retention
     day = peer.home.state.age_days
@@ -62,12 +64,6 @@ def apply_retention(peer: LocalPeer, report: TickReport) -> None:
             _prune_feed(peer, retention, day, report)
         return
     _report_undelivered(peer, retention.get_cutoff(day - UNDELIVERED_WARNING_DAYS))
-    if statistics.has_any_task(peer.home.db):
-        from peer.extensions.code.merging.retention import delete_old_tasks
-        from peer.extensions.engines.selection.status import clear_expired_cooldowns
-
-        delete_old_tasks(peer)
-        clear_expired_cooldowns(peer)
     try:
         if retention.get_cutoff(day - DEFAULT_TTL_DAYS) != EMPTY_CUTOFF:
             _expire_old_messages(peer, retention, day, report)
@@ -80,12 +76,12 @@ def apply_retention(peer: LocalPeer, report: TickReport) -> None:
         return
     if unread := _prune_home(peer, retention, day):
         report.problems.append(f"deleted {unread} messages that were still unread after a year")
+    tick.run_stage("retention")
 
 
 def _prune_home(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
     """Delete old rows and blobs from the home; return the number of unread messages deleted."""
-    # Deferred, because only one tick a day needs these modules.
-    from peer.extensions.sessions.runtime.registry import prune_sessions
+    # Deferred, because only one tick a day needs this module.
     from peer.kernel.delivery.download import delete_orphaned_blobs
 
     with peer.home.transaction():
@@ -98,7 +94,7 @@ def _prune_home(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
         now_ms = peer.clock.wall_ms()
         tick = peer.home.state.get(state_keys.TICK) - INCOMPLETE_FILE_TICKS
         retention.prune_stale_rows(tick)
-        prune_sessions(peer)
+        peer.home.message_events.prune()
         peer.home.attachments.prune()
         blob_sizes = peer.blobs.list_sizes()
         delete_orphaned_blobs(peer, blob_sizes, min_age_days=ORPHAN_BLOB_DAYS)

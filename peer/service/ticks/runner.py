@@ -16,10 +16,6 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Any, Self
 
-from peer.extensions.chat.scan import is_scan_due
-from peer.extensions.chat.settings import TELEGRAM
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.extensions.tasks.storage.worker_files import list_open_workspaces
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import (
     find_host_folder,
@@ -34,10 +30,11 @@ from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import pushes
 from peer.kernel.health.log import PeerLog
 from peer.kernel.health.self_checks import enable_builtin_checks
-from peer.kernel.storage import Home, open_home, open_home_in, state_keys, statistics
+from peer.kernel.storage import Home, open_home, open_home_in, state_keys
 from peer.kernel.storage.join_files import is_joining
 from peer.kernel.storage.paths import DATABASE_FILE
 from peer.kernel.storage.problems import Problem
+from peer.kernel.tick.jobs import Tick
 from peer.kernel.tick.phases import run_locked_tick
 from peer.trust.governance.admissions import expects_joiners
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError
@@ -73,7 +70,7 @@ def run_monitored_tick(
 
             start_turn(peer)
     finally:
-        _start_worker(peer)
+        _start_background_work(Tick(peer, report, is_alone=is_alone))
     return report
 
 
@@ -84,34 +81,14 @@ def _run_linked_tick(peer: LocalPeer) -> TickReport:
     return run_monitored_tick(peer, is_alone=True)
 
 
-def _start_worker(peer: LocalPeer) -> None:
-    """Start the worker process if there is work. It does not need the shared folder."""
+def _start_background_work(tick: Tick) -> None:
+    """Start the processes that the tick's results need. They do not need the shared folder."""
     with suppress(HomeError):
-        if any(
-            row.stuck or row.state == "busy" for row in peer.home[AgentSessionStore].list_open()
-        ):
-            from peer.extensions.sessions.runtime.registry import end_dead_sessions
-
-            end_dead_sessions(peer)  # This starts the delay of the notification about them.
-        has_work = peer.settings[TELEGRAM].chat or statistics.has_task_work(peer.home.db)
-        if peer.folder is not None and (
-            has_work or is_scan_due(peer) or _is_poll_due(peer) or list_open_workspaces(peer)
-        ):
-            from peer.extensions.tasks.dispatch.launcher import start_worker
-
-            start_worker(peer)
-        elif peer.is_resident or statistics.list_task_roles(peer.home.db) or expects_joiners(peer):
+        tick.run_stage("ended")
+        if tick.peer.is_resident or expects_joiners(tick.peer):
             from peer.service.scheduling.demand import update_service_demand
 
-            update_service_demand(peer)
-
-
-def _is_poll_due(peer: LocalPeer) -> bool:
-    if not statistics.may_use_forge(peer.home.db):
-        return False
-    from peer.extensions.forge.schedule import is_poll_due
-
-    return is_poll_due(peer)
+            update_service_demand(tick.peer)
 
 
 def record_outage(peer: LocalPeer, text: str) -> None:

@@ -25,8 +25,10 @@ from peer.kernel.base.shared_folder import open_share
 from peer.kernel.delivery.card import publish_card
 from peer.kernel.delivery.key_state import load_pending_key
 from peer.kernel.delivery.local_epochs import EpochHistory, load_epoch_history, start_new_epoch
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import Home, create_home, open_home, state_keys
 from peer.kernel.storage.database import Database
+from peer.kernel.storage.hooks import StorageHooks
 from peer.kernel.storage.paths import (
     DATABASE_FILE,
     Identity,
@@ -229,12 +231,7 @@ def _salvage_rows(damaged: str, rescued: str) -> int:
             "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'"
         )
         copied = sum(_copy_table(old, fresh, table) for (table,) in tables)
-        # Queries on a task's JSON would fail on such a row.
-        return copied - fresh.write(
-            "DELETE FROM task WHERE NOT (json_valid(options) AND json_valid(origin)"
-            " AND json_valid(result_metadata) AND json_valid(code)"
-            " AND json_valid(pending_commands))"
-        )
+        return copied - sum(hooks.delete_invalid_rows(fresh) for hooks in list_hooks(StorageHooks))
 
 
 def _copy_table(old: sqlite3.Connection, fresh: Database, table: str) -> int:

@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from peer.extensions.tasks.storage.statistics import list_expired_leases
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.storage import statistics
@@ -91,4 +92,4 @@ def test_statistics_list_expired_task_leases_by_their_code(
         if has_code:
             home[TaskStore].mark_lease_expired(task)
     expected = [(task.row_id, "scout@lab.eu", 2_000)] if is_listed else []
-    assert statistics.list_expired_leases(home.db, 1_500) == expected
+    assert list_expired_leases(home.db, 1_500) == expected

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Unpack
 
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.extensions.tasks.storage import statistics as task_statistics
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.options import (
     DEFAULT_TASK_OPTIONS,
@@ -27,7 +28,6 @@ from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.wire.tasks import Event, Outcome, State
-from peer.kernel.storage import statistics
 from soma_protocol.records import replace
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
 from tests.support.homes._transfers import *  # noqa: F403
@@ -71,7 +71,7 @@ def has_open_task(owner: HomeOwner) -> bool:
 
 def has_task_work(owner: HomeOwner) -> bool:
     """Return whether a task is active or has data to send or unpack."""
-    return statistics.has_task_work(_get_home(owner).db)
+    return task_statistics.has_task_work(_get_home(owner).db)
 
 
 def has_recurring_task(owner: ReadableHome) -> bool:

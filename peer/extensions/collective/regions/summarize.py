@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from hashlib import sha256
 
+from peer.extensions.collective.statistics import has_any_vote, summarize_votes
 from peer.extensions.collective.summaries import RENEWAL_TICKS, ClusterDirectory, is_stale
 from peer.extensions.collective.wire.summary import (
     MAX_RENEWAL_MS,
@@ -54,7 +55,7 @@ def compute_input_stamp(peer: LocalPeer) -> str:
         sorted(get_authorization(peer).all_halts),
         statistics.get_last_item_row_id(peer.home.db),
         peer.home.knowledge.get_newest_row_id(),
-        statistics.summarize_votes(peer.home.db),
+        summarize_votes(peer.home.db),
         _measure_cluster(peer),
         _list_confirmations(peer),
     )
@@ -92,7 +93,7 @@ def build_summary(peer: LocalPeer, *, for_export: bool) -> Summary:
         topics=_list_topics(peer),
         orders=_list_confirmations(peer),
     )
-    if for_export and statistics.has_any_vote(peer.home.db):
+    if for_export and has_any_vote(peer.home.db):
         # Deferred: most clusters never vote, and a bridge loads this module in every tick.
         from peer.extensions.collective.voting.reporting import add_votes
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
+from peer.extensions.collective.statistics import has_any_vote
 from peer.extensions.collective.voting.electorate import get_regional_keys, get_vetoes
 from peer.extensions.collective.voting.regional import ClusterTally, RegionalVotes
 from peer.extensions.collective.voting.store import StoredProposal, VoteStore
@@ -22,7 +23,6 @@ from peer.extensions.collective.wire.voting import (
 )
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp
-from peer.kernel.storage import statistics
 from peer.trust.governance.trusted_peers import is_trusted_name
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, UsageError
@@ -137,7 +137,7 @@ def list_agreed_values(peer: LocalPeer) -> list[Row]:
 
     A region's decisions are included only in the region's own cluster.
     """
-    if not statistics.has_any_vote(peer.home.db):
+    if not has_any_vote(peer.home.db):
         return []
     choices = {key: find_regional_decision(peer, key) for key in get_regional_keys(peer)}
     for vote in list_team_votes(peer):

@@ -13,11 +13,12 @@ from collections.abc import Callable
 from functools import cache, partial
 from typing import Literal
 
+from peer.extensions.collective.statistics import summarize_votes
 from peer.extensions.collective.voting.electorate import get_regional_keys, get_vetoes
 from peer.extensions.collective.voting.store import StoredProposal, VoteStore
 from peer.extensions.collective.wire.voting import Electorate, Slot, tally_ballots
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.trusted_peers import is_trusted_name, is_trusted_peer
@@ -141,7 +142,7 @@ def _count_vote(
 
 def record_results(peer: LocalPeer) -> None:
     """Record the proposals that have passed, if a proposal, ballot or document has arrived."""
-    stamp = statistics.summarize_votes(peer.home.db)
+    stamp = summarize_votes(peer.home.db)
     if stamp == peer.home.state.get(state_keys.TEAM_VOTES_STAMP):
         return
     votes = list_team_votes(peer)

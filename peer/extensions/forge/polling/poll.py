@@ -19,14 +19,19 @@ from peer.extensions.forge.polling.failures import Failure, assess_failure
 from peer.extensions.forge.polling.feedback import follow_issues, follow_pull_requests
 from peer.extensions.forge.polling.intake import sync_issues
 from peer.extensions.forge.polling.publication import publish_ready_work
-from peer.extensions.forge.schedule import POLL_INTERVAL_MS, POLL_LOCK
+from peer.extensions.forge.schedule import (
+    POLL_INTERVAL_MS,
+    POLL_LOCK,
+    list_poll_times,
+    summarize_pull_request_work,
+)
 from peer.extensions.forge.storage.forge import ForgeRepository, ForgeRepositoryStore
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.health.log import MAX_VALUE_CHARS, PeerLog
-from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage import state_keys
 from soma_protocol.errors import SomaError
 
 _STEPS: tuple[Callable[[PollContext], None], ...] = (
@@ -51,10 +56,10 @@ def poll_now(peer: LocalPeer) -> None:
 
 def _poll_all(peer: LocalPeer, *, is_forced: bool) -> None:
     home = peer.home
-    stamp = statistics.summarize_pull_request_work(home.db)
+    stamp = summarize_pull_request_work(home.db)
     has_results = forge_schedule.has_new_results(peer)
     should_publish = is_forced or forge_schedule.is_publication_due(peer)
-    for url, due_ms in statistics.list_poll_times(home.db).items():
+    for url, due_ms in list_poll_times(home.db).items():
         repository = home[ForgeRepositoryStore].get(url)
         # A new result must not be published for an issue that was closed since the last poll.
         is_early = is_forced or (has_results and not repository.error_code)

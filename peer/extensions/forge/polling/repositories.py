@@ -16,12 +16,11 @@ from peer.extensions.forge.clients.records import ForgeLocation
 from peer.extensions.forge.clients.tokens import git_environment
 from peer.extensions.forge.polling.context import PollContext
 from peer.extensions.forge.pull_requests.remote_base import read_base_url
-from peer.extensions.forge.schedule import POLL_LOCK
+from peer.extensions.forge.schedule import POLL_LOCK, list_poll_times
 from peer.extensions.forge.storage.forge import ForgeRepository, ForgeRepositoryStore
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import statistics
 from peer.kernel.storage.paths import make_private_folder
 
 _CLONES = "clones"  # In the identity's directory.
@@ -112,7 +111,7 @@ def pause_polls(peer: LocalPeer) -> AbstractContextManager[None]:
 def reset_unpolled(peer: LocalPeer) -> None:
     """Forget the polls and problems of the repositories that need none. Requires a transaction."""
     store = peer.home[ForgeRepositoryStore]
-    polled = statistics.list_poll_times(peer.home.db)
+    polled = list_poll_times(peer.home.db)
     peer.home.problems.resolve_all("forge", peer.clock.wall_ms(), keep=polled)
     for repository in store.list_all():
         if repository.next_poll_at and repository.url not in polled:

@@ -308,7 +308,6 @@ def prune_sessions(peer: LocalPeer) -> None:
     home = peer.home
     locks_in_use = {session.lock for session in end_dead_sessions(peer)}
     home[AgentSessionStore].prune(MAX_ENDED_SESSIONS)
-    home.message_events.prune()
     home[WakeStore].prune(peer.age_ms - DAY_MS)
     now_ms = peer.clock.wall_ms()
     for session in home[AgentSessionStore].list_stuck():

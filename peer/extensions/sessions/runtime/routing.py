@@ -30,6 +30,7 @@ from peer.extensions.sessions.storage.agent_sessions import (
     AgentSessionStore,
     RoutedMessage,
 )
+from peer.extensions.sessions.storage.events import SessionEventStore
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import TURN_PROGRAM
@@ -81,7 +82,7 @@ def _index_new_messages(peer: LocalPeer) -> None:
                 is_from_turn = has_user and head is not None and head.agent == TURN_PROGRAM
                 store.index_message(item_id, head, is_from_turn=is_from_turn)
             for item_id, reason in sorted(reasons.items()):
-                peer.home.message_events.add(item_id, WITHHELD, 0, peer.clock.wall_ms(), reason)
+                peer.home[SessionEventStore].add(item_id, WITHHELD, 0, peer.clock.wall_ms(), reason)
 
 
 def _plan_assignments(

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from peer.extensions.sessions.storage.events import SessionEventStore
 from peer.kernel.storage.database import Store
-from peer.kernel.storage.mail.message_events import ROUTED, MessageEventStore
+from peer.kernel.storage.mail.message_events import ROUTED
 from peer.kernel.storage.mail.messages import IN_INBOX_SQL
 
 if TYPE_CHECKING:
@@ -326,7 +327,7 @@ class AgentSessionStore(Store):
             "UPDATE agent_inbox SET session_id = ?, shown_to = NULL WHERE item = ?",
             [(session_id, item_id) for item_id, session_id in session_ids.items()],
         )
-        events = MessageEventStore(self._db)
+        events = SessionEventStore(self._db)
         for item_id, session_id in session_ids.items():
             if session_id is not None:
                 events.add(item_id, ROUTED, session_id, now_ms)

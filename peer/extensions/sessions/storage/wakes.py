@@ -10,13 +10,13 @@ from collections.abc import Iterable, Mapping
 from typing import Literal, NamedTuple
 
 from peer.extensions.sessions.storage.agent_sessions import TASK_CAUSE_SQL
+from peer.extensions.sessions.storage.events import SessionEventStore
 from peer.kernel.storage.database import Database, Store
 from peer.kernel.storage.mail.message_events import (
     CONTINUED,
     WAKE_FAILED,
     WITHHELD,
     WOKEN,
-    MessageEventStore,
 )
 
 END_OF_TURN = "end-of-turn"  # The mechanism that continues a turn instead of starting one.
@@ -70,7 +70,7 @@ class WakeStore(Store):
 
     def __init__(self, db: Database) -> None:
         super().__init__(db)
-        self._events = MessageEventStore(db)
+        self._events = SessionEventStore(db)
 
     def add(
         self, session_id: int, mechanism: str, wake_depth: int, now_ms: int, age_ms: int

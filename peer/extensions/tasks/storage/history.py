@@ -7,9 +7,9 @@ from typing import Literal
 
 from peer.extensions.tasks.storage.results import TaskResultStore
 from peer.extensions.tasks.storage.rows import MAX_USAGE, AgentRun, Task, TaskAttempt, TaskNote
+from peer.extensions.tasks.storage.statistics import LEASE_EXPIRED
 from peer.extensions.tasks.wire.tasks import Lifecycle, Outcome
 from peer.kernel.storage.database import Store
-from peer.kernel.storage.statistics import LEASE_EXPIRED
 
 _SELECT_RUNS = (
     "SELECT row_id, task_row_id, attempt, engine, model, session_id, started_at, ended_at,"

@@ -10,6 +10,7 @@ from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, is_stranded
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.statistics import list_expired_leases
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.questions import is_awaiting_user, list_task_questions
 from peer.extensions.tasks.views.results import find_holders, list_open_results, needs_acceptance
@@ -24,7 +25,6 @@ from peer.extensions.tasks.workspace.hints import prepend_hints
 from peer.interfaces.views.models import ActionItem, ActionKind, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
-from peer.kernel.storage import statistics
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import DAY_MS
 
@@ -139,7 +139,7 @@ def _list_expired_leases(peer: LocalPeer) -> Iterator[ActionItem]:
     """Yield a warning for each lease that expired in the last day, with its task's state."""
     since_ms = peer.clock.wall_ms() - DAY_MS
     progress = {"done": "has finished it", "running": "is running it"}
-    for row_id, address, expired_ms in statistics.list_expired_leases(peer.home.db, since_ms):
+    for row_id, address, expired_ms in list_expired_leases(peer.home.db, since_ms):
         task = peer.home[TaskStore].get_by_row_id(row_id)
         if task.is_foreign or is_pool_worker(address):  # Pool workers come and go.
             continue

@@ -1,1 +1,1 @@
-"""Stores for steward documents, approvals, escalations, votes and proofs of misbehaviour."""
+"""Stores for steward documents, approvals, escalations and proofs of misbehaviour."""

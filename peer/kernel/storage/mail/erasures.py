@@ -11,8 +11,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable
 
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.database import Store
+from peer.kernel.storage.hooks import StorageHooks
 from soma_protocol import canonical
 from soma_protocol.messages import id_of_hash
 from soma_protocol.page import ALL, erase_items
@@ -86,8 +88,7 @@ class ErasureStore(Store):
                     self.erase(alert.head.author, [alert.hash], day, is_local=False)
                 node = knowledge.get(item_id)
                 if node is not None and knowledge.erase(node.author, item_id, strip_content):
-                    self._delete_private_records(item_id)
-                    self._db.write(_SET_FLAG, state_keys.PURGE_PENDING.name)
+                    self._erase_copies(item_id)
                     digest = hashlib.sha256(node.data).hexdigest()
                     # A bridge that forwarded the item further needs this to withdraw it too.
                     self._db.write(_INSERT_ERASURE, node.author, digest, day)
@@ -115,7 +116,8 @@ class ErasureStore(Store):
             is None
         ):
             return
-        if self._db.purge_deleted(("knowledge_fts", "private_record_fts")):
+        tables = [table for hooks in list_hooks(StorageHooks) for table in hooks.full_text_tables]
+        if self._db.purge_deleted(("knowledge_fts", *tables)):
             with self._db.transaction(durable=False):
                 self._db.write(
                     "DELETE FROM key_value WHERE name = ?", state_keys.PURGE_PENDING.name
@@ -133,14 +135,12 @@ class ErasureStore(Store):
             author,
         )
         if was_known or row is not None:
-            self._delete_private_records(item_id)
-            self._db.write(_SET_FLAG, state_keys.PURGE_PENDING.name)
+            self._erase_copies(item_id)
         if row is None:
             return
         row_id, data = row
         stub = strip_content(data)
         self._db.write("UPDATE item SET state = 'erased', data = ? WHERE row_id = ?", stub, row_id)
-        self._db.write("DELETE FROM proposal WHERE id = ?", item_id)  # Its ballots are kept.
         relays.withdraw_relay(self._db, item_id)
         self._db.write(
             "UPDATE problem SET text = 'this item was erased by its author', resolved_at = since_ms"
@@ -148,15 +148,11 @@ class ErasureStore(Store):
             item_id,
         )
         self._db.write("DELETE FROM quarantine WHERE item = ?", item_id)
-        self._db.write(  # The item may have been given to an agent.
-            "UPDATE task SET text = '', result = NULL, result_metadata = '{}' WHERE cause = ?",
-            item_id,
-        )
 
-    def _delete_private_records(self, item_id: str) -> None:
-        from peer.extensions.tasks.storage.private_records import PrivateRecordStore
-
-        PrivateRecordStore(self._db).delete_caused_by(item_id)
+    def _erase_copies(self, item_id: str) -> None:
+        for hooks in list_hooks(StorageHooks):
+            hooks.erase_item(self._db, item_id)
+        self._db.write(_SET_FLAG, state_keys.PURGE_PENDING.name)
 
     def _redact_own_pages(self, author: str, digest: str) -> None:
         """Remove an item from the stored feed pages, so that they are rewritten without it."""

@@ -1,13 +1,12 @@
 """Store the events of direct messages in agent sessions, for `peer message trace`.
 
-For a received message, the stores that route messages, record wake-ups and mark messages as read
-add an event in the same transaction as their own change. Receipts carry these events to the author,
-whose home stores them for the sent message. Times are wall-clock milliseconds.
+The extension that passes a received message to an agent adds its events. Receipts carry them to the
+author, whose home stores them for the sent message. Times are wall-clock milliseconds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from peer.kernel.storage.database import Store
@@ -40,40 +39,6 @@ class MessageEvent(NamedTuple):
 
 class MessageEventStore(Store):
     """The session events of received and sent messages. Writes require a transaction."""
-
-    def add(self, item_id: str, event: str, session_id: int, now_ms: int, reason: str = "") -> None:
-        """Record an event of a received message. An id that names no such message is ignored.
-
-        Args:
-            item_id: The message's id.
-            event: One of `EVENT_TYPES`. It replaces an earlier one of this type and session.
-            session_id: The session, or 0 if there is none.
-            now_ms: The wall-clock time.
-            reason: For `WITHHELD`, the code of the reason.
-        """
-        self._db.write(
-            "INSERT OR REPLACE INTO message_event"
-            " SELECT id, ?, coalesce((SELECT name FROM agent_session WHERE id = ?), ''), ?, ?,"
-            " CASE WHEN audience NOT IN ('all', author) THEN author END,"
-            " audience NOT IN ('all', author) FROM item WHERE id = ? AND is_local = 0",
-            event,
-            session_id,
-            reason,
-            now_ms,
-            item_id,
-        )
-
-    def add_reads(self, row_ids: Iterable[int], now_ms: int) -> None:
-        """Record that messages are being read, if they are unread and a session was involved."""
-        for row_id in row_ids:
-            row = self._db.read_one(
-                "SELECT id, shown_to FROM item JOIN agent_inbox ON agent_inbox.item = id"
-                " WHERE row_id = ? AND read_at IS NULL"
-                " AND EXISTS (SELECT 1 FROM message_event WHERE message_event.item = id)",
-                row_id,
-            )
-            if row is not None:
-                self.add(row[0], READ, row[1] or 0, now_ms)
 
     def list_events(self, item_id: str) -> list[MessageEvent]:
         """Return the events of a received or sent message, oldest first."""

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.database import Store, make_placeholders
-from peer.kernel.storage.mail.message_events import MessageEventStore
+from peer.kernel.storage.hooks import StorageHooks
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import record
@@ -322,7 +323,8 @@ class MessageStore(Store):
 
     def mark_read(self, row_ids: list[int], now_ms: int) -> None:
         """Mark messages as read. Must be called inside a transaction."""
-        MessageEventStore(self._db).add_reads(row_ids, now_ms)
+        for hooks in list_hooks(StorageHooks):
+            hooks.record_reads(self._db, row_ids, now_ms)
         self._db.write_many(
             "UPDATE item SET read_at = ? WHERE row_id = ? AND read_at IS NULL",
             [(now_ms, row_id) for row_id in row_ids],

@@ -11,7 +11,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.database import NEXT_ITEM_ID_SQL, NEXT_PAGE_ID_SQL, Store
+from peer.kernel.storage.hooks import StorageHooks
 from peer.kernel.storage.lasting_sql import LASTING_ITEM_SQL
 from peer.kernel.storage.mail.erasures import strip_content
 from peer.kernel.storage.mail.messages import IN_INBOX_SQL
@@ -294,14 +296,15 @@ class RetentionStore(Store):
     def prune_items(self, cutoff: AgeCutoff) -> int:
         """Delete finished items older than a cutoff, and return how many were unread messages.
 
-        Lasting items and those that a standby needs are kept. Prune the knowledge graph first.
+        Lasting items and those that an extension needs are kept. Prune the knowledge graph first.
         """
         condition = (
             "row_id <= ? AND state IN ('paged', 'expired', 'cancelled', 'dropped', 'processed',"
             f" 'quarantined', 'erased', 'internal') AND NOT {LASTING_ITEM_SQL}"
-            " AND id NOT IN (SELECT submission FROM task_standby"
-            " UNION SELECT checkpoint FROM task_standby)"
         )
+        for hooks in list_hooks(StorageHooks):
+            if hooks.needed_items_sql:
+                condition += f" AND id NOT IN ({hooks.needed_items_sql})"
         row = self._db.read_one(
             f"SELECT count(*) FROM item WHERE {condition} AND {IN_INBOX_SQL} AND read_at IS NULL"
             " AND audience <> 'all'",
@@ -348,8 +351,6 @@ class RetentionStore(Store):
         for table in ("approval_request", "approval_recipient", "received_escalation"):
             self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM recovered_item WHERE id NOT IN (SELECT id FROM item)")
-        self._db.write("DELETE FROM proposal WHERE id NOT IN (SELECT id FROM item)")
-        self._db.write("DELETE FROM ballot WHERE item NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM incomplete_file WHERE tick < ?", tick)
         self._db.write(
             "DELETE FROM incoming_receipt WHERE (SELECT count(*) FROM incoming_receipt AS newer"

@@ -9,9 +9,9 @@ import orjson
 from peer.extensions.code.simulation.checkers.night import TaskRow, read_task_rows
 from peer.extensions.code.simulation.state import ScriptedAgent, TaskLedger, WorkerProcess
 from peer.extensions.code.simulation.workers import format_result
+from peer.extensions.tasks.storage.statistics import LEASE_EXPIRED
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.storage import Home
-from peer.kernel.storage.statistics import LEASE_EXPIRED
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import is_heartbeat_path, strip_cluster

@@ -1,0 +1,51 @@
+"""The tick's jobs for votes and for the summaries of regions."""
+
+from __future__ import annotations
+
+from peer.extensions.collective.statistics import has_any_vote
+from peer.kernel.storage import state_keys
+from peer.kernel.tick.jobs import Job, Tick
+
+
+def _count_votes(tick: Tick) -> None:
+    from peer.extensions.collective.voting.team import record_results
+
+    record_results(tick.peer)
+
+
+def _can_exchange_summaries(tick: Tick) -> bool:
+    return bool(tick.authorization.linked_clusters) and not tick.authorization.withheld_orders
+
+
+def _exchange_summaries(tick: Tick) -> None:
+    from peer.extensions.collective.regions.summaries import exchange_summaries
+
+    tick.report.problems += exchange_summaries(tick.peer, publish=tick.is_alone)
+
+
+def _has_regional_votes(tick: Tick) -> bool:
+    state = tick.peer.home.state
+    return bool(
+        state.list_suffixes(state_keys.BUNDLE_HAS_VOTES) or state.get(state_keys.HAS_REGIONAL_VOTES)
+    )
+
+
+def _follow_regional_votes(tick: Tick) -> None:
+    from peer.extensions.collective.regional_votes import follow_regional_votes
+
+    follow_regional_votes(tick.peer)
+
+
+def _prune_votes(tick: Tick) -> None:
+    db = tick.peer.home.db
+    with db.transaction():
+        db.write("DELETE FROM proposal WHERE id NOT IN (SELECT id FROM item)")
+        db.write("DELETE FROM ballot WHERE item NOT IN (SELECT id FROM item)")
+
+
+PROCESSED = (Job("votes", _count_votes, lambda tick: has_any_vote(tick.peer.home.db)),)
+SENDING = (
+    Job("summaries", _exchange_summaries, _can_exchange_summaries, acts=False),
+    Job("regional votes", _follow_regional_votes, _has_regional_votes),
+)
+RETENTION = (Job("old votes", _prune_votes, lambda tick: has_any_vote(tick.peer.home.db)),)

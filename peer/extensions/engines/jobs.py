@@ -1,0 +1,19 @@
+"""The tick's job that forgets the cooldowns of engines once they have ended."""
+
+from __future__ import annotations
+
+from peer.kernel.storage import state_keys
+from peer.kernel.tick.jobs import Job, Tick
+
+
+def _has_cooldowns(tick: Tick) -> bool:
+    return bool(tick.peer.home.state.list_suffixes(state_keys.ENGINE_COOLDOWN))
+
+
+def _clear_cooldowns(tick: Tick) -> None:
+    from peer.extensions.engines.selection.status import clear_expired_cooldowns
+
+    clear_expired_cooldowns(tick.peer)
+
+
+RETENTION = (Job("cooldowns", _clear_cooldowns, _has_cooldowns),)

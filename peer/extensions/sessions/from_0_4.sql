@@ -1,0 +1,1 @@
+ALTER TABLE agent_inbox ADD COLUMN is_from_turn INTEGER NOT NULL DEFAULT 0;
