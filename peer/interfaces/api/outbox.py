@@ -187,10 +187,7 @@ class OutboxApi(PeerBase):
         *,
         topics: Iterable[str] = (),
         confidence: float = 0.5,
-        evidence: Iterable[str] = (),
-        valid_until_ms: int | None = None,
         supersedes: Iterable[str] = (),
-        derived_from: Iterable[str] = (),
         repository: str | None = None,
         squad: str | None = None,
         everywhere: bool = False,
@@ -201,10 +198,7 @@ class OutboxApi(PeerBase):
             text: The insight.
             topics: Its topics.
             confidence: The probability that it is true, from 0 to 1.
-            evidence: Lines of text that support it.
-            valid_until_ms: When it expires, in Unix milliseconds.
             supersedes: Ids or id prefixes of the insights that it replaces.
-            derived_from: Ids or id prefixes of the insights that it was concluded from.
             repository: The repository that it applies to: a git URL, an identifier such as
                 `github.com/team/shop`, or a directory. Defaults to that of `caller`, which only the
                 command line and the MCP server set.
@@ -227,17 +221,13 @@ class OutboxApi(PeerBase):
         superseded_ids = extend_superseded(self.local, resolve_id_prefixes(self.local, supersedes))
         for item_id in superseded_ids:
             self._check_may_withdraw(item_id, "supersede")
-        source_ids = resolve_id_prefixes(self.local, derived_from)
         body = build_insight(
             text,
             topics,
             confidence,
-            evidence=evidence,
-            valid_until_ms=valid_until_ms,
             supersedes=superseded_ids,
-            derived_from=source_ids,
             repository=resolve_repository(self.local, repository, everywhere=everywhere),
-            squad=resolve_squad(self.local, squad, (*superseded_ids, *source_ids)),
+            squad=resolve_squad(self.local, squad, superseded_ids),
         )
         if superseded_ids:
             from peer.knowledge.insights.curation.editing import complete_replacement

@@ -19,7 +19,6 @@ from peer.interfaces.cli.options import PeerCommand, context_option
 from peer.kernel.base.text import UNITS_MS
 from peer.kernel.base.validation import (
     check_utf8,
-    parse_duration_ms,
     validate_text,
 )
 from peer.kernel.platform.encoding import decode_text
@@ -232,32 +231,3 @@ def parse_age_ms(text: str) -> int:
             f"invalid duration {text[:40]!r}; use a value such as 90s, 30min, 1h or 2d"
         )
     return int(match[1]) * UNITS_MS[match[2][0]]
-
-
-def parse_timestamp_ms(text: str, label: str) -> int:
-    """Convert a date, a date and time, or an offset from now to Unix milliseconds.
-
-    Args:
-        text: A value such as `2026-11-30` (midnight), `2026-11-30T12:00` or `30d`. The time zone
-            defaults to UTC.
-        label: The name of the value in error messages.
-
-    Raises:
-        UsageError: The text is malformed or the year is out of range.
-    """
-    from datetime import UTC, datetime
-
-    from peer.kernel.base.clock import SystemClock
-
-    try:
-        parsed = datetime.fromisoformat(text.strip())
-    except ValueError:
-        if re.fullmatch(r"[0-9]+(d|h|m|min)", text.strip().lower()):
-            return SystemClock().wall_ms() + parse_duration_ms(text, label)
-        raise UsageError(
-            f"invalid {label} {text[:80]!r}; use 2026-11-30, 2026-11-30T12:00Z or 30d"
-        ) from None
-    aware = parsed if parsed.tzinfo is not None else parsed.replace(tzinfo=UTC)
-    if aware.year < 1970 or aware.year > 9998:
-        raise UsageError(f"invalid {label} {text[:80]!r}; use a year from 1970 to 9998")
-    return int(aware.timestamp() * 1000)

@@ -66,26 +66,6 @@ def convert_to_topic(name: str) -> str:
     return topic.strip("._/-")[: limits.word_chars_max]
 
 
-def validate_evidence(lines: Iterable[str]) -> tuple[str, ...]:
-    """Return an insight's evidence lines without duplicates, or raise UsageError if invalid.
-
-    A single string counts as one line.
-    """
-    distinct = tuple(dict.fromkeys([lines] if isinstance(lines, str) else lines))
-    for line in distinct:
-        check_utf8(line, "the evidence")
-        if not line.strip() or len(line) > limits.line_chars_max or not _is_single_line(line):
-            raise UsageError(
-                f"each piece of evidence must be one line of 1 to {limits.line_chars_max} "
-                "characters"
-            )
-    if len(distinct) > limits.evidence_max:
-        raise UsageError(
-            f"too many pieces of evidence ({len(distinct)}); give at most {limits.evidence_max}"
-        )
-    return distinct
-
-
 def _is_single_line(text: str) -> bool:
     return not re.search(r"[\x00-\x1f\x7f-\x9f]", text)
 

@@ -28,7 +28,6 @@ from peer.kernel.base.shared_folder import DEFAULT_STALL_HINT
 from peer.kernel.base.validation import (
     check_utf8,
     to_permille,
-    validate_evidence,
     validate_goal_ids,
     validate_text,
     validate_topics,
@@ -128,10 +127,7 @@ def build_insight(
     topics: Iterable[str],
     confidence: float,
     *,
-    evidence: Iterable[str] = (),
-    valid_until_ms: int | None = None,
     supersedes: tuple[str, ...] = (),
-    derived_from: tuple[str, ...] = (),
     repository: str | None = None,
     squad: str | None = None,
     task: str | None = None,
@@ -142,10 +138,7 @@ def build_insight(
         text: The insight.
         topics: Its topics.
         confidence: The author's confidence, from 0 to 1.
-        evidence: References that support it, one line each.
-        valid_until_ms: When it expires.
         supersedes: The full ids of the insights that it replaces.
-        derived_from: The full ids of the items that it is derived from.
         repository: The identifier of the repository that it applies to, or None for all.
         squad: The squad that it applies to, or None for all peers.
         task: The id of the task whose lesson it is.
@@ -157,19 +150,13 @@ def build_insight(
     if squad is not None:
         valid_topics = add_local_topic(valid_topics)
     permille = to_permille(confidence)
-    evidence_lines = validate_evidence(evidence)
-    if max(len(supersedes), len(derived_from)) > limits.cited_insights_max:
-        raise UsageError(
-            f"an insight can supersede or derive from at most {limits.cited_insights_max} insights"
-        )
+    if len(supersedes) > limits.cited_insights_max:
+        raise UsageError(f"an insight can supersede at most {limits.cited_insights_max} insights")
     return Insight(
         text=validate_text(text),
         topics=valid_topics,
         confidence=permille,
-        evidence=evidence_lines,
-        valid_until=valid_until_ms,
         supersedes=supersedes,
-        derived_from=derived_from,
         repository=repository,
         squad=squad,
         task=task,

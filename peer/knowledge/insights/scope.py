@@ -110,7 +110,7 @@ def resolve_squad(peer: LocalPeer, squad: str | None, source_ids: Collection[str
         peer: The author.
         squad: The requested squad. It defaults to that of the sources, whose visibility an insight
             inherits in any case.
-        source_ids: The items that the insight supersedes or is derived from.
+        source_ids: The items that the insight supersedes.
 
     Raises:
         UsageError: The author is not in that squad.

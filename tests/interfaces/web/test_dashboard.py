@@ -23,6 +23,7 @@ from peer.interfaces.web import auth, json_api, pages, server, sync
 from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
 from peer.kernel.base import lock
 from peer.kernel.base.text import JsonModel
+from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
@@ -174,7 +175,9 @@ def test_hostile_text_is_escaped_on_every_dashboard_page(
     core.send("kay", text, kind="question")
     core.alert(text)
     core.announce(text)
-    insight = core.share(text, topics=["metal"], evidence=[text.strip("\u202e\x07")[:9]]).ids[0]
+    insight = core.send(
+        "all", Insight(text=text, topics=("metal",), evidence=(text.strip("\u202e\x07")[:9],))
+    ).ids[0]
     core.ask(text)
     tick_peer(cli)
     detail_paths = (
@@ -644,7 +647,7 @@ def test_insight_links_to_the_question_from_which_it_derives(
     cli: PeerCli, kay: WebClient, core: Peer
 ) -> None:
     question = cli("knowledge", "ask", "What conducts?", "--as", "core", "--json").json["ids"][0]
-    insight = core.share("copper conducts", derived_from=[question]).ids[0]
+    insight = core.send("all", Insight(text="copper conducts", derived_from=(question,))).ids[0]
     tick_peer(cli)
     [path] = re.findall(rf'href="([^"]*{question})"', kay.get(f"/knowledge/{insight}"))
     assert "What conducts?" in kay.get(path)

@@ -13,6 +13,7 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.graphs import BOX_HEIGHT, MAX_NODES, Drawing, Edge, Node, draw_graph
 from peer.interfaces.web.knowledge import MAX_DRAWN_INSIGHTS, trace_insight
 from peer.interfaces.web.network import draw_clusters
+from soma_protocol.messages import Insight
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.peer_cli import make_network
 from tests.support.web_client import ParsedPage, WebClient
@@ -83,7 +84,9 @@ def test_knowledge_graph_draws_recent_insights_as_text_and_filters_by_topic(tmp_
     with Peer.open(home=str(cli.home), name="scout") as scout:
         [oldest] = scout.share("<script>alert(1)</script>", topics=["old"]).ids
         for index in range(MAX_DRAWN_INSIGHTS):
-            scout.share(f"Fact {index}.", topics=["new"], derived_from=[oldest])
+            scout.send(
+                "all", Insight(text=f"Fact {index}.", topics=("new",), derived_from=(oldest,))
+            )
     cli("tick", "--all")
     web = WebClient(cli, "core").log_in()
 

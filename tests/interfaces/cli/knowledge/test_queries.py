@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from peer import Peer
+from soma_protocol.messages import Insight
 from tests.support.peer_cli import PeerCli, make_network
 
 NASTY = 'x"] ; "evil" [label="\x1b[2J </svg><script>alert(1)</script> & \\" ]'
@@ -28,7 +29,7 @@ def insight(peer: PeerCli) -> str:
     """Publish an insight by librarian that core endorses and scout disputes."""
     insight_id = peer(
         *("knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"),
-        *("--confidence", "0.9", "--evidence", "measured twice"),
+        *("--confidence", "0.9"),
     ).stdout.strip()
     peer.tick_all()
     peer("knowledge", "endorse", "--as", "core", insight_id)
@@ -48,7 +49,7 @@ def test_knowledge_list_shows_insight_with_certainty_endorsements_and_disputes(
         ("scout", "not this alloy")
     ]
     assert (row["contested"], row["state"], row["private"]) == (True, "current", False)
-    assert (row["confidence"], row["evidence"]) == (0.9, ["measured twice"])
+    assert row["confidence"] == 0.9
     assert row["belief"] + row["disbelief"] + row["uncertainty"] == pytest.approx(1, abs=0.002)
     output = peer("knowledge", "list", "metal", "--as", "core").stdout
     assert "disputed by scout: not this alloy" in output
@@ -91,19 +92,19 @@ def test_why_command_lists_opinions_whose_weights_add_up_to_an_insights_certaint
 def test_why_command_shows_an_insights_sources_replacements_and_derived_insights(
     peer: PeerCli, insight: str
 ) -> None:
-    derived_id = peer(
-        *("knowledge", "add", "--as", "librarian", "wires may be copper", "--topic", "wires"),
-        *("--derived-from", insight[:8]),
-    ).stdout.strip()
+    with Peer.open(home=str(peer.home), name="librarian") as librarian:
+        [derived_id] = librarian.send(
+            "all", Insight(text="so do wires", derived_from=(insight,))
+        ).ids
     replacement_id = peer(
         *("knowledge", "add", "--as", "librarian", "pure copper conducts", "--topic", "metal"),
-        *("--supersedes", insight, "--valid-until", "2099-12-31"),
+        *("--supersedes", insight),
     ).stdout.strip()
     peer.tick_all(2)
     row = peer("knowledge", "show", derived_id, "--as", "core", "--json").json
     assert [(entry["link"], entry["id"]) for entry in row["sources"]] == [("derived-from", insight)]
     first, second = peer("knowledge", "list", "metal", "--as", "core", "--json").json
-    assert (first["id"], first["valid_until"]) == (replacement_id, "2099-12-31T00:00:00Z")
+    assert first["id"] == replacement_id
     assert (second["id"], second["state"]) == (insight, "superseded")
     row = peer("knowledge", "show", insight, "--as", "core", "--json").json
     assert [entry["id"] for entry in row["replaced_by"]] == [replacement_id]
@@ -205,10 +206,6 @@ def test_knowledge_graph_links_an_insight_to_its_author_topics_and_opinions(
 @pytest.mark.parametrize(
     "args",
     [
-        ("knowledge", "add", "x", "--valid-until", "tomorrow"),
-        ("knowledge", "add", "x", "--evidence", ""),
-        ("knowledge", "add", "x", "--evidence", "two\nlines"),
-        ("knowledge", "add", "x", *(f"--evidence={n}" for n in range(17))),
         ("knowledge", "list", "Two Words"),
         (
             "knowledge",
@@ -226,8 +223,7 @@ def test_invalid_knowledge_arguments_exit_with_usage_error(
 
 
 def test_share_citing_unknown_insight_fails_and_publishes_nothing(peer: PeerCli) -> None:
-    for option in ("--supersedes", "--derived-from"):
-        peer("knowledge", "add", "--as", "core", "x", option, "zzzzzzzz", code=3)
+    peer("knowledge", "add", "--as", "core", "x", "--supersedes", "zzzzzzzz", code=3)
     assert peer("knowledge", "feed", "--as", "core", "--json").json == []
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import click
 
 from peer.interfaces.cli.arguments import (
-    parse_timestamp_ms,
     require_text,
     text_options,
     topic_option,
@@ -25,7 +24,6 @@ from peer.knowledge.insights.scope import describe_scope
     short_help="Publish what you learned.",
     examples=[
         'peer knowledge add "copper conducts" --topic metal --confidence 0.9',
-        'peer knowledge add "the lab is closed" --topic lab --valid-until 14d',
         'peer knowledge add "pure copper conducts" --topic metal --supersedes k3vab2c7',
         'peer knowledge add "the VPN drops at midnight" --everywhere',
     ],
@@ -39,24 +37,11 @@ from peer.knowledge.insights.scope import describe_scope
     metavar="P",
     help="How sure you are, from 0 to 1  [default: 0.5]",
 )
-@click.option("--evidence", multiple=True, metavar="LINE", help="Supporting evidence; repeatable")
-@click.option(
-    "--derived-from",
-    "derived_from",
-    multiple=True,
-    metavar="ID",
-    help="ID of an insight that this one is derived from; repeatable",
-)
 @click.option(
     "--supersedes",
     multiple=True,
     metavar="ID",
     help="ID of an insight that this one replaces; repeatable",
-)
-@click.option(
-    "--valid-until",
-    metavar="DATE",
-    help="When the insight expires: a date, or a duration such as 30d",
 )
 @click.option(
     "--everywhere", is_flag=True, help="Apply it to all repositories, not only the current one"
@@ -69,10 +54,7 @@ def command(
     *,
     topics: tuple[str, ...],
     confidence: float,
-    evidence: tuple[str, ...],
-    derived_from: tuple[str, ...],
     supersedes: tuple[str, ...],
-    valid_until: str | None,
     everywhere: bool,
     squad: str | None,
 ) -> None:
@@ -86,18 +68,12 @@ def command(
     insight = require_text(text)
     valid_topics = validate_topics(topics)
     to_permille(confidence)  # Validate before opening the peer.
-    valid_until_ms = (
-        None if valid_until is None else parse_timestamp_ms(valid_until, "--valid-until")
-    )
     peer = invocation.open_outbox()
     sent = peer.share(
         insight,
         topics=valid_topics,
         confidence=confidence,
-        evidence=evidence,
-        valid_until_ms=valid_until_ms,
         supersedes=supersedes,
-        derived_from=derived_from,
         squad=squad,
         everywhere=everywhere,
     )
