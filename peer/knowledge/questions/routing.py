@@ -203,9 +203,7 @@ def resolve_responders(
                 "member list`"
             )
         if squad and squad not in list_squads_of(peer, peer.full_address(name)):
-            raise UsageError(
-                f"{name} is not in the squad {squad}; name a member, or remove --squad"
-            )
+            raise UsageError(f"{name} is not in the squad {squad}; name one of its members")
     if len(addresses) > limits.preferred_peers_max:
         raise UsageError(
             f"too many peers to ask first ({len(addresses)}); specify at most "

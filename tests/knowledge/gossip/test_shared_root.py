@@ -78,7 +78,6 @@ def test_same_name_in_another_cluster_does_not_resolve_to_local_member(
 ) -> None:
     door = clusters.door
     assert "peer network link add" in door("send", "gate@lab", "hello", code=3).stderr
-    door("knowledge", "ask", "who?", "--preferred-peer", "gate@lab", code=3)
     door("member", "reputation", "gate@lab", code=3)
     assert door("send", "gate@eu,gate", "hello", "--json").json["to"] == ["gate"]
     gate = clusters.gate

@@ -68,7 +68,7 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
 
 
 @pytest.mark.integration
-def test_ask_addresses_topic_experts_first_unless_first_option_overrides_it(peer: PeerCli) -> None:
+def test_ask_addresses_topic_experts_first(peer: PeerCli) -> None:
     """ASKED-1, ASKED-2."""
     (row,) = peer("knowledge", "experts", "metal", "--as", "scout", "--json").json
     assert (row["name"], row["endorsed"], row["state"]) == ("librarian", 1, "alive")
@@ -85,12 +85,6 @@ def test_ask_addresses_topic_experts_first_unless_first_option_overrides_it(peer
         peer("knowledge", "ask", "who am I?", "--as", "scout", "--json").json["preferred_peers"]
         == []
     )
-    result = peer(
-        "knowledge", "ask", "who am I?", "--preferred-peer", "core", "--as", "scout", "--json"
-    ).json
-    assert result["preferred_peers"] == ["core"]
-    peer("knowledge", "ask", "who am I?", "--preferred-peer", "nobody", "--as", "scout", code=3)
-    peer("knowledge", "ask", "who am I?", "--preferred-peer", "scout", "--as", "scout", code=2)
 
 
 @pytest.mark.integration

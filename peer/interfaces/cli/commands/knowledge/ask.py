@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from peer.interfaces.cli.arguments import parse_peer, require_text, text_options, topic_option
+from peer.interfaces.cli.arguments import require_text, text_options, topic_option
 from peer.interfaces.cli.commands.knowledge import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import allow_secret_option
@@ -16,20 +16,12 @@ from peer.kernel.base.validation import validate_topics
 @group.command("ask", examples=['peer knowledge ask "what conducts?" --topic metal'])
 @text_options
 @topic_option
-@click.option(
-    "--preferred-peer",
-    "preferred_peers",
-    multiple=True,
-    metavar="NAME",
-    help="Peer to ask first; repeatable  [default: the likeliest to know]",
-)
 @click.option("--squad", metavar="SQUAD", help="Ask only this squad of yours")
 @allow_secret_option
 def command(
     invocation: Invocation,
     text: str | None,
     topics: tuple[str, ...],
-    preferred_peers: tuple[str, ...],
     squad: str | None,
 ) -> None:
     """Ask all peers a question; answers arrive in your inbox.
@@ -39,8 +31,7 @@ def command(
     """
     question = require_text(text)
     valid_topics = validate_topics(topics)
-    names = [parse_peer(name) for name in preferred_peers] or None
-    sent = invocation.open_outbox().ask(question, topics=valid_topics, first=names, squad=squad)
+    sent = invocation.open_outbox().ask(question, topics=valid_topics, squad=squad)
     output.print_sent(
         invocation,
         sent,
