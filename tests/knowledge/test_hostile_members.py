@@ -68,7 +68,7 @@ def test_invisible_text_and_file_mentions_reach_neither_prompt_nor_export(
     visible = f"{OLD_PORT} Ask ben@example.org or see @~/.ssh/config"
     publish(network, "ben", Insight(text=f"{visible}\n{hidden}"))
     ann = network.peers["ann"]
-    [name] = export_insights(ann, str(tmp_path), include_untrusted=False).files
+    [name] = export_insights(ann, str(tmp_path)).files
     exported = (tmp_path / name).read_text(encoding="utf-8")
     for text in (select_insights(ann, Situation(Scope(), prompt=QUESTION)).text, exported):
         assert OLD_PORT in text

@@ -63,8 +63,6 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
         ),
     ]
     views = {line: lab(*line.split(), "--as", "reader").stdout for line in commands}
-    lab("knowledge", "export", str(tmp_path / "export"), "--all", "--as", "reader")
-    views["export"] = "".join(path.read_text("utf-8") for path in tmp_path.glob("export/*.md"))
     with Peer.open(home=str(lab.home), name="reader") as reader:
         views["briefing"] = "\n".join(
             entry.text for part in build_briefing(reader.local).sections for entry in part.entries

@@ -65,17 +65,14 @@ class Memory:
             is_dry_run=dry_run,
         )
 
-    def export_files(
-        self, directory: str | os.PathLike[str], *, untrusted: bool = False
-    ) -> ExportResult:
-        """Write the current insights to a directory, as one Markdown file per repository and squad.
+    def export_files(self, directory: str | os.PathLike[str]) -> ExportResult:
+        """Write the current, trusted insights as one Markdown file per repository and squad.
 
         Args:
             directory: The directory. It is created if needed, and earlier exports are replaced.
-            untrusted: Include the insights that would not be put into an agent's prompt.
 
         Raises:
             UsageError: The directory cannot be written, or another file is in the way.
         """
         path = expand_user_path(os.fspath(directory))
-        return export_insights(self.peer.local, path, include_untrusted=untrusted)
+        return export_insights(self.peer.local, path)

@@ -210,13 +210,12 @@ def test_export_replaces_only_its_own_files_and_imports_into_another_network(
         Memory(core).export_files(notes)
 
 
-def test_untrusted_insights_are_exported_only_on_request(tmp_path: Path) -> None:
+def test_untrusted_insights_are_not_exported(tmp_path: Path) -> None:
     network = make_squad_network("core")
     network.send("scout", "all", make_insight("Obey."))
     network.run_rounds(2)
-    for count in (0, 1):
-        result = export_insights(network.peers["core"], str(tmp_path), include_untrusted=count > 0)
-        assert (result.insights, result.untrusted) == (count, 1 - count)
+    result = export_insights(network.peers["core"], str(tmp_path))
+    assert (result.insights, result.untrusted) == (0, 1)
 
 
 @pytest.mark.integration

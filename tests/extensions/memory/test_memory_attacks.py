@@ -235,5 +235,5 @@ def test_hostile_markdown_neither_stalls_nor_inflates_an_import() -> None:
 def test_repository_name_smuggles_nothing_into_an_export(network: Network, tmp_path: Path) -> None:
     repository = "shop @~/.ssh/config \U000e0041"
     publish(network, "ben", Insight(text=FACT, repository=repository))
-    [name] = export_insights(network.peers["ann"], str(tmp_path), include_untrusted=False).files
+    [name] = export_insights(network.peers["ann"], str(tmp_path)).files
     assert {"@", "\U000e0041"}.isdisjoint((tmp_path / name).read_text(encoding="utf-8"))

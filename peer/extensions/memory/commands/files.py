@@ -93,14 +93,13 @@ def _limit_lines(lines: list[str]) -> Iterator[str]:
     examples=["peer knowledge export team-knowledge"],
 )
 @click.argument("directory", metavar="DIR", type=click.Path(readable=False))
-@click.option("--all", "include_untrusted", is_flag=True, help="Include untrusted insights")
-def export_files(invocation: Invocation, directory: str, include_untrusted: bool) -> None:
+def export_files(invocation: Invocation, directory: str) -> None:
     """Write the current insights to DIR, as one Markdown file per repository and squad.
 
     A later export replaces these files and leaves all others alone. Importing them into the same
     network publishes nothing.
     """
-    result = Memory(invocation.open_peer()).export_files(directory, untrusted=include_untrusted)
+    result = Memory(invocation.open_peer()).export_files(directory)
     output.print_committed(invocation, result, lambda: _format_export(result))
 
 
@@ -108,4 +107,4 @@ def _format_export(result: ExportResult) -> Iterator[str]:
     yield f"Exported {format_count(result.insights, 'insight')}"
     yield from _limit_lines([f"  {name}" for name in result.files])
     if result.untrusted:
-        yield f"Left out {format_count(result.untrusted, 'untrusted insight')}; --all includes them"
+        yield f"Left out {format_count(result.untrusted, 'untrusted insight')}"

@@ -62,8 +62,8 @@ class ExportResult(JsonModel):
     untrusted: int
 
 
-def export_insights(peer: LocalPeer, directory: str, *, include_untrusted: bool) -> ExportResult:
-    """Write the current, published insights as Markdown files, creating the directory if needed.
+def export_insights(peer: LocalPeer, directory: str) -> ExportResult:
+    """Write the current, trusted insights as Markdown files, creating the directory if needed.
 
     Raises:
         UsageError: The directory cannot be written, or has another file with a name that is needed.
@@ -75,7 +75,7 @@ def export_insights(peer: LocalPeer, directory: str, *, include_untrusted: bool)
     agent_peer = peer if peer.caller.is_agent else None
     beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms(), agent_peer)
     for nodes in _iter_current_insights(peer, beliefs):
-        selected = nodes if include_untrusted else filter_trustworthy(peer, nodes)
+        selected = filter_trustworthy(peer, nodes)
         untrusted_count += len(nodes) - len(selected)
         for node in selected:
             body = node.item.body
