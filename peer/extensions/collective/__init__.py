@@ -11,6 +11,7 @@ class Extension(Manifest):
     hooks = {
         "KnowledgeHooks": "knowledge_hooks:CollectiveKnowledgeHooks",
         "GossipHooks": "gossip_hooks:CollectiveGossipHooks",
+        "StorageHooks": "storage_hooks:VoteStorageHooks",
     }
     vetoes = {"proposal": "voting.vetoes:find_vetoable_proposal"}
     commands = {
@@ -28,5 +29,4 @@ class Extension(Manifest):
         "peer": ("charter vote",),
     }
     jobs = {"processed": "jobs:PROCESSED", "sending": "jobs:SENDING", "retention": "jobs:RETENTION"}
-    hooks = {"StorageHooks": "storage_hooks:VoteStorageHooks"}
     conversions = {"'certificate' IN (SELECT name FROM sqlite_master)": "from_0_4.sql"}

@@ -9,7 +9,10 @@ class Extension(Manifest):
     requires = ("engines", "memory")
     tables = "schema.sql"
     settings = {"sessions": "settings:SESSIONS"}
-    hooks = {"KnowledgeHooks": "knowledge_hooks:SessionKnowledgeHooks"}
+    hooks = {
+        "KnowledgeHooks": "knowledge_hooks:SessionKnowledgeHooks",
+        "StorageHooks": "storage_hooks:SessionStorageHooks",
+    }
     commands = {
         "agent sessions": "commands.sessions:command",
         "connect": "commands.connect:command",
@@ -22,7 +25,6 @@ class Extension(Manifest):
         "urgent": ("hook",),
     }
     jobs = {"retention": "jobs:RETENTION", "written": "jobs:WRITTEN", "ended": "jobs:ENDED"}
-    hooks = {"StorageHooks": "storage_hooks:SessionStorageHooks"}
     conversions = {
         "'is_from_turn' NOT IN (SELECT name FROM pragma_table_info('agent_inbox'))": "from_0_4.sql"
     }
