@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from peer.kernel.extension_points import ExtensionPoint
+from peer.kernel.extension_points import ExtensionPoint, list_manifests
 from soma_protocol import canonical, wire
 from soma_protocol.cache import memoized
 from soma_protocol.messages import (
@@ -74,3 +74,16 @@ def _load_stored_item(data: bytes, understood: bool) -> Item:
     body = None if body_type is None else wire.trusted(body_type, value["body"])
     digest = item_hash(data)
     return Item(id_of_hash(digest), head, body, data, digest)
+
+
+def find_refusal(action: str, kind: str) -> str | None:
+    """Return why a user cannot `send`, `cancel` or `erase` an item of an extension's kind, or None.
+
+    A manifest's `item_refusals` gives the end of the error message for an action and the start of
+    a kind, as `ACTION KIND`.
+    """
+    for manifest in list_manifests():
+        for prefix, refusal in manifest.item_refusals.items():
+            if f"{action} {kind}".startswith(prefix):
+                return refusal
+    return None

@@ -33,6 +33,9 @@ class Manifest:
     item_kinds: Mapping[str, str] = {}  # The record class of each kind's body.
     jobs: Mapping[str, str] = {}  # A sequence of `Job` for each stage of a tick.
     conversions: Mapping[str, str] = {}  # SQL files for old tables; see `storage.migrations`.
+    item_refusals: Mapping[str, str] = {}  # See `peer.kernel.item_kinds.find_refusal`.
+    decision_subjects: Mapping[str, str] = {}  # The `DecisionSubjects` that stewards decide on.
+    caller_checks: Mapping[str, str] = {}  # Admits a command in a run, by the run's variable.
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
     command_summaries: Mapping[str, str] = {}  # For `peer help`, which hides the other commands.
     command_traits: Mapping[str, Sequence[str]] = {}  # See `list_commands_with`.

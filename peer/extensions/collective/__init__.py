@@ -30,3 +30,9 @@ class Extension(Manifest):
     }
     jobs = {"processed": "jobs:PROCESSED", "sending": "jobs:SENDING", "retention": "jobs:RETENTION"}
     conversions = {"'certificate' IN (SELECT name FROM sqlite_master)": "from_0_4.sql"}
+    item_refusals = {
+        "send proposal": "cannot be sent directly; use `propose` or `vote`",
+        "send vote": "cannot be sent directly; use `propose` or `vote`",
+        "erase vote": "is a vote and cannot be erased, because other peers have counted it",
+    }
+    decision_subjects = {"proposal": "voting.store:ProposalSubjects"}

@@ -10,9 +10,13 @@ from peer.extensions.collective.voting.proposals import (
     list_agreed_values,
     list_proposals,
 )
-from peer.extensions.collective.voting.publishing import cast_vote, publish_proposal
+from peer.extensions.collective.voting.publishing import (
+    cast_vote,
+    publish_proposal,
+    validate_proposal,
+)
 from peer.interfaces.api.peer import Peer
-from peer.kernel.mail.send import Sent, validate_proposal
+from peer.kernel.mail.send import Sent
 from soma_protocol.cache import enable_cache
 
 _CACHE_ENTRIES = 4_096  # The routes to many clusters share the rosters of their first hops.

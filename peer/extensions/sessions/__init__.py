@@ -10,8 +10,8 @@ class Extension(Manifest):
     tables = "schema.sql"
     settings = {"sessions": "settings:SESSIONS"}
     hooks = {
-        "KnowledgeHooks": "knowledge_hooks:SessionKnowledgeHooks",
         "StorageHooks": "storage_hooks:SessionStorageHooks",
+        "MailHooks": "mail_hooks:SessionMailHooks",
     }
     commands = {
         "agent sessions": "commands.sessions:command",

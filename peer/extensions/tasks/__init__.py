@@ -60,3 +60,8 @@ class Extension(Manifest):
         "StorageHooks": "storage_hooks:TaskStorageHooks",
     }
     jobs = {"sending": "jobs:SENDING", "ended": "jobs:ENDED"}
+    item_refusals = {
+        "cancel task": "is a message about a task; stop the task with `peer task cancel ID`"
+    }
+    decision_subjects = {"run": "dispatch.holds:HeldTasks"}
+    caller_checks = {"PEER_TASK": "policy.permissions:check_calling_task"}

@@ -1,20 +1,19 @@
-"""`Peer` methods that read messages, threads, feeds, proposals and delivery traces."""
+"""`Peer` methods that read messages, threads, feeds and delivery traces."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.interfaces.api.base import PeerBase
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.mail.hooks import MailHooks
 from peer.kernel.storage import state_keys
 from soma_protocol.errors import (
     HomeError,
     HumanNeededError,
     ShareError,
-    SomaError,
     WrongShareError,
 )
 from soma_protocol.records import replace
@@ -121,22 +120,19 @@ class InboxApi(PeerBase):
 
     def _route_inbox(self, *, unread: bool) -> list[int] | None:
         """Route new messages, and return the row ids of the caller's, or None if it sees all."""
-        session_id = self.caller.session_id
-        if session_id is None and not self.home[AgentSessionStore].list_open():
-            return None
-        from peer.extensions.sessions.runtime.inbox import list_unread_messages
-        from peer.extensions.sessions.runtime.routing import route_messages
-
-        if session_id is None:
-            with suppress(SomaError):  # The messages can be listed without their sessions.
-                route_messages(self.local)
-            return None
-        row_ids = [message.row_id for message in list_unread_messages(self.local, session_id)]
-        if unread:
-            return row_ids
-        read = self.home.messages.get_by_row_ids(self.home[AgentSessionStore].list_read(session_id))
-        readable_ids = {message.id for message in self.filter_readable(self._to_messages(read))}
-        return row_ids + [message.row_id for message in read if message.id in readable_ids]
+        routed = None
+        for hooks in list_hooks(MailHooks):
+            if routed is None:
+                routed = hooks.route_inbox(
+                    self.home, self.caller, lambda: self.local, unread=unread
+                )
+        if self.caller.session_id is None or (routed is not None and unread):
+            return routed
+        stored = self.home.messages.list_inbox(include_read=not unread, row_ids=routed)
+        unchecked = [each for each in stored if routed is None or each.read_at is not None]
+        hidden_ids = {message.id for message in unchecked}
+        hidden_ids -= {message.id for message in self.filter_readable(self._to_messages(unchecked))}
+        return [message.row_id for message in stored if message.id not in hidden_ids]
 
     def _receive_new(self) -> None:
         """Receive new messages from the shared folder, for at most `RECEIVE_TIMEOUT_MS`."""
@@ -202,9 +198,9 @@ class InboxApi(PeerBase):
 
         stored = [self.home.messages.get(message.id) for message in messages]
         if self.caller.session_id is not None:
-            from peer.extensions.sessions.runtime.inbox import exclude_other_sessions
+            from peer.kernel.mail.access import filter_markable
 
-            stored = exclude_other_sessions(self.local, stored)
+            stored = filter_markable(self.local, stored)
         if not all(message.is_local for message in stored):
             self._mailbox().mark_read(stored, SystemClock().wall_ms())
 
@@ -293,7 +289,7 @@ class InboxApi(PeerBase):
         """Return the given items, but for an agent without those of untrusted peers (SESS-7)."""
         if not (messages and self.caller.is_agent):
             return messages
-        from peer.trust.governance.message_trust import find_readable_ids
+        from peer.kernel.mail.access import find_readable_ids
 
         stored = [self.home.messages.get(message.id, cancelled=True) for message in messages]
         hidden = {message.id for message in stored if not message.is_local}
@@ -313,7 +309,7 @@ class InboxApi(PeerBase):
         messages = self._exclude_untrusted(messages)
         if self.caller.session_id is None:
             return messages
-        from peer.extensions.sessions.runtime.inbox import may_read
+        from peer.kernel.mail.access import may_read
 
         load = self.home.messages.get
         return [

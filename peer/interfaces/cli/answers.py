@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.extensions.sessions.runtime.inbox import may_read
 from peer.interfaces.api.outbox import OutboxApi
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message
 from peer.interfaces.views.agents import list_agents
+from peer.kernel.mail.access import may_read
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.message import Message
 from peer.kernel.mail.send import Sent

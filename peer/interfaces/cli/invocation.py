@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING, TypeVar
 
 from peer.extensions.tasks.api import Tasks
 from peer.interfaces.locator import Locator
-from peer.kernel.base.caller import TURN_VARIABLE, Caller, get_agent_name
+from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_agent_name
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.mail.hooks import MailHooks
 from peer.kernel.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
 from soma_protocol.errors import HomeError, SomaError
 
@@ -91,9 +93,8 @@ class Invocation(Locator):
             directory = None if os.environ.get(TURN_VARIABLE) else os.getcwd()
         session_id = None
         if get_agent_name(peer.caller):
-            from peer.extensions.sessions.hooks.current_session import find_shell_session_id
-
-            session_id = find_shell_session_id(peer.home, os.environ)
+            session_ids = (hooks.find_calling_session(peer.home) for hooks in list_hooks(MailHooks))
+            session_id = next(filter(None, session_ids), UNREGISTERED)
         peer.caller = Caller(session_id, directory, self._allows_secrets)
         return peer
 

@@ -18,18 +18,19 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_command
 from peer.interfaces.formatting.output import format_examples, print_note
-from peer.kernel.extension_points import list_commands_with
+from peer.kernel.extension_points import ExtensionPoint, list_commands_with, list_hooks
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 
 if TYPE_CHECKING:
     from peer.interfaces.cli.invocation import Invocation
+    from peer.kernel.base.local_peer import LocalPeer
 
 
 C = TypeVar("C", bound=Callable[..., Any])
 R = TypeVar("R")
+_CALLER_CHECKS = ExtensionPoint[Callable[["LocalPeer", str], None]]("caller_checks")
 _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 # The commands of the core that an agent may run, by group. Every other command needs the user.
 _AGENT_COMMANDS = {
@@ -221,9 +222,10 @@ def _detect_agent_shell() -> None:
 
     program = find_marked_program(os.environ)
     if program and not {"PEER_AGENT", "PEER_TASK"} & os.environ.keys():
-        from peer.extensions.sessions.connect.connections import export_identity
+        from peer.kernel.mail.hooks import MailHooks
 
-        export_identity(program)
+        for hooks in list_hooks(MailHooks):
+            hooks.adopt_identity(program)
 
 
 def _select_named_agent() -> None:
@@ -293,7 +295,7 @@ def _check_agent_access(agent: str, task: str) -> None:
     elif agent not in (name, name.partition("@")[0]):
         raise HumanNeededError("the caller is an agent and cannot act as another peer; remove --as")
     if attempt_id:
-        _check_task_access(attempt_id.partition(":")[0])
+        _check_run_access("PEER_TASK", attempt_id)
 
 
 def is_human_only(command_path: str) -> bool:
@@ -303,15 +305,13 @@ def is_human_only(command_path: str) -> bool:
     return not is_core_command and command_path not in list_commands_with("agent")
 
 
-def _check_task_access(task_id: str) -> None:
-    """Raise `HumanNeededError` if the task came from another peer, whose agent is isolated."""
-    from peer.extensions.tasks.policy.permissions import get_access_level
-
+def _check_run_access(variable: str, run_id: str) -> None:
+    """Raise `HumanNeededError` unless the extension that started a run admits its commands."""
+    check = _CALLER_CHECKS.load(variable)
+    if check is None:
+        raise HumanNeededError(f"{variable} names a run that nothing here can have started")
     with _build_invocation().open_peer() as peer:
-        if get_access_level(peer.local, peer.home[TaskStore].get(task_id)) != "own":
-            raise HumanNeededError(
-                "an agent that runs another peer's task cannot read or add tasks and messages"
-            )
+        check(peer.local, run_id)
 
 
 def _build_invocation() -> Invocation:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from peer.extensions.collective.voting import proposals
-from peer.extensions.sessions.runtime.inbox import find_hidden_ids, may_read
+from peer.extensions.sessions.runtime.inbox import find_hidden_ids
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.views import list_session_tasks
 from peer.extensions.tasks.dispatch.claims import release_orphaned_tasks
@@ -23,6 +23,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.sections import Entry, Section
 from peer.kernel.base.text import JsonModel, Row, one_line
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.kernel.mail.access import may_read
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.message import Message
 from peer.kernel.storage import state_keys

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Literal
 
 from peer.kernel.base.text import JsonModel, Row
+from peer.kernel.item_kinds import find_refusal
 from peer.kernel.mail.mailbox import ALL
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.messages import StoredMessage
@@ -39,16 +40,14 @@ def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
 
     Raises:
         NotFoundError: No message has that prefix.
-        UsageError: The message is about a task or was written by another peer.
+        UsageError: The message belongs to an extension or was written by another peer.
         SomaError: The message has already been signed and sent.
     """
     with home.transaction():
         message = home.messages.get(prefix)
         short_id = message.id[:8]
-        if message.kind.startswith("task"):
-            raise UsageError(
-                f"{short_id} is a message about a task; stop the task with `peer task cancel ID`"
-            )
+        if refusal := find_refusal("cancel", message.kind):
+            raise UsageError(f"{short_id} {refusal}")
         if message.is_internal:
             raise SomaError(f"cannot cancel {short_id}: it is already in this peer's inbox")
         if not message.is_local:

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 from typing import Literal
 
-from peer.extensions.collective.wire.voting import Vote
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import upload
 from peer.kernel.delivery.history import request_truncation, truncate_history
 from peer.kernel.delivery.send import repair_feed
+from peer.kernel.item_kinds import find_refusal
 from peer.kernel.mail.send import check_may_send, send_items
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.paths import is_git_url
@@ -127,10 +127,8 @@ def _check_erasable(message: StoredMessage) -> None:
             f"{short_id} is a direct message and cannot be erased; if it is still queued, cancel "
             f"it with `peer message cancel {short_id}`"
         )
-    if message.kind == Vote.kind:
-        raise UsageError(
-            f"{short_id} is a vote and cannot be erased, because other peers have counted it"
-        )
+    if refusal := find_refusal("erase", message.kind):
+        raise UsageError(f"{short_id} {refusal}")
     if message.kind == Erasure.kind:
         raise UsageError(
             f"{short_id} is an erasure and cannot be undone; publish the erased content again "

@@ -10,9 +10,9 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.effective_documents import load_effective_roster
 from peer.kernel.base.text import Row, format_timestamp
+from peer.kernel.mail.hooks import get_routing
 from peer.kernel.mail.message import Message
 from peer.kernel.storage import Home, state_keys
 from peer.kernel.storage.mail.messages import StoredMessage
@@ -207,8 +207,8 @@ class Mailbox:
             return False
         if reply.auto or reply.agent != stored.agent:
             return True  # The home's own knowledge answered the question, or another program did.
-        sessions = self.home[AgentSessionStore]
-        return sessions.get_sender_id(reply.id) != sessions.get_sender_id(stored.id)
+        reply_sender_id = get_routing(self.home, reply.id).sender_id
+        return reply_sender_id != get_routing(self.home, stored.id).sender_id
 
     def list_feed(self, author: str | None, max_items: int) -> list[Message]:
         """Return published items, newest first, from one author or from all if `author` is None."""
@@ -299,10 +299,8 @@ class Mailbox:
     def _describe_sessions(self, stored: StoredMessage, head: Row) -> Row:
         """Return a message's session fields, and the local `session` that it is assigned to."""
         fields = {name: head[name] for name in _SESSION_FIELDS if head.get(name)}
-        assignment = (
-            None if stored.is_local else self.home[AgentSessionStore].get_assignment(stored.id)
-        )
-        return fields | ({"session": assignment.session_name} if assignment else {})
+        session = "" if stored.is_local else get_routing(self.home, stored.id).session
+        return fields | ({"session": session} if session else {})
 
     def _describe_goals(self, author: str, body: Row) -> Row:
         """Return the goals that an announcement serves, and a warning if they are not current."""

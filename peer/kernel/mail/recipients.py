@@ -1,7 +1,7 @@
 """Resolve the recipients of a message: `PEER`, `PEER/PROGRAM`, `PEER/SESSION` or `squad:NAME`.
 
-The name of a program that is connected here stands for `THIS_PEER/PROGRAM`, even if a member has
-the same name. An agent reaches its user under the name of their peer.
+`MailHooks` resolves the names of local sessions, which take precedence over those of members. An
+agent reaches its user under the name of their peer.
 """
 
 from __future__ import annotations
@@ -9,15 +9,14 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.mail.hooks import MailHooks, get_routing
+from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import Authorization
 from peer.trust.governance.squads import list_squad_members
-from peer.trust.governance.trusted_peers import is_trusted_name
 from soma_protocol import limits, names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
 from soma_protocol.page import ALL
@@ -43,17 +42,13 @@ class Recipient:
 
 def is_own_address(peer: LocalPeer, text: str) -> bool:
     """Return whether a recipient is the local peer, or one of its programs or sessions."""
-    if _is_local_program(peer, text):
-        return True
-    return peer.full_address(text.partition("/")[0]) == peer.address
+    is_own_name = peer.full_address(text.partition("/")[0]) == peer.address
+    return is_own_name or _resolve_local_session(peer, text) is not None
 
 
-def _is_local_program(peer: LocalPeer, name: str) -> bool:
-    """Return whether an agent program is connected to the local peer, or has a session there."""
-    return name in PROGRAM_NAMES and (
-        name in (peer.home.state.get(state_keys.CONNECTED_PROGRAMS) or "").split()
-        or any(session.program == name for session in peer.home[AgentSessionStore].list_open())
-    )
+def _resolve_local_session(peer: LocalPeer, text: str) -> str | None:
+    sessions = (hooks.resolve_local_session(peer, text) for hooks in list_hooks(MailHooks))
+    return next(filter(None, sessions), None)
 
 
 def format_recipient(peer: LocalPeer, recipient: Recipient) -> str:
@@ -113,38 +108,26 @@ def list_other_squad_members(peer: LocalPeer, squad: str) -> list[str]:
 
 
 def describe_unknown_sessions(peer: LocalPeer, recipients: Iterable[Recipient]) -> tuple[str, ...]:
-    """Return a warning for each session of another peer in the cluster that is not listed.
+    """Return a warning for each session of a peer in the cluster that is not known to be open.
 
     This is no error, because heartbeats lag and a peer need not publish its sessions.
     """
-    addresses = [
-        format_recipient(peer, recipient)
+    warnings = (
+        _get_advice(peer, format_recipient(peer, recipient))
         for recipient in recipients
         if recipient.session and "@" not in peer.short_name(recipient.address)
-    ]
-    if not addresses:
-        return ()
-    from peer.extensions.sessions.runtime.presence import list_cluster_sessions
-
-    known_addresses = {
-        f"{session.peer}/{name}"
-        for session in list_cluster_sessions(peer)
-        for name in (session.name, session.program)
-    }
-    return tuple(
-        f"{address} is not known to be open, so the message waits for its next session"
-        if address.partition("/")[2] in PROGRAM_NAMES
-        else f"{address} is not known to be open, so another session may get the message"
-        for address in addresses
-        if address not in known_addresses
     )
+    return tuple(filter(None, warnings))
+
+
+def _get_advice(peer: LocalPeer, address: str) -> str | None:
+    advice = (hooks.advise_on_address(peer, address) for hooks in list_hooks(MailHooks))
+    return next(filter(None, advice), None)
 
 
 def _resolve_text(
     peer: LocalPeer, authorization: Authorization, text: str, parent: StoredMessage | None
 ) -> Recipient:
-    if _is_local_program(peer, text):
-        return Recipient(peer.address, text)
     name, slash, session = text.partition("/")
     if slash:
         if name == ALL:
@@ -152,33 +135,24 @@ def _resolve_text(
         session = _validate_session_name(session)
         if peer.full_address(name) != peer.address:
             return Recipient(resolve_recipient(peer, authorization, name), session)
-        _check_local_session(peer, session)
-        return Recipient(peer.address, session)
+        text = f"{name}/{session}"
+    if local_session := _resolve_local_session(peer, text):
+        return Recipient(peer.address, local_session)
+    if slash:
+        raise NotFoundError(f"{peer.name} has no open session named {session}")
     if parent is None or parent.is_local or parent.author != peer.full_address(name):
         if peer.full_address(name) == peer.address and get_agent_name(peer.caller):
             return Recipient(peer.address)
         address = resolve_recipient(peer, authorization, name)
-        _refuse_guest_with_program_name(peer, name)
+        for hooks in list_hooks(MailHooks):
+            hooks.check_recipient(peer, name)
         return Recipient(address)
-    from peer.kernel.mail.sender import load_readable_head
-
     if parent.is_internal:
         _check_internal_reply(peer, parent)
     else:
         resolve_recipient(peer, authorization, name)
     head = load_readable_head(parent)
     return Recipient(parent.author, head.from_session if head else None)
-
-
-def _refuse_guest_with_program_name(peer: LocalPeer, name: str) -> None:
-    """Raise `UsageError` if the sender may mean a local agent, but would reach a guest."""
-    if name not in PROGRAM_NAMES or is_trusted_name(peer, name):
-        return
-    if peer.caller.is_agent or peer.home.state.get(state_keys.CONNECTED_PROGRAMS):
-        raise UsageError(
-            f"{name} is a guest, not your agent; connect your agent with `peer connect {name}`, "
-            f"or address the guest as {peer.full_address(name)}"
-        )
 
 
 def _validate_session_name(text: str) -> str:
@@ -192,34 +166,12 @@ def _validate_session_name(text: str) -> str:
     return name
 
 
-def _check_local_session(peer: LocalPeer, name: str) -> None:
-    """Check that a name is that of a connected program, or of another live local session."""
-    from peer.extensions.sessions.runtime.registry import list_live_sessions
-
-    if _is_local_program(peer, name):
-        return
-    if name in PROGRAM_NAMES:
-        raise NotFoundError(f"{name} is not connected here; run `peer connect {name}`")
-    session_ids = {session.name: session.id for session in list_live_sessions(peer.home)}
-    if name not in session_ids:
-        raise NotFoundError(
-            f"{peer.name} has no open session named {name}; list the sessions with `peer agent "
-            "sessions`"
-        )
-    if session_ids[name] == peer.caller.session_id:
-        raise UsageError(
-            f"{peer.name}/{name} is this session; choose another one from `peer agent sessions`"
-        )
-
-
 def _check_internal_reply(peer: LocalPeer, parent: StoredMessage) -> None:
     """Check that a message that was sent within this home has another sender to reply to."""
     short_id = parent.id[:8]
     if parent.auto:
         raise UsageError(f"{short_id} is a notification from this peer and needs no reply")
-    is_same_session = (
-        peer.home[AgentSessionStore].get_sender_id(parent.id) == peer.caller.session_id
-    )
+    is_same_session = get_routing(peer.home, parent.id).sender_id == peer.caller.session_id
     if is_same_session and parent.agent == get_agent_name(peer.caller):
         raise UsageError(
             f"{short_id} is your own message; follow up with `peer send {peer.name}/SESSION TEXT "
@@ -268,21 +220,7 @@ def resolve_recipient(peer: LocalPeer, authorization: Authorization, name: str) 
 
 
 def _suggest_address(peer: LocalPeer, name: str) -> str:
-    """Return advice for an unknown peer name, which may be a session's name without its peer."""
-    from peer.extensions.sessions.runtime.presence import list_cluster_sessions
-
-    if name in PROGRAM_NAMES:
-        return (
-            f"for a task, use `--engine {name}`; for a message, use PEER/{name} or run "
-            f"`peer connect {name}`"
-        )
+    """Return advice for an unknown peer name, which may be that of a squad or a session."""
     if list_squad_members(peer, name):
         return f"to reach the squad of that name, use {SQUAD_PREFIX}{name}"
-    addresses = [
-        session.address
-        for session in list_cluster_sessions(peer)
-        if session.address.partition("/")[2] == name.lower()
-    ]
-    if addresses:
-        return f"to reach the session of that name, use {' or '.join(addresses)}"
-    return "list the members with `peer member list`"
+    return _get_advice(peer, name) or "list the members with `peer member list`"

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Literal
 
-from peer.extensions.sessions.runtime.inbox import exclude_other_sessions, may_read
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.validation import check_utf8, validate_text
 from peer.kernel.delivery.read_receipts import read_receipt
 from peer.kernel.item_kinds import load_stored_item
+from peer.kernel.mail.access import filter_markable, may_read
 from peer.kernel.mail.cancel import Cancelled, cancel_message
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.recipients import SQUAD_PREFIX
@@ -115,7 +115,7 @@ def send_reply(
         depth=depth,
         in_transaction=in_transaction,
     )
-    if not is_notice and exclude_other_sessions(peer, [message]):
+    if not is_notice and filter_markable(peer, [message]):
         with peer.home.transaction():
             peer.home.messages.mark_read([message.row_id], read_ms)
     return sent

@@ -19,14 +19,10 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Literal
 
-from peer.extensions.collective.voting.store import VoteStore
-from peer.extensions.collective.wire.voting import Proposal, Vote
-from peer.extensions.sessions.runtime.sender import SenderFields, describe_sender, record_sent
 from peer.kernel.base.agent_config import exports_insights
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import DEFAULT_STALL_HINT
 from peer.kernel.base.validation import (
-    check_utf8,
     to_permille,
     validate_goal_ids,
     validate_text,
@@ -43,6 +39,9 @@ from peer.kernel.delivery.send import (
     write_feed_pages,
     write_pages,
 )
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.item_kinds import find_refusal
+from peer.kernel.mail.hooks import MailHooks, SenderFields
 from peer.kernel.mail.reachability import refresh_if_reachable
 from peer.kernel.mail.recipients import (
     Recipient,
@@ -51,6 +50,7 @@ from peer.kernel.mail.recipients import (
     is_own_address,
     resolve_recipients,
 )
+from peer.kernel.mail.sender import describe_sender
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.mail.sent import SentPage
@@ -194,36 +194,14 @@ def build_dispute(reason: str) -> Dispute:
     return Dispute(reason=validate_text(reason))
 
 
-def validate_proposal(key: str, value: str, reason: str) -> tuple[str, str, str]:
-    """Validate the fields of a proposal for a vote and return them.
-
-    Args:
-        key: The setting to vote on, in the same format as a topic.
-        value: The proposed value, a single line.
-        reason: The justification; may be empty.
-
-    Raises:
-        UsageError: A field is invalid.
-    """
-    [key] = validate_topics([key])
-    check_utf8(value, "the value")
-    if not value.strip() or len(value) > limits.line_chars_max or not value.isprintable():
-        raise UsageError(
-            f"a proposed value must be a single line of 1 to {limits.line_chars_max} characters"
-        )
-    return key, value, validate_text(reason) if reason else ""
-
-
 def validate_body(body: Body) -> Body:
     """Check that a body built by an API caller is valid on the wire, and return it.
 
     Raises:
-        UsageError: The body is invalid, or is a proposal or a vote.
+        UsageError: The body is invalid, or only its extension may send it.
     """
-    if isinstance(body, Proposal | Vote):
-        raise UsageError(
-            f"a {type(body).__name__} cannot be sent directly; use `propose` or `vote`"
-        )
+    if refusal := find_refusal("send", body.kind):
+        raise UsageError(f"a {type(body).__name__} {refusal}")
     try:
         return wire.validate(type(body), canonical.encode(wire.dump(body)), "ITEM-4")
     except (RuleError, TypeError, ValueError) as error:
@@ -371,7 +349,7 @@ def send_items(
         encrypt: Whether to insist on encryption for single recipients, which permits credentials.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
         in_transaction: A callback to run in the transaction that stores the items.
-        record_ids: Another such callback, which gets the ids of the items.
+        record_ids: Another such callback, which gets the ids of the items once they are stored.
 
     Raises:
         NotFoundError: A recipient, or a session of the local peer, is unknown.
@@ -539,16 +517,6 @@ def _send_composed(
     all_items = [item for items in composed_by_recipient.values() for item in items]
     internal_items = composed.pop(peer.address, [])
     audiences = list(composed)
-
-    def store_local_rows() -> None:
-        if in_transaction is not None:
-            in_transaction()
-        if record_ids is not None:
-            record_ids([item.id for item in all_items])
-        _store_internal_items(peer, internal_items)
-        for item in all_items:
-            record_sent(peer, item.id, item.head.kind, options.sender)
-
     with peer.home.db.pin_data_version():
         _check_cross_cluster_size(peer, composed)
         _check_forbidden(peer, composed)
@@ -560,9 +528,17 @@ def _send_composed(
     if reachable:
         for address in audiences:
             scans[address] = _scan_before_signing(peer, address, address in full_windows, errors)
-    pages, complete, held_ids = _store_items(
-        peer, composed, scans, peer.expiry_age_ms(options.ttl_ms), store_local_rows
-    )
+    due_ms = peer.expiry_age_ms(options.ttl_ms)
+    with peer.home.transaction():
+        if in_transaction is not None:
+            in_transaction()  # Runs first, so that an item it erases cannot enter a page.
+        _store_internal_items(peer, internal_items)
+        pages, complete, held_ids = _store_items(peer, composed, scans, due_ms)
+        for hooks in list_hooks(MailHooks):
+            for item in all_items:
+                hooks.record_sent(peer, item)
+        if record_ids is not None:
+            record_ids([item.id for item in all_items])
     peer.set_stall_hint("the message is stored, and the next tick will send it")
     is_written = _write_batch(peer, scans, pages, errors)
     if held_ids and reachable:
@@ -650,9 +626,8 @@ def _store_items(
     composed_by_audience: dict[str, list[Item]],
     scans: dict[str, _FolderScan | None],
     due_ms: int | None,
-    in_transaction: Callable[[], None] | None,
 ) -> tuple[dict[str, list[SentPage]], bool, tuple[str, ...]]:
-    """Store all items in one transaction, and build pages for the reachable recipients.
+    """Store all items, and build pages for the reachable recipients. Call inside a transaction.
 
     Returns:
         The pages by audience, whether they contain all items for those audiences, and the ids of
@@ -662,26 +637,27 @@ def _store_items(
     held_ids: list[str] = []
     complete = True
     sent_store = peer.home.sent
-    with peer.home.transaction():
-        if in_transaction is not None:
-            in_transaction()  # Runs first, so that an item it erases cannot enter a page.
-        for audience, composed in composed_by_audience.items():
-            # Feeds have their own retention limits.
-            audience_due_ms = None if audience == ALL else due_ms
-            held = _hold_for_approval(peer, audience, composed, audience_due_ms)
-            held_ids += held
-            items = [item for item in composed if item.id not in held]
-            if items and scans[audience] is None:
-                sent_store.add(items, audience, peer.clock.wall_ms(), due_ms=audience_due_ms)
-            elif items:
-                pages[audience], unpaged = build_pages(peer, audience, items, audience_due_ms)
-                complete = complete and not unpaged
-            _index_own_items(peer, audience, items)
-            _register_files(peer, composed)
-        if held_ids:
-            from peer.trust.governance import approval_requests
+    for audience, composed in composed_by_audience.items():
+        # Feeds have their own retention limits.
+        audience_due_ms = None if audience == ALL else due_ms
+        held = _hold_for_approval(peer, audience, composed, audience_due_ms)
+        held_ids += held
+        items = [item for item in composed if item.id not in held]
+        if items and scans[audience] is None:
+            sent_store.add(items, audience, peer.clock.wall_ms(), due_ms=audience_due_ms)
+        elif items:
+            pages[audience], unpaged = build_pages(peer, audience, items, audience_due_ms)
+            complete = complete and not unpaged
+        for item in items:
+            if not isinstance(item.body, Note):  # Notes are not knowledge.
+                from peer.kernel.base import ingest
 
-            approval_requests.send_approval_requests(peer)
+                ingest.ingest_knowledge(peer, item, audience)
+        _register_files(peer, composed)
+    if held_ids:
+        from peer.trust.governance import approval_requests
+
+        approval_requests.send_approval_requests(peer)
     return pages, complete, tuple(held_ids)
 
 
@@ -800,20 +776,6 @@ def _write_pages(
         errors.append(error)
         return False
     return True
-
-
-def _index_own_items(peer: LocalPeer, audience: str, items: list[Item]) -> None:
-    """Record outgoing knowledge and votes locally. Must be called inside a transaction."""
-    for item in items:
-        if not isinstance(item.body, Note):  # Notes are not knowledge.
-            from peer.kernel.base import ingest
-
-            ingest.ingest_knowledge(peer, item, audience)
-        if audience == ALL and isinstance(item.body, Proposal | Vote):
-            from peer.extensions.collective.voting import store as votes
-
-            if votes.find_vote_error(item, peer.identity.network) is None:
-                votes.store_vote(peer.home[VoteStore], item, peer.identity.network)
 
 
 def _register_files(peer: LocalPeer, composed: list[Item], *, is_outgoing: bool = True) -> None:

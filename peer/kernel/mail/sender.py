@@ -2,9 +2,28 @@
 
 from __future__ import annotations
 
+from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.item_kinds import load_stored_item
+from peer.kernel.mail.hooks import MailHooks, SenderFields
 from peer.kernel.storage.mail.messages import StoredMessage
 from soma_protocol.messages import ItemHead
+
+
+def describe_sender(peer: LocalPeer, *, is_message: bool) -> SenderFields:
+    """Return the fields of the caller's items. A turn gives each one its depth in the chain."""
+    agent = get_agent_name(peer.caller) or None
+    if agent and is_agent_home(peer.home):
+        turn = peer.home.turns.get_last_turn()
+        return SenderFields(wake_depth=turn.depth if turn else None, agent=TURN_PROGRAM)
+    if not is_message:
+        return SenderFields(agent=agent)
+    if peer.caller.task is not None:
+        return SenderFields(wake_depth=peer.caller.task.wake_depth or None, agent=agent)
+    descriptions = (hooks.describe_sender(peer) for hooks in list_hooks(MailHooks))
+    return next(filter(None, descriptions), SenderFields())._replace(agent=agent)
 
 
 def load_readable_head(message: StoredMessage) -> ItemHead | None:

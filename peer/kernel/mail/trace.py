@@ -15,14 +15,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from peer.extensions.sessions.runtime.registry import list_live_sessions
-from peer.extensions.sessions.runtime.withheld import DESCRIPTIONS
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import JsonModel, format_timestamp
 from peer.kernel.delivery.progress import extract_reported_events
+from peer.kernel.mail.hooks import get_routing
 from peer.kernel.mail.mailbox import ALL, Mailbox
+from peer.kernel.mail.wake_reasons import DESCRIPTIONS
 from peer.kernel.mail.wake_report import NotWoken, explain_recipient
 from peer.kernel.storage import Home, open_home_in, statistics
 from peer.kernel.storage.mail.message_events import (
@@ -181,6 +180,7 @@ def trace_message(
         states = [state for state in states if state not in ("delivered", "forwarded")]
     held = "held" if message.state == "held" else None
     final = message.state if message.state in _FINAL_STATES else None
+    may_wake = not decisive and message.audience != ALL
     return Trace(
         id=message.id,
         sender=to_short_name(message.author, identity.cluster),
@@ -191,7 +191,7 @@ def trace_message(
         share=None,
         route=route,
         unverified=bool(route) and Mailbox(home, identity).is_author_unverified(message),
-        wake_problem=None if decisive else _find_wake_problem(home, message),
+        wake_problem=get_routing(home, message.id).wake_problem if may_wake else None,
     )
 
 
@@ -199,17 +199,6 @@ def _merge_events(first: list[MessageEvent], second: list[MessageEvent]) -> list
     """Return the latest event of each type and session in two lists."""
     events = sorted([*first, *second], key=lambda event: (event.at, EVENT_TYPES.index(event.event)))
     return list({(event.event, event.session): event for event in events}.values())
-
-
-def _find_wake_problem(home: Home, message: StoredMessage) -> str | None:
-    """Return why the live session of a received direct message has no wake-up mechanism."""
-    assignment = home[AgentSessionStore].get_assignment(message.id)
-    if assignment is None or message.audience == ALL:
-        return None
-    for session in list_live_sessions(home):
-        if session.id == assignment.session_id and not session.waker:
-            return session.waker_problem or None
-    return None
 
 
 def _is_cross_cluster(identity: Identity, message: StoredMessage) -> bool:

@@ -7,17 +7,16 @@ module.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
-from peer.extensions.sessions.runtime.registry import SESSION_TIMEOUT_MS, list_live_sessions
-from peer.extensions.sessions.runtime.sender import describe_sender
-from peer.extensions.sessions.runtime.withheld import DESCRIPTIONS, predict_obstacle
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import TURN_PROGRAM
 from peer.kernel.base.encryption.keyring import find_cluster_key
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, one_line
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.mail.hooks import MailHooks
+from peer.kernel.mail.sender import describe_sender
+from peer.kernel.mail.wake_reasons import DESCRIPTIONS
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
@@ -41,6 +40,7 @@ if TYPE_CHECKING:
     from peer.kernel.mail.send import Sent
 
 _HEARTBEAT_ERRORS = (ShareError, RuleError, KeyError, TypeError, ValueError)
+_MIN_OFFLINE_MS = 6 * 60_000  # A peer that ticks often is not offline after a short silence.
 _PROMPT = "the session sees it at its user's next prompt"
 _CONSEQUENCES = {
     "untrusted": "only its user sees it, in their inbox",
@@ -58,8 +58,7 @@ class NotWoken(JsonModel):
 
     Attributes:
         to: The recipient's short name.
-        reason: One of the codes of `peer.extensions.sessions.runtime.withheld.Reason`, or `paused`
-            for an agent.
+        reason: A code of `peer.kernel.mail.wake_reasons`, or `paused` for an agent.
         detail: The reason that a paused agent gives. The JSON omits it if it is empty.
     """
 
@@ -82,13 +81,6 @@ class NotWoken(JsonModel):
             )
         consequence = _CONSEQUENCES.get(self.reason, _PROMPT)
         return f"no agent is woken on {self.to}: {DESCRIPTIONS[self.reason]};\n{consequence}"
-
-
-class _Session(NamedTuple):
-    name: str
-    program: str
-    state: str
-    withheld: str | None
 
 
 def explain_sent(peer: LocalPeer, sent: Sent, *, is_reply: bool = False) -> list[NotWoken]:
@@ -152,25 +144,33 @@ def predict_reason(peer: LocalPeer, name: str, to_session: str) -> str | None:
     is_agent = bool(get_authorization(peer).get_host(name))
     if not is_agent and describe_sender(peer, is_message=False).agent == TURN_PROGRAM:
         return None
-    reason = _predict_from_sessions(peer, name, to_session)
+    reason = _predict_from_state(peer, name, to_session)
     return None if is_agent and reason == "no-session" else reason
 
 
-def _predict_from_sessions(peer: LocalPeer, name: str, to_session: str) -> str | None:
+def _predict_from_state(peer: LocalPeer, name: str, to_session: str) -> str | None:
+    def ask_hooks(recipient: LocalPeer | Row) -> str | None:
+        codes = (each.predict_wake(peer, recipient, to_session) for each in list_hooks(MailHooks))
+        return next(filter(None, codes), None)
+
     with open_home_peer(peer, peer.full_address(name)) as recipient:
         if recipient is not None:
-            sessions = [
-                _Session(each.name, each.program, each.state, predict_obstacle(recipient, each))
-                for each in list_live_sessions(recipient.home)
-                if recipient is not peer or each.id != peer.caller.session_id
-            ]
-            return _select_reason(sessions, to_session)
+            return ask_hooks(recipient)
     try:
-        return _interpret_heartbeat(peer, _read_heartbeat(peer, name), to_session)
+        fields = _read_heartbeat(peer, name)
+        return _explain_absence(peer, fields) or ask_hooks(fields)
     except MissingError:
         return "offline"
     except _HEARTBEAT_ERRORS:
         return None  # The next tick reports an unreadable or malformed heartbeat.
+
+
+def _explain_absence(peer: LocalPeer, fields: Row) -> str | None:
+    if fields.get("lifecycle") == "left":
+        return "left"
+    age_ms = max(peer.clock.wall_ms() - fields["at"], 0)
+    is_silent = classify_liveness(age_ms, fields["next_tick_ms"], 0) not in ("alive", "late")
+    return "offline" if is_silent and age_ms > _MIN_OFFLINE_MS else None
 
 
 def _read_heartbeat(peer: LocalPeer, name: str) -> dict[str, Any]:
@@ -191,30 +191,3 @@ def _read_heartbeat(peer: LocalPeer, name: str) -> dict[str, Any]:
         raise RuleError("HB-10", "the key of the heartbeat's private fields has not arrived")
     context = build_heartbeat_context(peer.identity.network, peer.full_address(name))
     return decrypt_fields(cluster_key, context, text) | envelope.signed
-
-
-def _interpret_heartbeat(peer: LocalPeer, fields: dict[str, Any], to_session: str) -> str | None:
-    if fields.get("lifecycle") == "left":
-        return "left"
-    sessions = [
-        _Session(entry["name"], entry["program"], entry["state"], entry.get("withheld"))
-        for entry in fields.get("sessions") or ()
-    ]
-    age_ms = max(peer.clock.wall_ms() - fields["at"], 0)
-    is_silent = classify_liveness(age_ms, fields["next_tick_ms"], 0) not in ("alive", "late")
-    if age_ms > SESSION_TIMEOUT_MS and (sessions or is_silent):
-        return "offline"
-    return _select_reason(sessions, to_session)
-
-
-def _select_reason(sessions: Sequence[_Session], to_session: str) -> str | None:
-    """Return a reason if none of the sessions that could get a message would be woken."""
-    candidates = [session for session in sessions if to_session in (session.name, session.program)]
-    if not candidates and to_session not in PROGRAM_NAMES:
-        candidates = list(sessions)
-    for session in candidates:
-        # The end of a running turn needs no wake-up mechanism.
-        is_continued = session.withheld == "cannot-wake" and session.state in ("busy", "waiting")
-        if is_continued or session.withheld not in DESCRIPTIONS:
-            return None
-    return candidates[0].withheld if candidates else "no-session"

@@ -10,8 +10,8 @@ Items that have not been written to a page yet are re-evaluated whenever a chart
 changes. A denial is final. If a request ends for any reason other than a decision or its deadline,
 the stewards are told that it is withdrawn.
 
-A request to run a task locally (`peer.extensions.tasks.policy.permissions`) is held in the same way
-but is never sent. `peer.extensions.tasks.dispatch.holds` re-evaluates it.
+A request to run something locally is held in the same way but is never sent. The extension that
+makes it re-evaluates it, and learns the outcome through its `DecisionSubjects`.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING
 
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import Authorization, get_authorization
+from peer.trust.governance.decision_subjects import DECISION_SUBJECTS, DecisionSubjects
 from peer.trust.governance.policy import (
     PolicyDecision,
     evaluate_policy,
@@ -42,7 +42,6 @@ from soma_protocol.messages import (
     Item,
     ItemHead,
     Request,
-    TaskRequest,
     build_item,
     item_hash,
 )
@@ -275,7 +274,7 @@ def _apply_decision(peer: LocalPeer, auth: Authorization, request: ApprovalRecor
     if request.effect == RUN_EFFECT:  # Policy is checked again when the task starts.
         if is_approved:
             peer.home.approvals.drop_item(request.item, "approved", "", now)
-            peer.home[TaskStore].approve(get_task_id(peer, request), now)
+            _open_subjects(peer, request).release(request)
         return
     evaluation = evaluate_policy(peer, peer.home.messages.get(request.item).kind, request.audience)
     if evaluation.verdict == "forbidden":
@@ -301,11 +300,11 @@ def _close_if_obsolete(peer: LocalPeer, request: ApprovalRecord) -> bool:
     """Withdraw an open request whose task, insight or recipient is gone; return whether it is."""
     now = peer.clock.wall_ms()
     if request.effect == RUN_EFFECT:
-        task_id = get_task_id(peer, request)
-        if peer.home[TaskStore].is_awaiting_approval(task_id):
+        subjects = _open_subjects(peer, request)
+        if subjects.is_waiting(request):
             return False
         reason = "the task has ended or moved"
-        peer.home[TaskStore].approve(task_id, now)  # Retrying the task creates a new request.
+        subjects.release(request)  # Retrying the task creates a new request.
     elif request.kind == Insight.kind and peer.home.approvals.is_superseded(request.item):
         reason = "the insight was superseded"
     elif request.audience != ALL and is_former_member(peer, request.audience):
@@ -322,11 +321,8 @@ def is_former_member(peer: LocalPeer, address: str) -> bool:
     return "@" not in peer.short_name(address) and not get_authorization(peer).admits(address)
 
 
-def get_task_id(peer: LocalPeer, request: ApprovalRecord) -> str:
-    """Return the id of the task that a request asks to run."""
-    body = load_stored_item(peer.home.messages.get(request.item).data, understood=True).body
-    assert isinstance(body, TaskRequest)
-    return body.task
+def _open_subjects(peer: LocalPeer, request: ApprovalRecord) -> DecisionSubjects:
+    return (DECISION_SUBJECTS.load(request.effect) or DecisionSubjects)(peer)
 
 
 def _release_item(peer: LocalPeer, request: ApprovalRecord, state: str, reason: str) -> None:
@@ -424,7 +420,7 @@ def _report_rejection(peer: LocalPeer, request: ApprovalRecord, reason: str) -> 
     """Fail the task, or open a problem for the item, of a request that was not approved."""
     short_id = request.item[:8]
     if request.effect == RUN_EFFECT:  # The reason is shown in the list of failed tasks.
-        peer.home[TaskStore].deny(get_task_id(peer, request), reason, peer.clock.wall_ms())
+        _open_subjects(peer, request).reject(request, reason)
         return
     peer.home.problems.open(
         "denied_item",

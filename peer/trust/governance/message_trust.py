@@ -8,23 +8,50 @@ The same holds for a message that the charter allows only because the user is a 
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import Literal, Protocol
 
-from peer.extensions.sessions.runtime.withheld import Reason
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore, RoutedMessage
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.mail.messages import INTERNAL, StoredMessage
-from peer.trust.governance.muting import is_muted
+from peer.kernel.storage.mail.messages import INTERNAL
 from peer.trust.governance.trusted_peers import (
     is_asked_for_untrusted_peer,
     is_for_steward_only,
-    is_member_in_good_standing,
     is_trusted_peer,
 )
 
 
-def find_trusted_ids(
-    peer: LocalPeer, messages: Collection[RoutedMessage | StoredMessage]
-) -> set[str]:
+class ReceivedMessage(Protocol):
+    """The fields of `StoredMessage` that decide whether it is trusted."""
+
+    @property
+    def id(self) -> str:
+        """The item's id."""
+
+    @property
+    def row_id(self) -> int:
+        """Its row id."""
+
+    @property
+    def author(self) -> str:
+        """The author's full address."""
+
+    @property
+    def key(self) -> str | None:
+        """The key that signed it, or None if it did not arrive in a page."""
+
+    @property
+    def audience(self) -> str:
+        """The local peer's address, or `all`."""
+
+    @property
+    def kind(self) -> str:
+        """Its kind."""
+
+    @property
+    def state(self) -> str:
+        """Its state, which is `internal` if it was sent within this home."""
+
+
+def find_trusted_ids(peer: LocalPeer, messages: Collection[ReceivedMessage]) -> set[str]:
     """Return the ids of the messages that were sent within this home or by a trusted peer."""
     signers = {(message.author, message.key) for message in messages}
     trusted_signers = {signer for signer in signers if is_trusted_peer(peer, *signer)}
@@ -37,29 +64,9 @@ def find_trusted_ids(
     }
 
 
-def explain_distrust(peer: LocalPeer, message: RoutedMessage | StoredMessage) -> Reason:
+def explain_distrust(peer: LocalPeer, message: ReceivedMessage) -> Literal["charter", "untrusted"]:
     """Return the reason why `find_trusted_ids` leaves a message out."""
     is_restricted = is_trusted_peer(peer, message.author, message.key) and is_for_steward_only(
         peer, message.author, message.audience, message.kind
     )
     return "charter" if is_restricted else "untrusted"
-
-
-def find_readable_ids(
-    peer: LocalPeer, messages: Collection[RoutedMessage | StoredMessage]
-) -> set[str]:
-    """Return the ids of the received messages that are trusted or that an agent asked for."""
-    trusted_ids = find_trusted_ids(peer, messages)
-    others = [message for message in messages if message.id not in trusted_ids]
-    replies = peer.home[AgentSessionStore].list_first_replies() if others else set()
-    return trusted_ids | {
-        message.id
-        for message in others
-        if message.row_id in replies and _is_in_good_standing(peer, message.author, message.key)
-    }
-
-
-def _is_in_good_standing(peer: LocalPeer, author: str, key: str | None) -> bool:
-    if "@" in peer.short_name(author):
-        return key is not None and not is_muted(peer.home, author)
-    return is_member_in_good_standing(peer, author, key)

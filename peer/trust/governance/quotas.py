@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from peer.extensions.collective.voting.store import VoteStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.decision_subjects import DECISION_SUBJECTS
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (
     DECISION,
@@ -110,7 +110,11 @@ def _affects_local_peer(peer: LocalPeer, document: StewardDocument) -> bool:
             return is_in_scope(peer.address, scope) and not auth.halted
         case Decision(decision=verdict, scope=scope, subject=request_hash):
             requested = (request.hash for request in peer.home.approvals.list_open())
-            proposed = (entry.hash for entry in peer.home[VoteStore].list_proposals())
+            proposed = (
+                digest
+                for kind in DECISION_SUBJECTS.load_all()
+                for digest in kind(peer).list_hashes()
+            )
             known_verdicts = {entry.decision for entry in auth.decisions.get(request_hash, ())}
             is_relevant = scope_contains(scope, peer.address) and request_hash in {
                 *requested,

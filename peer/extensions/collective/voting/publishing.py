@@ -6,12 +6,19 @@ was lost. Before voting, it recovers the ballots that the peer published in earl
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from peer.extensions.collective.voting.electorate import get_regional_keys
 from peer.extensions.collective.voting.proposals import list_proposals, load_proposal
 from peer.extensions.collective.voting.regional import RegionalVotes
-from peer.extensions.collective.voting.store import StoredProposal, VoteStore
+from peer.extensions.collective.voting.store import (
+    StoredProposal,
+    VoteStore,
+    find_vote_error,
+    store_vote,
+)
 from peer.extensions.collective.voting.tally import get_open_version
 from peer.extensions.collective.voting.team import MIN_VOTERS, list_team_votes, select_voters
 from peer.extensions.collective.wire import voting
@@ -24,8 +31,9 @@ from peer.extensions.collective.wire.voting import (
     verify_vote,
 )
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.validation import check_utf8, validate_text, validate_topics
 from peer.kernel.delivery.key_state import NOT_A_DOCUMENT_ERRORS
-from peer.kernel.item_kinds import parse_extension_body
+from peer.kernel.item_kinds import load_stored_item, parse_extension_body
 from peer.kernel.mail.send import Sent, check_may_send, send_items
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
@@ -37,6 +45,26 @@ from soma_registry import outbox
 
 _MAX_REGIONAL_TEXT_BYTES = limits.regional_proposal_bytes_max - 1_024  # The rest is for the head.
 _CHARTER_KEYS = ("goal", "goals", "value", "values")
+
+
+def validate_proposal(key: str, value: str, reason: str) -> tuple[str, str, str]:
+    """Validate the fields of a proposal for a vote and return them.
+
+    Args:
+        key: The setting to vote on, in the same format as a topic.
+        value: The proposed value, a single line.
+        reason: The justification; may be empty.
+
+    Raises:
+        UsageError: A field is invalid.
+    """
+    [key] = validate_topics([key])
+    check_utf8(value, "the value")
+    if not value.strip() or len(value) > limits.line_chars_max or not value.isprintable():
+        raise UsageError(
+            f"a proposed value must be a single line of 1 to {limits.line_chars_max} characters"
+        )
+    return key, value, validate_text(reason) if reason else ""
 
 
 def publish_proposal(peer: LocalPeer, key: str, value: str, reason: str = "") -> Sent:
@@ -83,7 +111,7 @@ def publish_proposal(peer: LocalPeer, key: str, value: str, reason: str = "") ->
     body = Proposal(
         key=key, roster=roster, version=version, value=value, reason=reason, voters=voters
     )
-    return send_items(peer, [ALL], [body])
+    return send_items(peer, [ALL], [body], record_ids=partial(_store_own_items, peer))
 
 
 def cast_vote(peer: LocalPeer, prefix: str, yes: bool) -> Sent:
@@ -125,7 +153,16 @@ def cast_vote(peer: LocalPeer, prefix: str, yes: bool) -> Sent:
         re=proposal.id,
         thread=proposal.id,
         in_transaction=check_conflict,
+        record_ids=partial(_store_own_items, peer),
     )
+
+
+def _store_own_items(peer: LocalPeer, item_ids: Sequence[str]) -> None:
+    """Count the peer's new proposal or vote, unless it awaits a steward's approval."""
+    for message in map(peer.home.messages.get, item_ids):
+        item = load_stored_item(message.data, understood=True)
+        if message.state != "held" and find_vote_error(item, peer.identity.network) is None:
+            store_vote(peer.home[VoteStore], item, peer.identity.network)
 
 
 def _find_open_vote(peer: LocalPeer, prefix: str) -> tuple[StoredProposal, Electorate]:

@@ -4,16 +4,14 @@ A *session* is one interactive run of an agent program. Its address is `PEER/SES
 of its own: the peer signs. Nothing in this package accesses the shared folder or knows a particular
 agent program.
 
-- `repository` finds the repository of a directory.
 - `registry` records the sessions of a home and detects their end.
-- `sender` describes the sending session in a message.
+- `addresses` resolves the names of sessions in a message's recipients.
 - `routing` assigns each unread message to one live session.
 - `inbox` lists the messages and finished tasks of one session.
 - `waking` decides whether those start or continue a turn.
-- `withheld` tells the user why they did not.
+- `withheld` tells the user why they did not, and `prediction` tells a sender.
 - `announcements` puts sessions into heartbeats, and stores those of other peers.
 - `presence` lists the live sessions of the whole cluster.
-- `handoffs` warns about a change that a task is continuing.
 - `collisions` warns about files that another session has just edited.
 
 The constants are defined here because the fast hook cannot afford to import those modules.

@@ -11,11 +11,10 @@ that text.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection, Container, Iterable
 
 from peer.extensions.sessions.runtime.registry import find_successor, list_live_sessions
-from peer.extensions.sessions.runtime.routing import STEWARD_KINDS, is_for_user, route_messages
+from peer.extensions.sessions.runtime.routing import is_for_user, route_messages
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSessionStore,
     FinishedTask,
@@ -25,11 +24,11 @@ from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import UNREGISTERED, get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.access import find_readable_ids, is_users_task
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.messages import StoredMessage
-from peer.trust.governance.message_trust import find_readable_ids, find_trusted_ids
-from soma_protocol.page import ALL
+from peer.trust.governance.message_trust import find_trusted_ids
 
 
 def list_assigned_messages(home: Home, session_id: int) -> list[RoutedMessage]:
@@ -52,14 +51,6 @@ def is_for_calling_agent(peer: LocalPeer, message: RoutedMessage) -> bool:
     return not (is_own and peer.home.messages.get(message.id).agent == agent)
 
 
-def _is_users_task(peer: LocalPeer) -> bool:
-    """Return whether the caller is a command of a task, which may read the mail to summarize it.
-
-    Only a task that the user has started without a sandbox can open the home.
-    """
-    return peer.caller.task is None and bool(os.environ.get("PEER_TASK"))
-
-
 def list_unread_messages(peer: LocalPeer, session_id: int) -> list[RoutedMessage]:
     """Route new messages, and return those that a session may read, oldest first."""
     route_messages(peer)
@@ -67,7 +58,7 @@ def list_unread_messages(peer: LocalPeer, session_id: int) -> list[RoutedMessage
     if is_agent_home(peer.home):
         trusted_ids = find_trusted_ids(peer, messages)
         return [message for message in messages if message.id in trusted_ids]
-    if session_id == UNREGISTERED and not _is_users_task(peer):
+    if session_id == UNREGISTERED and not is_users_task(peer):
         messages = [message for message in messages if is_for_calling_agent(peer, message)]
     readable_ids = find_readable_ids(peer, messages)
     if session_id == UNREGISTERED:  # Only registered sessions inherit each other's questions.
@@ -92,15 +83,9 @@ def find_hidden_ids(peer: LocalPeer) -> set[str]:
 def exclude_other_sessions(
     peer: LocalPeer, messages: Iterable[StoredMessage]
 ) -> list[StoredMessage]:
-    """Return the messages that the caller may mark as read.
-
-    A user may mark any message, and an agent any that is not for the user or for another agent.
-    """
-    session_id = peer.caller.session_id
-    if session_id is None:
-        return list(messages)
+    """Return the messages that are neither for the user nor for another agent than the caller."""
     route_messages(peer)
-    other_ids = {session.id for session in list_live_sessions(peer.home)} - {session_id}
+    other_ids = {session.id for session in list_live_sessions(peer.home)} - {peer.caller.session_id}
     reserved_ids = {
         message.id
         for message in list_assigned_messages(peer.home, UNREGISTERED)
@@ -115,8 +100,8 @@ def exclude_other_sessions(
     ]
 
 
-def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> bool:
-    """Return whether the calling agent may fetch an item by its id (SESS-12).
+def belongs_to_caller(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> bool:
+    """Return whether the calling agent may fetch a direct message by its id (SESS-12).
 
     A direct message belongs to the sessions that sent and received it, and to their successors. The
     user's own messages, and the replies to them, belong to no session.
@@ -126,15 +111,8 @@ def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> 
         message: The item.
         parent_id: The id of the item that it replies to, or None.
     """
-    session_id = peer.caller.session_id
-    if session_id is None or message.audience == ALL or _is_users_task(peer):
-        return True
-    if is_agent_home(peer.home):  # All of its mail is for its turns, except that of guests.
-        is_written_here = message.is_local and not message.auto  # A referral quotes its asker.
-        return is_written_here or bool(find_trusted_ids(peer, [message]))
+    session_id = peer.caller.session_id or UNREGISTERED
     store = peer.home[AgentSessionStore]
-    if message.kind in STEWARD_KINDS:
-        return False
     if store.get_sender_id(message.id) == session_id:
         return True
     is_waiting = False

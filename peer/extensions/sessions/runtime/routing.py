@@ -35,17 +35,13 @@ from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import TURN_PROGRAM
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.access import STEWARD_KINDS, find_readable_ids
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.message_events import WITHHELD
-from peer.trust.governance.message_trust import (
-    explain_distrust,
-    find_readable_ids,
-    find_trusted_ids,
-)
+from peer.trust.governance.message_trust import explain_distrust, find_trusted_ids
 
 _INDEX_BATCH = 500  # Messages per transaction, so that other processes can write in between.
-STEWARD_KINDS = ("escalation", "request", "digest")  # A steward reads these in person.
 
 
 def route_messages(peer: LocalPeer) -> None:

@@ -28,7 +28,6 @@ from peer.extensions.sessions.runtime.inbox import (
 from peer.extensions.sessions.runtime.routing import route_messages
 from peer.extensions.sessions.runtime.withheld import (
     LIMIT_REASONS,
-    Reason,
     find_obstacle,
     update_wake_problems,
 )
@@ -40,6 +39,7 @@ from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
+from peer.kernel.mail.wake_reasons import Reason
 from peer.kernel.storage.mail.messages import INTERNAL
 from peer.trust.governance.message_trust import explain_distrust, find_trusted_ids
 from soma_protocol import limits

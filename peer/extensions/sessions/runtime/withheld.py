@@ -6,11 +6,12 @@ or a withheld task is unseen, and once in the agent program.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.storage.wakes import WakeStore
+from peer.kernel.mail.wake_reasons import DESCRIPTIONS, Reason
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, HOUR_MS
 
@@ -20,38 +21,8 @@ if TYPE_CHECKING:
     from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.storage import Home
 
-Reason = Literal[
-    "untrusted",
-    "charter",
-    "disabled",
-    "halted",
-    "unattended",
-    "unknown-mode",
-    "hourly-limit",
-    "daily-limit",
-    "depth",
-    "cannot-wake",
-    "no-session",
-    "offline",
-    "left",
-]
 LIMIT_REASONS = ("hourly-limit", "daily-limit", "depth")
 
-DESCRIPTIONS: dict[str, str] = {
-    "untrusted": "the sender is not a trusted peer",
-    "charter": "the charter restricts messages to agents",
-    "disabled": "wake-ups are turned off",
-    "halted": "the recipient is halted or not admitted",
-    "unattended": "the session bypasses permission prompts",
-    "unknown-mode": "it is unknown whether the session bypasses permission prompts",
-    "hourly-limit": "the hourly limit of wake-ups was reached",
-    "daily-limit": "the daily limit of wake-ups was reached",
-    "depth": "agents have woken each other too many times without a user's prompt",
-    "cannot-wake": "its agent program cannot be woken while it is idle",
-    "no-session": "it lists no open session for this message",
-    "offline": "it seems to be offline",
-    "left": "it has left the network",
-}
 _ALLOW_UNATTENDED = "allow such wake-ups with `peer config set sessions.wake_unattended yes`"
 _REMEDIES: dict[str, str] = {
     "unattended": _ALLOW_UNATTENDED,

@@ -12,12 +12,7 @@ from collections.abc import Iterable, Iterator
 from typing import Literal
 
 from peer.extensions.handoff.returned_turns import format_returned_turns
-from peer.extensions.sessions.runtime.inbox import (
-    list_finished_tasks,
-    mark_shown,
-    mark_tasks_seen,
-    may_read,
-)
+from peer.extensions.sessions.runtime.inbox import list_finished_tasks, mark_shown, mark_tasks_seen
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import format_task_outcome
 from peer.extensions.tasks.storage.store import TaskStore
@@ -28,6 +23,7 @@ from peer.interfaces.formatting.messages import format_message, format_quoted_te
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolRunner, check_range
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
+from peer.kernel.mail.access import may_read
 from peer.kernel.mail.message import Message
 from peer.kernel.mail.send import Kind, Sent
 from peer.kernel.mail.wake_report import explain_sent

@@ -23,16 +23,44 @@ from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.governance.approvals import ApprovalRecord
 from peer.trust.governance import approval_requests
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.decision_subjects import DecisionSubjects
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.effective import RUN_EFFECT
+from soma_protocol.messages import TaskRequest
 
 _LOCAL_CONDITIONS = ""  # Their key among the names of the workers.
 _MEMBER_TOOLS = "/tools"  # Any member that approves an MCP server may take the task.
 _MAX_EARLY_FAULT_RETRIES = 3
+
+
+class HeldTasks(DecisionSubjects):
+    """The tasks that wait for a steward's approval to run here."""
+
+    def is_waiting(self, request: ApprovalRecord) -> bool:
+        """Return whether the task has neither ended nor moved."""
+        return self.peer.home[TaskStore].is_awaiting_approval(_get_task_id(self.peer, request))
+
+    def release(self, request: ApprovalRecord) -> None:
+        """Let the task start, at which point policy is checked again."""
+        task_id = _get_task_id(self.peer, request)
+        self.peer.home[TaskStore].approve(task_id, self.peer.clock.wall_ms())
+
+    def reject(self, request: ApprovalRecord, reason: str) -> None:
+        """Fail the task."""
+        task_id = _get_task_id(self.peer, request)
+        self.peer.home[TaskStore].deny(task_id, reason, self.peer.clock.wall_ms())
+
+
+def _get_task_id(peer: LocalPeer, request: ApprovalRecord) -> str:
+    """Return the id of the task that a request asks to run."""
+    body = load_stored_item(peer.home.messages.get(request.item).data, understood=True).body
+    assert isinstance(body, TaskRequest)
+    return body.task
 
 
 def review_waiting_tasks(peer: LocalPeer) -> None:
@@ -51,7 +79,7 @@ def review_waiting_tasks(peer: LocalPeer) -> None:
 
 def _review_request(peer: LocalPeer, request: ApprovalRecord) -> None:
     """Close a request to run a task, unless the task still needs exactly that approval."""
-    task = peer.home[TaskStore].get(approval_requests.get_task_id(peer, request))
+    task = peer.home[TaskStore].get(_get_task_id(peer, request))
     now_ms = peer.clock.wall_ms()
     try:
         decision = permissions.find_missing_approval(peer, task, runs_here=_starts_here(peer, task))

@@ -455,3 +455,11 @@ def check_can_modify(peer: LocalPeer, task: Task, *, is_note: bool = False) -> N
             f"the agent of task {caller.id[:8]} may modify only its own subtasks, not task "
             f"{task.id[:8]}"
         )
+
+
+def check_calling_task(peer: LocalPeer, attempt_id: str) -> None:
+    """Raise `HumanNeededError` if the agent of `TASK:ATTEMPT` is isolated, and gets no commands."""
+    if get_access_level(peer, peer.home[TaskStore].get(attempt_id.partition(":")[0])) != "own":
+        raise HumanNeededError(
+            "an agent that runs another peer's task cannot read or add tasks and messages"
+        )
