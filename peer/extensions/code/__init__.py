@@ -17,6 +17,7 @@ class Extension(Manifest):
     }
     command_traits = {"agent": ("task diff", "task fetch")}
     hooks = {
+        "AttemptHooks": "attempt_hooks:CheckoutHooks",
         "ResultHooks": "result_hooks:CommitHooks",
         "DemoHooks": "demo.night:NightAct",
         "SimulationHooks": "simulation.hooks:TaskWorkload",

@@ -16,7 +16,6 @@ from typing import NamedTuple
 
 from peer.agents.turns.launcher import end_dead_turn
 from peer.extensions.code.merging.unmerged import list_unmerged_tasks
-from peer.extensions.code.workspace.check_slots import clean_up_checks
 from peer.extensions.engines.connect.connector import Connector, list_connectors
 from peer.extensions.engines.sandbox.launch import tools_directory
 from peer.extensions.forge.views import list_departure_warnings
@@ -245,7 +244,6 @@ def _stop_processes(home: str) -> None:
             with closing(peer.home):
                 end_dead_turn(peer)
                 clean_up_attempts(peer)
-                clean_up_checks(peer)
 
 
 def _is_in_use(home: str) -> bool:

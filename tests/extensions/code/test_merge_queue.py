@@ -12,6 +12,7 @@ import pytest
 from peer import Peer
 from peer.extensions.code.merging import merge
 from peer.extensions.code.queue.merge_queue import run_merge_queues
+from peer.extensions.code.workspace.cleanup import release_workspaces
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.transitions import interrupt_attempt
@@ -19,7 +20,6 @@ from peer.extensions.tasks.policy.confinement import describe_missing_confinemen
 from peer.extensions.tasks.storage.rows import NO_METADATA, Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import get_task_dir
-from peer.extensions.tasks.workspace.cleanup import release_workspaces
 from peer.kernel.tick.phases import run_tick
 from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import (

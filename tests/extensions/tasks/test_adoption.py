@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.extensions.code.attempts.attempt import RepositoryAttempt
 from peer.extensions.code.workspace import worktree
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle.offers import load_adoption
@@ -266,9 +267,9 @@ def test_commits_land_without_a_second_run(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch, destination: str, is_running: bool
 ) -> None:
     runs = list[str]()
-    run_setup = Attempt.run_setup
+    run_setup = RepositoryAttempt.run_setup
 
-    def start_agent(attempt: Attempt) -> AttemptOutcome | None:
+    def start_agent(attempt: RepositoryAttempt) -> AttemptOutcome | None:
         runs.append(attempt.task.id)
         if is_running and len(runs) == 2:
             takeover.move_tasks(squad.submitter, "scout", destination)
@@ -276,7 +277,7 @@ def test_commits_land_without_a_second_run(
                 run_tick(peer)
         return run_setup(attempt)
 
-    monkeypatch.setattr(Attempt, "run_setup", start_agent)
+    monkeypatch.setattr(RepositoryAttempt, "run_setup", start_agent)
     first = squad.submit("echo 1 >first")
     squad.step(squad.coordinator, squad.worker, squad.coordinator)
     second = squad.submit("cp first second")  # Its base exists only on scout's branch.

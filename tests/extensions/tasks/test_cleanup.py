@@ -7,10 +7,10 @@ from unittest.mock import patch
 
 import pytest
 
+from peer.extensions.code.workspace.cleanup import release_workspaces
 from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.extensions.tasks.task_paths import get_task_dir
-from peer.extensions.tasks.workspace.cleanup import release_workspaces
 from peer.kernel.base import lock
 from peer.service.scheduling import environment as user_environment
 from peer.service.ticks.runner import run_monitored_tick

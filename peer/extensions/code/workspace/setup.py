@@ -36,7 +36,6 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import WORKSPACE, get_task_dir
 from peer.extensions.tasks.workspace.runner import CommandRunner
-from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.platform.encoding import decode_losslessly, encode_losslessly
 from peer.kernel.storage.paths import make_private_folder, write_private
@@ -106,12 +105,6 @@ def run_setup(
     return CheckResult(
         end.status, end.output, command, True, runner.sandbox_mode, refusals=end.refusals
     )
-
-
-def has_saved_changes(peer: LocalPeer, queue: MergeQueue, task: Task) -> bool:
-    """Return whether an earlier attempt has changed files, which may be why setup fails."""
-    saved = task.code.saved
-    return bool(saved and open_mirror(peer, queue).list_changed_files(f"{saved}^", saved))
 
 
 def list_excluded_paths(task_folder: str) -> list[str]:

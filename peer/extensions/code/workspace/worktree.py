@@ -33,7 +33,6 @@ from peer.extensions.code.workspace.checkout import (
     replace_git_directory,
 )
 from peer.extensions.code.workspace.setup import (
-    has_saved_changes,
     list_excluded_paths,
     list_modified_paths,
     locate_workspace,
@@ -50,6 +49,7 @@ from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.repository.detection import read_workspace_rules
 from peer.extensions.tasks.repository.repositories import (
     find_user_repository,
+    has_saved_changes,
     load_clone,
     require_mirror,
 )

@@ -10,7 +10,6 @@ import threading
 from concurrent.futures import Future
 from contextlib import closing, suppress
 
-from peer.extensions.code.workspace.check_slots import clean_up_checks
 from peer.extensions.pools.pool_worker import leave_pool
 from peer.extensions.tasks.hand_back import hand_back_work
 from peer.extensions.tasks.storage.store import TaskStore
@@ -108,4 +107,3 @@ def end_processes(peer: LocalPeer) -> None:
     wait_until(kill_remaining, _KILL_TIMEOUT_MS)
     with suppress(SomaError):
         clean_up_attempts(peer)
-        clean_up_checks(peer)

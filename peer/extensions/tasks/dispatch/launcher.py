@@ -14,6 +14,7 @@ import subprocess
 from contextlib import suppress
 
 from peer.extensions.engines.settings import WORK
+from peer.extensions.tasks.attempt_hooks import AttemptHooks
 from peer.extensions.tasks.dispatch.idle_workers import remove_marker
 from peer.extensions.tasks.dispatch.shell_logins import is_login_needed
 from peer.extensions.tasks.lifecycle import faults
@@ -167,7 +168,7 @@ def list_free_merge_queues(peer: LocalPeer) -> list[str]:
     """Return the ids of the merge queues that have a step to run, and no worker that runs one.
 
     A task without a repository is a queue of its own, which has the task's id. No step runs
-    while the machine has a fault.
+    while the machine has a fault, or without an extension that runs it.
     """
     if faults.get_fault(peer):
         return []
@@ -175,7 +176,7 @@ def list_free_merge_queues(peer: LocalPeer) -> list[str]:
     return [
         queue_id
         for queue_id in dict.fromkeys([*peer.home[MergeQueueStore].list_changed(), *queue_ids])
-        if not lock.is_held(peer.folder, name_merge_lock(queue_id))
+        if list_hooks(AttemptHooks) and not lock.is_held(peer.folder, name_merge_lock(queue_id))
     ]
 
 

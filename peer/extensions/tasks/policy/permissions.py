@@ -21,6 +21,7 @@ from collections.abc import Sequence
 
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.wire import AccessLevel
+from peer.extensions.tasks.attempt_hooks import require_support
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.provenance import (
@@ -248,7 +249,8 @@ def _is_refused_as_non_worker(peer: LocalPeer, task: Task) -> bool:
 
 
 def _require_worker(peer: LocalPeer, task: Task) -> None:
-    """Raise UsageError if a task is another machine's and this machine is not a worker."""
+    """Raise UsageError if this machine cannot run a task, or takes none from its machine."""
+    require_support(task.options)
     if _is_refused_as_non_worker(peer, task):
         raise UsageError(describe_non_worker(peer.name))
 

@@ -295,3 +295,9 @@ def open_mirror(peer: LocalPeer, queue: MergeQueue) -> TaskMirror:
     """Return the private repository that holds a merge queue's commits. It may not exist yet."""
     assert peer.folder is not None
     return TaskMirror(peer.folder, name_mirror(queue))
+
+
+def has_saved_changes(peer: LocalPeer, queue: MergeQueue, task: Task) -> bool:
+    """Return whether an earlier attempt has changed files, which may be why setup fails."""
+    saved = task.code.saved
+    return bool(saved and open_mirror(peer, queue).list_changed_files(f"{saved}^", saved))

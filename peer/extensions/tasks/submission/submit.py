@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from peer.extensions.sessions.runtime.inbox import record_submitted_task
+from peer.extensions.tasks.attempt_hooks import require_support
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.announcements import may_announce_new_task, record_announcements
 from peer.extensions.tasks.dispatch.assign import select_coordinator, validate_remote_task
@@ -393,6 +394,7 @@ def _insert_task(
 def _validate_task(peer: LocalPeer, task: NewTask, options: TaskOptions, origin: TaskOrigin) -> str:
     """Return the validated text of a new task with its completed options, or raise UsageError."""
     text, method = task.text, task.method
+    require_support(options)
     if not 0 <= task.priority <= 4:
         raise UsageError(f"invalid priority {task.priority}; use 0 (most urgent) to 4")
     if task.after and options.every:

@@ -5,22 +5,24 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
 
-from peer.extensions.code.git.snapshot import Confine, run_unconfined
-from peer.extensions.code.workspace import setup
-from peer.extensions.code.workspace.checkout import detach_git_directory
-from peer.extensions.code.workspace.home import prepare_additions
-from peer.extensions.code.workspace.worktree import load_state
 from peer.extensions.engines.base.engine import Engine
 from peer.extensions.engines.sandbox.editable import redirect_variables
-from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
-from peer.extensions.engines.sandbox.policy import NO_ADDITIONS, Sandbox, SandboxMode, open_sandbox
+from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
+from peer.extensions.engines.sandbox.policy import (
+    NO_ADDITIONS,
+    Sandbox,
+    SandboxAdditions,
+    SandboxMode,
+    open_sandbox,
+)
 from peer.extensions.engines.sandbox.refusals import RefusalFinder
 from peer.extensions.engines.sandbox.spawn import build_unconfined_environment, start_process
 from peer.extensions.engines.wire import Refusal
+from peer.extensions.tasks.attempt_hooks import AttemptHooks
 from peer.extensions.tasks.dispatch.launcher import start_requested_worker
 from peer.extensions.tasks.equipment.loader import Equipment
 from peer.extensions.tasks.equipment.selection import load_task_equipment
@@ -31,22 +33,15 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy import confinement, permissions
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
-from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.extensions.tasks.task_paths import FILES, INPUTS, LOG, get_task_dir
 from peer.extensions.tasks.transfer.live_output import OutputSender
 from peer.extensions.tasks.transfer.result_files import locate_working_directory
 from peer.extensions.tasks.wire.task_messages import Lack
-from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.worker.open_attempts import record_attempt, record_directory
 from peer.extensions.tasks.workspace.resources import ResourceMonitor
-from peer.extensions.tasks.workspace.runner import (
-    AccessNeededError,
-    CheckBlockedError,
-    CheckStoppedError,
-    CommandRunner,
-)
 from peer.kernel.base import lock
 from peer.kernel.base.caller import AGENT_VARIABLE, PROGRAM_VARIABLE, TASK_VARIABLE
 from peer.kernel.base.child_process import TaskProcess
@@ -55,11 +50,12 @@ from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer, load_announced_interval_ms
 from peer.kernel.base.secret_formats import mask_prefixed_secrets
 from peer.kernel.delivery.between_ticks import fetch_orders
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import get_home_root, make_private_folder
+from peer.trust.governance.own_secrets import mask_own_secrets
 from soma_protocol import HOUR_MS, canonical
-from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 
 SKILL_INPUT = "skill"  # In the inputs directory.
@@ -73,6 +69,9 @@ MAX_LOG_BYTES = 256 * 1024 * 1024  # Per task. Further output is discarded.
 
 class Attempt:
     """The resources for running one attempt of a task on the local machine.
+
+    Its workspace is a plain directory, which needs no preparation and is not saved. For any other
+    kind, `AttemptHooks` selects a subclass.
 
     Attributes:
         peer: The local peer.
@@ -205,67 +204,45 @@ class Attempt:
                 ignore=shutil.ignore_patterns(".git" if is_own else ".*"),
             )
 
+    def prepare_workspace(self) -> bool:
+        """Bring the working directory up to date; return whether that has caused conflicts."""
+        return False
+
     def run_setup(self) -> AttemptOutcome | None:
-        """Copy files into the workspace and run the repository's setup, after `prepare_inputs`.
-
-        Returns:
-            An outcome if the agent must not start. It starts despite a failed setup if its own work
-            may be the cause, or if the user has skipped the baseline.
-        """
-        queue = self.peer.home[MergeQueueStore].find(self.task.code.queue)
-        if queue is None or self.task.method == PLAN:  # A broken setup must not prevent planning.
-            return None
-        # Another peer can replace the queue's commands after the attempt was authorized.
-        if self.task.is_foreign and (
-            permissions.find_missing_approval(self.peer, self.task)
-            or self.peer.home[MergeQueueStore].get(queue.id).state.config != queue.state.config
-        ):
-            error = "the repository's setup or check has changed since the attempt was approved"
-            return AttemptOutcome(error=error, retry_at_ms=0)
-        interruption = None
-
-        def should_stop() -> bool:
-            nonlocal interruption
-            interruption = self.check_interrupt()
-            return interruption is not None
-
-        runner = CommandRunner(
-            peer=self.peer,
-            name=self.name,
-            lock_fd=self.lock_fd,
-            sandbox_mode=self.sandbox_mode,
-            is_trusted=self.is_trusted,
-            timeout_minutes=queue.state.config.timeout,
-            log=self.write_log,
-            should_stop=should_stop,
-            monitor=self.monitor,
-        )
-        try:
-            state = load_state(self.folder)
-            assert state is not None
-            with self.confine_snapshot() as confine:
-                result = setup.run_setup(runner, queue, self.task, state.commit, confine)
-        except CheckStoppedError:
-            return interruption
-        except CheckBlockedError as error:
-            return AttemptOutcome(
-                error=str(error),
-                reason_code="access_needed" if isinstance(error, AccessNeededError) else "",
-                retry_at_ms=self.peer.clock.wall_ms() + HOUR_MS,
-            )
-        except (OSError, SomaError) as error:
-            self.failure = error
-            return AttemptOutcome(error=f"cannot set up the working directory: {error}")
-        self.refusals += result.refusals
-        if result.status == 0:
-            return None
-        if self.monitor.exceeded or (
-            queue.state.baseline != "skipped"
-            and not setup.has_saved_changes(self.peer, queue, self.task)
-        ):
-            return AttemptOutcome(error=result.describe())
-        Path(self.inputs_directory, SETUP_OUTPUT).write_bytes(result.output.encode())
+        """Run any setup, after `prepare_inputs`. Return an outcome if the agent must not start."""
         return None
+
+    def has_workspace(self) -> bool:
+        """Return whether an earlier run has left files that `save_workspace` would save."""
+        return False
+
+    def save_workspace(self, outcome: AttemptOutcome, *, was_refused: bool) -> AttemptOutcome:
+        """Save the files and describe them in the metadata, or raise ChangeRefusedError."""
+        return outcome
+
+    def delete_workspace(self) -> None:
+        """Delete all that `prepare_workspace` has created."""
+
+    def remind_if_unfinished(
+        self, first: AttemptOutcome, run_again: Callable[[str], AttemptOutcome]
+    ) -> AttemptOutcome:
+        """Return the final outcome, after any call of `run_again` with a reminder for the agent."""
+        return first
+
+    def store_result(self, result: str | None, metadata: ResultMetadata) -> bool:
+        """Store a result that outlasts the worker; return False if the attempt is over."""
+        task = self.task
+        with self.peer.home.transaction():
+            return self.peer.home[TaskStore].submit_result(task.id, task.attempt, result, metadata)
+
+    def mask_secrets(self, outcome: AttemptOutcome) -> AttemptOutcome:
+        """Mask a command's output or an agent's last message, which no tool has checked."""
+        return replace(
+            outcome,
+            result=mask_own_secrets(self.peer, outcome.result),
+            error=mask_own_secrets(self.peer, outcome.error),
+            question=mask_own_secrets(self.peer, outcome.question),
+        )
 
     def check_interrupt(self) -> AttemptOutcome | None:
         """Return an outcome if the attempt must stop early, or None if it may continue.
@@ -345,11 +322,6 @@ class Attempt:
         if self.sandbox_mode in ("off", "unavailable") and not is_required:
             yield None
             return
-        additions = NO_ADDITIONS
-        if self.task.options.repo:
-            workspace = setup.locate_workspace(self.folder)
-            queue = self.peer.home[MergeQueueStore].get(self.task.code.queue)
-            additions = prepare_additions(self.peer, queue, workspace)
         with open_sandbox(
             self.peer,
             self.task.id[:8],
@@ -357,27 +329,20 @@ class Attempt:
             git_directory=self._detached_git_directory,
             inputs=[self.inputs_directory],
             programs=[word for word in command[:2] if os.path.isabs(word) and os.path.isfile(word)],
-            additions=additions,
+            additions=self._prepare_sandbox_additions(),
         ) as sandbox:
             record_directory(self.peer, self.task.id, os.path.dirname(sandbox.control))
             self.monitor.directories.append(sandbox.scratch)
             yield sandbox
             self.monitor.inspect_disks()
 
+    def _prepare_sandbox_additions(self) -> SandboxAdditions:
+        return NO_ADDITIONS
+
     @contextmanager
     def place_git_directory(self, engine: Engine) -> Iterator[None]:
-        """Keep the git directory where an engine needs it. No sandbox may be running yet."""
-        is_protected = self.sandbox_mode == "on" and engine.protects_git_directory
-        # An agent without a shell must not configure programs with its file tools either.
-        if not (self.task.options.repo and (is_protected or self.sandbox_mode == "no-shell")):
-            yield
-            return
-        with detach_git_directory(setup.locate_workspace(self.folder)) as git_directory:
-            self._detached_git_directory = git_directory
-            try:
-                yield
-            finally:
-                self._detached_git_directory = None
+        """Keep any git directory where an engine needs it. No sandbox may be running yet."""
+        yield
 
     @contextmanager
     def collect_refusals(self, sandbox: Sandbox | None) -> Iterator[Callable[[str], None]]:
@@ -385,18 +350,6 @@ class Attempt:
         finder = RefusalFinder(self.peer, sandbox, may_probe=self.is_trusted)
         yield finder.add_output
         self.refusals += finder.list_refusals()
-
-    @contextmanager
-    def confine_snapshot(self) -> Iterator[Confine]:
-        """Yield the function that confines git while it reads the agent's working directory."""
-        with ExitStack() as stack:
-
-            def confine(readable: Sequence[str], writable: Sequence[str]) -> Sequence[str]:
-                sandbox = stack.enter_context(self.open_sandbox())
-                assert sandbox is not None
-                return offline_prefix(sandbox, readable, writable)
-
-            yield confine if self.sandbox_mode == "on" else run_unconfined
 
     def start_command(
         self,
@@ -476,7 +429,8 @@ def open_attempt(peer: LocalPeer, slot: int, task: Task) -> Iterator[Attempt]:
         open_task_log(folder) as log,
         lock.try_acquire_inheritable(peer.folder, f"agent-{slot}.lock") as lock_fd,
     ):
-        yield Attempt(peer, task, lock_fd, log)
+        classes = (hooks.select_attempt_class(task) for hooks in list_hooks(AttemptHooks))
+        yield next(filter(None, classes), Attempt)(peer, task, lock_fd, log)
 
 
 @contextmanager

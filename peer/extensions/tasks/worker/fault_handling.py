@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import TypeVar
 
-from peer.extensions.code.workspace.worktree import delete_workspace
 from peer.extensions.tasks.lifecycle import faults, merge_state
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
@@ -111,7 +110,7 @@ def discard_oversized_work(attempt: Attempt) -> bool:
         with suppress(OSError):
             delete_tree(directory)
     with suppress(OSError, SomaError):
-        delete_workspace(attempt.folder)
+        attempt.delete_workspace()
     return True
 
 

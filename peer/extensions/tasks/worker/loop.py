@@ -11,9 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.extensions.code.queue.merge_thread import MergeQueueThread
-from peer.extensions.code.workspace.check_slots import clean_up_checks
 from peer.extensions.sessions.runtime.exchange import fetch_spending, publish_presence
+from peer.extensions.tasks.attempt_hooks import AttemptHooks
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.budgets.portions import set_local_portion
 from peer.extensions.tasks.dispatch import assign, assignee
@@ -52,10 +51,10 @@ from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.worker.adopted_work import find_adopted_outcome
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.fault_handling import repeat_after_faults
+from peer.extensions.tasks.worker.merge_thread import MergeQueueThread
 from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
 from peer.extensions.tasks.worker.resumption import resume_attempt
 from peer.extensions.tasks.worker.tool_servers import check_approvals
-from peer.extensions.tasks.workspace.cleanup import release_workspaces
 from peer.kernel.base import lock
 from peer.kernel.base.child_process import kill_leftover_processes
 from peer.kernel.base.clock import sleep_ms
@@ -133,7 +132,8 @@ def _run_until_idle(
             publish_announcements(peer)
         merge_thread.wake()
         _run_jobs(peer, "after_tasks")
-        release_workspaces(peer)
+        for hooks in list_hooks(AttemptHooks):
+            hooks.release_workspaces(peer)
         if merge_thread.is_busy:
             update_inhibitor(peer, inhibitor)
         if merge_thread.wait_for_step():
@@ -265,7 +265,6 @@ def recover_orphaned_tasks(peer: LocalPeer) -> None:
     ever use the dead worker's slot.
     """
     clean_up_attempts(peer)
-    clean_up_checks(peer)
     withdraw_obsolete_requests(peer)
     slots = {running.slot or 0 for running in peer.home[TaskStore].list_running()}
     if not find_work_blocker(peer):

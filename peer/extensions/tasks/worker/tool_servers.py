@@ -16,12 +16,12 @@ from fnmatch import filter as filter_names
 from functools import partial
 from typing import Any
 
-from peer.extensions.code.workspace.setup import has_saved_changes
 from peer.extensions.engines.gateway.gateway_process import ApprovedServer, GatewayProcess
 from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.updates import report_to_coordinator
 from peer.extensions.tasks.repository.network_access import resume_tasks
+from peer.extensions.tasks.repository.repositories import has_saved_changes
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore

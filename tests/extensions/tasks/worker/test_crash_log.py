@@ -16,11 +16,9 @@ def test_crash_of_the_merge_thread_and_its_worker_is_logged(
 ) -> None:
     cli = make_network(tmp_path)
     monkeypatch.setattr(
-        "peer.extensions.code.queue.merge_thread.list_free_merge_queues", lambda _: ["queue"]
+        "peer.extensions.tasks.worker.merge_thread.list_free_merge_queues", lambda _: ["queue"]
     )
-    monkeypatch.setattr(
-        "peer.extensions.code.queue.merge_thread.run_merge_queues", lambda *_: 1 / 0
-    )
+    monkeypatch.setattr("peer.extensions.code.queue.merge_queue.run_merge_queues", lambda *_: 1 / 0)
     with pytest.raises(ZeroDivisionError):
         work.command.main(["--home", str(cli.home), "--as", "core"], standalone_mode=False)
     entries = read_recent_entries(str(cli.get_peer_dir("core")), 10, "error")

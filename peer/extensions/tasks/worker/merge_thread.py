@@ -6,10 +6,11 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from threading import Condition
 
-from peer.extensions.code.queue.merge_queue import run_merge_queues
+from peer.extensions.tasks.attempt_hooks import AttemptHooks
 from peer.extensions.tasks.dispatch.launcher import list_free_merge_queues, start_parallel_worker
 from peer.extensions.tasks.worker.crash_log import log_crash
 from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.extension_points import list_hooks
 
 
 class MergeQueueThread:
@@ -82,7 +83,10 @@ class MergeQueueThread:
             peer = open_peer(self._peer.folder or "", self._peer.identity, clock=self._peer.clock)
             try:
                 while self._wait_for_work():
-                    run_merge_queues(peer, lambda: self._end_step(peer), lambda: self._is_stopping)
+                    for hooks in list_hooks(AttemptHooks):
+                        hooks.run_merge_queues(
+                            peer, lambda: self._end_step(peer), lambda: self._is_stopping
+                        )
             finally:
                 peer.home.close()
         finally:

@@ -1,0 +1,61 @@
+"""Let a worker run the tasks that have a repository or a check."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING
+
+from peer.extensions.tasks.attempt_hooks import AttemptHooks
+from peer.extensions.tasks.storage.worker_files import list_open_workspaces
+
+if TYPE_CHECKING:
+    from peer.extensions.tasks.storage.rows import Task
+    from peer.extensions.tasks.worker.attempt import Attempt
+    from peer.kernel.base.local_peer import LocalPeer
+
+
+class CheckoutHooks(AttemptHooks):
+    """Provides checkouts and runs the merge queues."""
+
+    def select_attempt_class(self, task: Task) -> type[Attempt] | None:
+        """Give a task with a repository a checkout."""
+        if not task.options.repo:
+            return None
+        from peer.extensions.code.attempts.attempt import RepositoryAttempt
+
+        return RepositoryAttempt
+
+    def describe_workspace(self, attempt: Attempt, *, has_tools: bool) -> Iterable[str]:
+        """Describe the private clone of a task with a repository."""
+        if not attempt.task.options.repo:
+            return ()
+        from peer.extensions.code.attempts.prompt import describe_repository
+
+        return describe_repository(attempt, has_tools)
+
+    def describe_commands(self, attempt: Attempt) -> Iterable[str]:
+        """Describe the setup and the checks."""
+        from peer.extensions.code.attempts.prompt import describe_commands
+
+        return describe_commands(attempt)
+
+    def run_merge_queues(
+        self, peer: LocalPeer, after_step: Callable[[], None], should_stop: Callable[[], bool]
+    ) -> None:
+        """Run baselines, checks and landings."""
+        from peer.extensions.code.queue.merge_queue import run_merge_queues
+
+        run_merge_queues(peer, after_step, should_stop)
+
+    def release_workspaces(self, peer: LocalPeer) -> None:
+        """Delete the checkouts and packages of finished tasks."""
+        if list_open_workspaces(peer):
+            from peer.extensions.code.workspace.cleanup import release_workspaces
+
+            release_workspaces(peer)
+
+    def clean_up(self, peer: LocalPeer) -> None:
+        """End the checks whose caller has died."""
+        from peer.extensions.code.workspace.check_slots import clean_up_checks
+
+        clean_up_checks(peer)
