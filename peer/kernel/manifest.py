@@ -36,6 +36,8 @@ class Manifest:
     item_refusals: Mapping[str, str] = {}  # See `peer.kernel.item_kinds.find_refusal`.
     decision_subjects: Mapping[str, str] = {}  # The `DecisionSubjects` that stewards decide on.
     caller_checks: Mapping[str, str] = {}  # Admits a command in a run, by the run's variable.
+    item_receivers: Mapping[str, str] = {}  # The function that applies a received item, by kind.
+    heartbeat_sections: Mapping[str, str] = {}  # A `HeartbeatSection` for each field's name.
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
     command_summaries: Mapping[str, str] = {}  # For `peer help`, which hides the other commands.
     command_traits: Mapping[str, Sequence[str]] = {}  # See `list_commands_with`.

@@ -78,28 +78,11 @@ class Escalate:
 
 
 @record(kw_only=True)
-class HandleTask:
-    """A message handler's request to pass a task offer or task update to the task queue."""
-
-    name: ClassVar[str] = "handle-task"
-
-
-@record(kw_only=True)
 class ResolveAlert:
     """A message handler's request to mark the sender's earlier alert, `target`, as resolved."""
 
     name: ClassVar[str] = "resolve-alert"
     target: str
-
-
-@record(kw_only=True)
-class CountVote:
-    """A message handler's request to count a proposal or a vote.
-
-    Its content counts only as far as its own signatures verify.
-    """
-
-    name: ClassVar[str] = "count-vote"
 
 
 @record(kw_only=True)
@@ -117,13 +100,5 @@ class RecordEscalation:
 
 
 Effect = (
-    Send
-    | Publish
-    | StoreKnowledge
-    | RecordEvidence
-    | Escalate
-    | HandleTask
-    | ResolveAlert
-    | CountVote
-    | RecordEscalation
+    Send | Publish | StoreKnowledge | RecordEvidence | Escalate | ResolveAlert | RecordEscalation
 )

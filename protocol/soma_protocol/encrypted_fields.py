@@ -20,7 +20,7 @@ from soma_protocol.file_encryption import (
     plaintext_size,
     read_key_id,
 )
-from soma_protocol.peer_documents import Heartbeat
+from soma_protocol.peer_documents import Heartbeat, select_extra_fields
 from soma_protocol.records import field_names, replace
 
 PADDING_BYTES: Final = 1_024
@@ -92,7 +92,9 @@ def build_heartbeat_context(network: str, author: str) -> bytes:
 
 def dump_private_fields(heartbeat: Heartbeat) -> dict[str, Any]:
     """Return the fields of an unencrypted heartbeat that only members may read, as JSON."""
-    return {name: value for name, value in wire.dump(heartbeat).items() if name in PRIVATE_FIELDS}
+    return {
+        name: value for name, value in wire.dump(heartbeat).items() if name not in PUBLIC_FIELDS
+    }
 
 
 def measure_free_bytes(heartbeat: Heartbeat, *, is_encrypted: bool) -> int:
@@ -101,7 +103,7 @@ def measure_free_bytes(heartbeat: Heartbeat, *, is_encrypted: bool) -> int:
     fields = wire.dump(heartbeat)
     if not is_encrypted:
         return room - len(canonical.encode_unchecked(fields))
-    private = {name: fields.pop(name) for name in PRIVATE_FIELDS if name in fields}
+    private = {name: fields.pop(name) for name in fields.keys() - PUBLIC_FIELDS}
     room -= len(canonical.encode_unchecked(fields | {"encrypted": ""}))
     room = plaintext_size(max(room, 0) * 3 // 4)
     return room - room % PADDING_BYTES - len(canonical.encode_unchecked(private))
@@ -119,12 +121,15 @@ def encrypt_heartbeat(heartbeat: Heartbeat, key: FileKey | None) -> Heartbeat:
 def read_heartbeat_key_id(heartbeat: Heartbeat) -> bytes:
     """Return the id of the key that a heartbeat of an encrypted network needs, or b"" if none.
 
+    Call `validate_extra_fields` first, because unknown fields are allowed in plain text.
+
     Raises:
         RuleError: The heartbeat has a private field in plain text, or a malformed encrypted one.
     """
     for name in PRIVATE_FIELDS:
-        if getattr(heartbeat, name) is not None:
-            raise RuleError("HB-9", f"the heartbeat's `{name}` is not encrypted")
+        if (value := getattr(heartbeat, name)) is not None:
+            shown = min(value) if name == "extra_fields" else name
+            raise RuleError("HB-9", f"the heartbeat's `{shown}` is not encrypted")
     return b"" if heartbeat.encrypted is None else read_field_key_id(heartbeat.encrypted)
 
 
@@ -147,7 +152,8 @@ def _read_private_fields(key: FileKey, network: str, author: str, text: str) -> 
     validated = wire.validate(
         Heartbeat, canonical.encode_unchecked(private | _PLACEHOLDERS), "HB-1"
     )
-    return {name: getattr(validated, name) for name in private}
+    values = {name: getattr(validated, name) for name in private}
+    return values | {"extra_fields": select_extra_fields(fields)}
 
 
 # An idle member repeats a few ciphertexts, and reading one costs a third of verifying a heartbeat.

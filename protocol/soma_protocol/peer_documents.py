@@ -12,15 +12,15 @@ place and may be read stale, so they are numbered.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Mapping
 from typing import Annotated, Any, Final, Literal, Protocol, TypeVar
 
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError
-from soma_protocol.records import record
+from soma_protocol.records import field_names, record, replace
 from soma_protocol.signing import (
+    Envelope,
     Signer,
     parse_envelope,
     pre_auth_encode,
@@ -35,18 +35,16 @@ from soma_protocol.wire import (
     Ciphertext,
     ClusterName,
     Count,
-    EngineName,
     Epoch,
     Epochs,
+    ExtraFields,
     Hash,
     ItemId,
     Key,
     Line,
-    Matches,
     Millis,
     NetworkId,
     PeerName,
-    RepositoryName,
     Seq,
     SessionName,
     Signature,
@@ -102,6 +100,12 @@ def verify_peer_document(
         RuleError: ENV-*, or rule 1, 2 or 3 of the prefix.
     """
     envelope = parse_envelope(data, (type_,), max_bytes)
+    return _verify_envelope(envelope, document_class, rule_prefix, expected)
+
+
+def _verify_envelope(
+    envelope: Envelope, document_class: type[T], rule_prefix: str, expected: Mapping[str, str]
+) -> T:
     document = wire.validate(document_class, envelope.body, f"{rule_prefix}-1")
     for name, value in expected.items():
         if (actual := getattr(document, name)) != value:
@@ -260,40 +264,6 @@ class FeedHead:
 
 
 @record(kw_only=True)
-class Capacity:
-    """A heartbeat's statement of which tasks a peer can accept and which it is working on.
-
-    Attributes:
-        free_slots: The number of free worker slots.
-        methods: The methods that it can start now, besides the built-in ones.
-        labels: The task labels that it accepts. If empty, it accepts all.
-        leases: The attempts whose leases it renews, as `TASK:TERM:ATTEMPT`.
-        version: The version of the task protocol. Peers with an earlier one get no tasks.
-        revision: Changes with the settings and other conditions that can make it decline a task.
-        engines: The engines that can start another peer's task now, most preferred first.
-        worker: Whether it runs other machines' tasks. If absent, it does unless it is a steward's
-            mailbox.
-        tools: The MCP servers that its owner has approved, each as `NAME:HASH`.
-        models: The models that it would choose, each as `LEVEL:ENGINE:MODEL`, most preferred first.
-        fault: Why its machine cannot work now, as a clause that follows its name.
-        has_sandbox: True if its sandbox has passed a test.
-    """
-
-    free_slots: Count
-    methods: Annotated[tuple[Word, ...], AtMost(limits.held_tasks_max)] = ()
-    labels: Topics = ()
-    leases: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] = ()
-    version: Count = 1
-    revision: Count | None = None
-    engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
-    worker: bool | None = None
-    tools: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] | None = None
-    models: Annotated[tuple[Line, ...], AtMost(3 * limits.engines_max)] | None = None
-    fault: Line | None = None
-    has_sandbox: bool | None = None
-
-
-@record(kw_only=True)
 class AgentStatus:
     """A heartbeat's description of its author as an agent. Costs are in millionths of a dollar.
 
@@ -323,66 +293,6 @@ class AgentStatus:
     held_causes: Count = 0
     exports_insights: bool = True
     reads_linked_insights: bool = False
-
-
-@record(kw_only=True)
-class AnnouncedEdit:
-    """A heartbeat's statement that a session has recently edited a file.
-
-    Attributes:
-        repository: The name of the file's repository.
-        root_commit: The id of that repository's first commit, if known.
-        path: The file's path within its working tree, with `/` as the separator.
-        age_ms: The time from the edit until the heartbeat was signed.
-    """
-
-    repository: RepositoryName
-    root_commit: Annotated[str, Matches(r"[0-9a-f]{40,64}", 64)] | None = None
-    path: Line
-    age_ms: Millis
-
-
-@record(kw_only=True)
-class AnnouncedSession:
-    """A heartbeat's description of one live session of an agent program.
-
-    Attributes:
-        program: The agent program, such as `claude`.
-        state: `busy`, `idle`, `waiting` or `limited`. Newer versions may use other words.
-        repository: The name of the repository in which it runs.
-        branch: The checked-out branch.
-        edits: The files that it edited in the last few minutes.
-        withheld: The code of the reason why a trusted message would not wake it.
-        stuck_ms: For how long it has been `waiting` or `limited`, unless it was handed off.
-    """
-
-    name: SessionName
-    program: Word
-    state: Word
-    repository: RepositoryName | None = None
-    branch: Line | None = None
-    edits: Annotated[tuple[AnnouncedEdit, ...], AtMost(limits.session_edits_max)] = ()
-    withheld: Word | None = None
-    stuck_ms: Millis | None = None
-
-
-@record(kw_only=True)
-class AnnouncedTask:
-    """A heartbeat's description of a task that its author has submitted or is running.
-
-    Attributes:
-        title: The start of the task's first line.
-        state: `queued`, `running` or `done`. Newer versions may use other words.
-        repository: The SHA-256 hash of its repository's identifier.
-        submitter: The peer that submitted it, unless that is the heartbeat's author.
-    """
-
-    id: ItemId
-    title: Line
-    state: Word
-    labels: Topics = ()
-    repository: Hash | None = None
-    submitter: AddressText | None = None
 
 
 UsageCount = Annotated[int, Between(0, limits.usage_max)]
@@ -420,19 +330,6 @@ class Spending:
 
 
 @record(kw_only=True)
-class BundleHead:
-    """A heartbeat's reference to the summaries of other clusters that its author publishes.
-
-    Attributes:
-        hash: The SHA-256 hash of the file.
-        votes: Whether any of the summaries holds regional proposals or ballots.
-    """
-
-    hash: Hash
-    votes: bool = False
-
-
-@record(kw_only=True)
 class Heartbeat:
     """A peer's signed status, which it rewrites after each tick.
 
@@ -448,14 +345,12 @@ class Heartbeat:
         heads: Copies of the stewards' signed document heads.
         witnessed_header: The signed header of another peer's feed page, which others compare with
             their copy to detect equivocation.
-        work: The peer's capacity for tasks.
         agent: The peer's role and state, if it is an agent.
-        sessions: The peer's live agent sessions.
-        tasks: The peer's current and recently completed tasks.
         spending: The recent usage of the peer's agents.
-        summaries: The summaries of other clusters that the peer publishes as a bridge.
         encrypted: On an encrypted network, the private fields (`soma_protocol.encrypted_fields`).
         wrapped_keys: From a pool worker, each reader's name with the key of `encrypted`.
+        extra_fields: All other fields, by name. They are private, and `verify_heartbeat` leaves
+            them as JSON for `validate_extra_fields`.
     """
 
     type: Literal["soma/heartbeat/1"] = HEARTBEAT
@@ -476,17 +371,44 @@ class Heartbeat:
     pending_recipients: Annotated[tuple[PeerName, ...], AtMost(limits.pending_recipients_max)] = ()
     heads: Annotated[tuple[dict[str, Any], ...], AtMost(limits.heads_max)] = ()
     witnessed_header: dict[str, Any] | None = None
-    work: Capacity | None = None
     agent: AgentStatus | None = None
-    sessions: Annotated[tuple[AnnouncedSession, ...], AtMost(limits.sessions_max)] | None = None
-    tasks: Annotated[tuple[AnnouncedTask, ...], AtMost(limits.announced_tasks_max)] | None = None
     spending: Spending | None = None
-    summaries: BundleHead | None = None
     encrypted: Ciphertext | None = None
     wrapped_keys: (
         Annotated[tuple[tuple[PeerName, Ciphertext], ...], AtMost(limits.heartbeat_readers_max)]
         | None
     ) = None
+    extra_fields: ExtraFields = None
+
+
+_HEARTBEAT_FIELDS = frozenset(field_names(Heartbeat)) - {"extra_fields"}
+
+
+def select_extra_fields(fields: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return the fields of a decoded heartbeat that `Heartbeat` does not define, if it has any."""
+    return {name: value for name, value in fields.items() if name not in _HEARTBEAT_FIELDS} or None
+
+
+def validate_extra_fields(
+    heartbeat: Heartbeat, find_type: Callable[[str], type[Any] | None]
+) -> Heartbeat:
+    """Return a heartbeat with its known extra fields as validated values, and without the others.
+
+    Args:
+        heartbeat: A verified heartbeat.
+        find_type: Returns a record class that defines a field of the given name, or None.
+
+    Raises:
+        RuleError: A field does not match its type (HB-1).
+    """
+    if heartbeat.extra_fields is None:
+        return heartbeat
+    values = {}
+    for name, value in heartbeat.extra_fields.items():
+        if value is not None and (owner := find_type(name)):
+            data = canonical.encode_unchecked({name: value})
+            values[name] = getattr(wire.validate(owner, data, "HB-1"), name)
+    return replace(heartbeat, extra_fields=values or None)
 
 
 @memoized
@@ -501,9 +423,12 @@ def verify_heartbeat(data: bytes, network: str, author: str) -> Heartbeat:
     Raises:
         RuleError: HB-1 to HB-3.
     """
-    return verify_peer_document(
-        data, HEARTBEAT, Heartbeat, "HB", {"network": network, "author": author}
-    )
+    envelope = parse_envelope(data, (HEARTBEAT,), limits.document_bytes_max)
+    heartbeat = _verify_envelope(envelope, Heartbeat, "HB", {"network": network, "author": author})
+    extra_fields = select_extra_fields(envelope.signed)
+    if extra_fields == heartbeat.extra_fields:
+        return heartbeat
+    return replace(heartbeat, extra_fields=extra_fields)
 
 
 RECEIPT: Final = "soma/receipt/1"

@@ -128,6 +128,13 @@ class Checked:
         return core_schema.no_info_after_validator_function(self._check, handler(source))
 
 
+class _Unchecked:
+    """A field constraint that accepts any value, because the document's verifier replaces it."""
+
+    def __get_pydantic_core_schema__(self, source: Any, handler: Converter) -> dict[str, Any]:
+        return {"type": "any"}
+
+
 def validate(cls: type[T], body: bytes, rule: str) -> T:
     """Parse and validate untrusted JSON as a wire type.
 
@@ -173,12 +180,18 @@ def _get_adapter(cls: type[T]) -> TypeAdapter[T]:
 
 
 def dump(instance: Any) -> dict[str, Any]:
-    """Convert a record to a JSON object, omitting None fields and turning tuples into lists."""
-    return {
+    """Convert a record to a JSON object, omitting None fields and turning tuples into lists.
+
+    The entries of a field named `extra_fields` become fields of the object.
+    """
+    fields = {
         name: value if type(value) in _SCALAR_TYPES else _dump_value(value)
         for name in field_names(instance)
         if (value := getattr(instance, name)) is not None
     }
+    if extra_fields := fields.pop("extra_fields", None):
+        return {name: _dump_value(value) for name, value in extra_fields.items()} | fields
+    return fields
 
 
 def dump_changed(instance: Any) -> dict[str, Any]:
@@ -283,3 +296,4 @@ EngineName = Annotated[str, Matches(engine_pattern, limits.word_chars_max)]
 ModelName = Annotated[str, Matches(model_pattern, limits.model_chars_max)]
 Topics = Annotated[tuple[Word, ...], AtMost(limits.topics_max)]
 Epochs = Annotated[tuple[Epoch, ...], AtMost(limits.earlier_epochs_max)]
+ExtraFields = Annotated[dict[str, Any] | None, _Unchecked()]

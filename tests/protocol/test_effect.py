@@ -8,10 +8,8 @@ from typing import get_args
 import pytest
 
 from soma_protocol.effect import (
-    CountVote,
     Effect,
     Escalate,
-    HandleTask,
     Publish,
     RecordEscalation,
     RecordEvidence,
@@ -27,9 +25,7 @@ EFFECTS: list[Effect] = [
     StoreKnowledge(topics=("nfs",)),
     RecordEvidence(target="a" * 26, kind="endorsement"),
     Escalate(text="The disk is full.", remedy="Make room."),
-    HandleTask(),
     ResolveAlert(target="a" * 26),
-    CountVote(),
     RecordEscalation(topic="escalation:files"),
 ]
 
@@ -45,9 +41,8 @@ def test_every_type_of_message_handler_effect_has_its_expected_name() -> None:
             "store-knowledge",
             "record-evidence",
             "escalate",
-            "handle-task",
         ),
-        *("resolve-alert", "count-vote", "record-escalation"),
+        *("resolve-alert", "record-escalation"),
     ]
 
 

@@ -9,7 +9,13 @@ import pytest
 from soma_protocol import limits
 from soma_protocol.canonical import encode
 from soma_protocol.errors import RuleError
-from soma_protocol.peer_documents import Capacity, FeedHead, Heartbeat, verify_heartbeat
+from soma_protocol.peer_documents import (
+    FeedHead,
+    Heartbeat,
+    validate_extra_fields,
+    verify_heartbeat,
+)
+from soma_protocol.records import record
 from tests.support.samples import (
     AUTHOR,
     CORE,
@@ -112,10 +118,25 @@ def test_heartbeat_listing_a_reserved_name_as_mail_recipient_is_rejected(
     assert caught.value.rule == rule
 
 
+@record(kw_only=True)
+class MoodField:
+    mood: FeedHead | None = None
+
+
+def validate_with(**overrides: Any) -> Heartbeat:
+    return validate_extra_fields(verify_with(**overrides), {"mood": MoodField}.get)
+
+
+def test_extra_field_is_validated_only_if_its_type_is_known() -> None:
+    """HB-1."""
+    assert validate_with(mood=FEED, other=7).extra_fields == {"mood": FeedHead(**FEED)}
+    assert validate_with(extra_fields=7) == validate_with(extra_fields={"mood": FEED})
+    with pytest.raises(RuleError, match=r"HB-1.*mood\.seq"):
+        validate_with(mood={**FEED, "seq": 0})
+
+
 def test_heartbeat_of_version_0_4_is_read_as_that_of_no_agent() -> None:
     """FORMAT-3."""
-    tally = {"worker": AUTHOR, "accepted": 1}
-    heartbeat = verify_with(work={"free_slots": 1, "answers_questions": True, "results": [tally]})
-    assert (heartbeat.agent, heartbeat.work) == (None, Capacity(free_slots=1))
     use = {"id": "a" * 26, "trigger": "start", "times": 1, "at": 0}
-    assert verify_with(insight_uses=[use]) == verify_with()
+    assert validate_with(insight_uses=[use]) == validate_with()
+    assert validate_with().agent is None

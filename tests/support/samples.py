@@ -13,6 +13,8 @@ from peer.extensions.chat.wire import TaskNotifier
 from peer.extensions.collective.wire import voting
 from peer.extensions.collective.wire.summary import Summary, Totals
 from peer.extensions.collective.wire.voting import Proposal, Vote
+from peer.extensions.sessions.wire import AnnouncedEdit, AnnouncedSession
+from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.task_messages import (
     Assignment,
     AttemptRecord,
@@ -72,9 +74,6 @@ from soma_protocol.messages import (
 )
 from soma_protocol.page import PageHeader, SignedPage, build_page
 from soma_protocol.peer_documents import (
-    AnnouncedEdit,
-    AnnouncedSession,
-    Capacity,
     Card,
     FeedHead,
     Heartbeat,
@@ -269,17 +268,21 @@ HEARTBEAT = Heartbeat(
     feed=FeedHead(epoch=LATER_EPOCH, seq=3, hash=HASH),
     pending_recipients=("librarian",),
     heads=(canonical.decode(make_signed_head(CHARTER)),),
-    work=Capacity(free_slots=1, leases=(f"{SALT}:1",)),
-    sessions=(
-        AnnouncedSession(
-            name="shop",
-            program="claude",
-            state="busy",
-            repository="shop",
-            branch="main",
-            edits=(AnnouncedEdit(repository="shop", root_commit=HASH, path="a/b.py", age_ms=9),),
+    extra_fields={
+        "work": Capacity(free_slots=1, leases=(f"{SALT}:1",)),
+        "sessions": (
+            AnnouncedSession(
+                name="shop",
+                program="claude",
+                state="busy",
+                repository="shop",
+                branch="main",
+                edits=(
+                    AnnouncedEdit(repository="shop", root_commit=HASH, path="a/b.py", age_ms=9),
+                ),
+            ),
         ),
-    ),
+    },
 )
 RECEIPT = Receipt(
     network=NETWORK,

@@ -16,6 +16,9 @@ import orjson
 
 from peer.extensions.collective.wire import voting
 from peer.extensions.collective.wire.summary import Summary
+from peer.kernel.delivery.heartbeat_sections import (
+    load_sections,
+)
 from peer.kernel.item_kinds import find_body_type, list_item_kinds
 from soma_protocol import limits, page, wire
 from soma_protocol.governance.documents import (
@@ -91,6 +94,7 @@ def build_schemas() -> dict[str, Schema]:
     _embed_schema(schemas["page"], "Item", schemas["item"])
     schemas["heartbeat"]["$defs"]["Signed"]["properties"]["heads"]["items"] = _HEAD
     _embed_schema(schemas["heartbeat"], "SignedHead", schemas["head"])
+    _add_heartbeat_sections(schemas["heartbeat"]["$defs"])
     schemas["network"] = _marker_schema(schemas["root"])
     return {name: _add_schema_header(name, schemas[name]) for name in sorted(schemas)}
 
@@ -163,6 +167,16 @@ def _item_schema() -> Schema:
     schema["$defs"]["Asked"] = requested_item
     schema["$defs"][Request.__name__]["properties"]["item"] = {"$ref": "#/$defs/Asked"}
     return schema
+
+
+def _add_heartbeat_sections(defs: Schema) -> None:
+    """Replace `extra_fields` by the fields that the installed extensions define."""
+    properties = defs["Signed"]["properties"]
+    del properties["extra_fields"]
+    for section in load_sections().values():
+        schema = _record_schema(section.wire_type)
+        properties |= schema["properties"]
+        defs |= schema.get("$defs", {})
 
 
 def _marker_schema(signed_root: Schema) -> Schema:

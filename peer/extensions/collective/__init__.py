@@ -36,3 +36,5 @@ class Extension(Manifest):
         "erase vote": "is a vote and cannot be erased, because other peers have counted it",
     }
     decision_subjects = {"proposal": "voting.store:ProposalSubjects"}
+    item_receivers = dict.fromkeys(item_kinds, "voting.receive:count_vote")
+    heartbeat_sections = {"summaries": "heartbeat:SummariesSection"}

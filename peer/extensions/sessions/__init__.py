@@ -12,6 +12,7 @@ class Extension(Manifest):
     hooks = {
         "StorageHooks": "storage_hooks:SessionStorageHooks",
         "MailHooks": "mail_hooks:SessionMailHooks",
+        "DeliveryHooks": "delivery_hooks:SessionDeliveryHooks",
     }
     commands = {
         "agent sessions": "commands.sessions:command",
@@ -28,3 +29,4 @@ class Extension(Manifest):
     conversions = {
         "'is_from_turn' NOT IN (SELECT name FROM pragma_table_info('agent_inbox'))": "from_0_4.sql"
     }
+    heartbeat_sections = {"sessions": "runtime.announcements:SessionsSection"}

@@ -55,6 +55,7 @@ class Extension(Manifest):
         "urgent": ("work",),
     }
     hooks = {
+        "DeliveryHooks": "delivery_hooks:TaskDeliveryHooks",
         "KnowledgeHooks": "knowledge_hooks:TaskKnowledgeHooks",
         "ServiceHooks": "service_hooks:TaskServiceHooks",
         "StorageHooks": "storage_hooks:TaskStorageHooks",
@@ -65,3 +66,10 @@ class Extension(Manifest):
     }
     decision_subjects = {"run": "dispatch.holds:HeldTasks"}
     caller_checks = {"PEER_TASK": "policy.permissions:check_calling_task"}
+    item_receivers = dict.fromkeys(
+        (*item_kinds, "task", "task-notifier"), "replication.receive:receive_task_message"
+    )
+    heartbeat_sections = {
+        "tasks": "heartbeat.sections:TasksSection",
+        "work": "heartbeat.sections:WorkSection",
+    }

@@ -14,7 +14,6 @@ from peer.agents.turns import launcher
 from peer.agents.turns.causes import MAX_CHAIN_TURNS
 from peer.agents.turns.limits import PAUSED_BY_USER, build_agent_status
 from peer.extensions.tasks.budgets.cluster import EXHAUSTED_REASON
-from peer.extensions.tasks.storage.spending import SpendingStore
 from peer.interfaces.views.models import ActionItem, AgentSummary, make_action_item
 from peer.kernel.base.agent_config import find_host_folder, is_agent_home, list_agent_folders
 from peer.kernel.base.local_peer import LocalPeer, open_peer
@@ -22,6 +21,7 @@ from peer.kernel.base.text import JsonModel, Row, format_count, format_timestamp
 from peer.kernel.delivery.spending import list_remote_usage
 from peer.kernel.storage.paths import read_identity
 from peer.kernel.storage.turns import TurnRecord
+from peer.kernel.storage.usage import UsageStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
 from peer.trust.governance.message_trust import find_trusted_ids
@@ -192,7 +192,7 @@ def summarize_turns(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
         with open_home_peer(peer, peer.full_address(agent.name)) as local:
             if local is not None:
                 turns = local.home.turns.list_turns_since(since_ms)
-                usage = local.home[SpendingStore].list_turn_usage(since_ms, peer.clock.wall_ms())
+                usage = local.home[UsageStore].list_turn_usage(since_ms, peer.clock.wall_ms())
         yield {
             "name": agent.name,
             "turns": None if turns is None else len(turns),

@@ -17,12 +17,13 @@ from typing import Final, NamedTuple
 
 from peer.extensions.tasks.budgets.cluster import list_cluster_budgets
 from peer.extensions.tasks.labels import format_label, select_dimension
-from peer.extensions.tasks.storage.spending import SpendingStore, Usage
+from peer.extensions.tasks.storage.spending import SpendingStore
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.base.validation import DIMENSIONS
 from peer.kernel.delivery import spending
 from peer.kernel.storage.paths import get_home_root, list_identities
+from peer.kernel.storage.usage import Usage
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.errors import SomaError, UsageError
@@ -54,8 +55,7 @@ def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
     """Return the usage since a time of each member, and of other workers of the user's tasks."""
     now_ms = peer.clock.wall_ms()
     own_usage = [
-        usage._replace(is_private=False)
-        for usage in peer.home[SpendingStore].list_local_usage(since_ms, now_ms)
+        usage._replace(is_private=False) for usage in spending.list_local_usage(peer, since_ms)
     ]
     members = {peer.address: MemberUsage(peer.address, "current", now_ms, own_usage)}
     members |= {member.address: member for member in _read_local_peers(peer, since_ms)}

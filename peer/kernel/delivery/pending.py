@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.extensions.tasks.storage.statistics import has_any_task
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.delivery.hooks import DeliveryHooks
 from peer.kernel.delivery.read_receipts import read_receipt, requeue_lost_messages
 from peer.kernel.delivery.send import (
     clean_pull_outbox,
@@ -15,6 +15,7 @@ from peer.kernel.delivery.send import (
     send_to_member,
     sync_recipient_state,
 )
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from soma_protocol.errors import ShareError
 from soma_protocol.page import ALL
@@ -64,7 +65,11 @@ def deliver_pending(peer: LocalPeer, report: TickReport, *, is_pushing: bool = T
     from peer.kernel.delivery import upload
 
     try:
-        may_remove = is_pushing or batching.has_deferred_writes() or not has_any_task(peer.home.db)
+        may_remove = (
+            is_pushing
+            or batching.has_deferred_writes()
+            or not any(hooks.defers_removals(peer) for hooks in list_hooks(DeliveryHooks))
+        )
         upload.reconcile_attachments(peer, report, may_remove=may_remove)
     except ShareError as error:
         report.problems.append(

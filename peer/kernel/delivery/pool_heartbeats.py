@@ -7,9 +7,13 @@ depends on the readers, so a removed member cannot read later heartbeats.
 from __future__ import annotations
 
 from functools import partial
+from typing import Any
 
 from peer.kernel.base.encryption.file_keys import PeerKeys
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.delivery.heartbeat_sections import (
+    CAPACITY_SECTION,
+)
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import find_squad_coordinator, is_pool_worker, list_own_squads
 from soma_protocol import canonical, limits
@@ -33,8 +37,10 @@ _KEY_INFO = b"soma/pool-heartbeat-key/1"
 
 
 def restrict_heartbeat(heartbeat: Heartbeat) -> Heartbeat:
-    """Return a pool worker's heartbeat without a feed, and with no private field but `work`."""
-    omitted = dict.fromkeys(name for name in (*PRIVATE_FIELDS, "feed") if name != "work")
+    """Return a pool worker's heartbeat without a feed, and with only its capacity as private."""
+    omitted: dict[str, Any] = dict.fromkeys((*PRIVATE_FIELDS, "feed"))
+    if capacity := (heartbeat.extra_fields or {}).get(CAPACITY_SECTION):
+        omitted["extra_fields"] = {CAPACITY_SECTION: capacity}
     return replace(heartbeat, **omitted)
 
 

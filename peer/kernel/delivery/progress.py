@@ -10,8 +10,8 @@ from __future__ import annotations
 from functools import cache, partial
 from typing import TYPE_CHECKING
 
-from peer.extensions.sessions.settings import SESSIONS
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.delivery.hooks import may_disclose
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.message_events import EVENT_TYPES, MessageEvent
 from peer.trust.governance.trusted_peers import (
@@ -62,7 +62,7 @@ def build_progress(peer: LocalPeer, author: str) -> tuple[MessageProgress, ...] 
 
 def _may_report_to(peer: LocalPeer, author: str) -> bool:
     """Return whether an author may learn about sessions, which are private to their cluster."""
-    return peer.settings[SESSIONS].publish == "yes" and "@" not in peer.short_name(author)
+    return may_disclose(peer, "progress") and "@" not in peer.short_name(author)
 
 
 def extract_reported_events(

@@ -1,8 +1,8 @@
 """Decide when to push to a rate-limited shared folder, such as a git remote (GIT-11, GIT-12).
 
-A write for which another peer waits is urgent. The others, such as lessons and the receipts for
-task messages, stay in the home and travel with the next push. They count as unsent until then, so
-a crash loses nothing.
+A write for which another peer waits is urgent. The others, such as the receipts for messages
+that get a reply, stay in the home and travel with the next push. They count as unsent until then,
+so a crash loses nothing.
 
 The idle members of a large cluster take turns to push their heartbeats. The turns follow the order
 of the names in the roster, so they differ for any names and any start times.

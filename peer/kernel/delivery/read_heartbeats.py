@@ -14,15 +14,17 @@ from itertools import chain
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from peer.extensions.sessions.runtime.announcements import store_remote_sessions
-from peer.extensions.sessions.storage.presence import PresenceStore
-from peer.extensions.tasks.heartbeat import announced_tasks
 from peer.kernel.base.clock import ClockReading, read_clock
 from peer.kernel.base.encryption.keyring import find_cluster_key
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import remote_epochs, spending
 from peer.kernel.delivery.heartbeat_age import date_heartbeat, measure_heartbeat_age_ms
+from peer.kernel.delivery.heartbeat_sections import (
+    CAPACITY_SECTION,
+    load_sections,
+    validate_sections,
+)
 from peer.kernel.delivery.pool_heartbeats import restrict_heartbeat, unwrap_heartbeat_key
 from peer.kernel.delivery.store_pages import freeze_stream, record_fork
 from peer.kernel.storage import state_keys
@@ -37,7 +39,7 @@ from soma_protocol.failure_detector import classify_liveness, update_mean_interv
 from soma_protocol.governance.documents import ORDER, Member
 from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL, Stream
-from soma_protocol.peer_documents import AgentStatus, Capacity, Heartbeat, verify_heartbeat
+from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
 from soma_registry import layout, peer_folder
 from soma_registry.interface import content_digest
 
@@ -102,7 +104,7 @@ def _read_heartbeats(
                     )
             elif isinstance(data, ShareError) and not isinstance(data, MissingError):
                 _report_unreadable(peer, member.name, data, report)
-        _store_cluster_reports(peer, authorization, heartbeats)
+        _store_confirmed_orders(peer, authorization, heartbeats)
         unknown = withheld.find_unknown_heads(
             peer, [*chain.from_iterable(map(_get_heads, heartbeats))]
         )
@@ -117,13 +119,15 @@ def _read_heartbeats(
 
 
 class _PrivateFieldWriter:
-    """Stores the sessions, tasks and spending of heartbeats, within one transaction."""
+    """Stores the sections and spending of heartbeats, within one transaction."""
 
     def __init__(self, peer: LocalPeer) -> None:
         self._peer = peer
         self._with_spending = set(spending.list_reporters(peer))
-        self._with_sessions = peer.home[PresenceStore].list_remote_peers()
-        self._with_tasks = set(announced_tasks.list_announcers(peer))
+        self._sections = [
+            (field, section, set(section.list_stored(peer)))
+            for field, section in load_sections().items()
+        ]
         self._compared: set[bytes] = set()  # Peers that tick in step witness the same pages.
 
     def store(self, name: str, reading: _Reading, previous: Neighbour | None) -> None:
@@ -134,10 +138,10 @@ class _PrivateFieldWriter:
             return
         if heartbeat.witnessed_header is not None:
             _check_witnessed_page(peer, heartbeat.witnessed_header, self._compared)
-        if heartbeat.sessions or name in self._with_sessions:
-            store_remote_sessions(peer, name, heartbeat, previous)
-        if heartbeat.tasks or name in self._with_tasks:
-            announced_tasks.store_remote_tasks(peer, name, heartbeat)
+        for field, section, stored_names in self._sections:
+            value = (heartbeat.extra_fields or {}).get(field)
+            if value or name in stored_names:
+                section.store(peer, value, heartbeat, previous)
         if is_readable and (heartbeat.spending or name in self._with_spending):
             # A heartbeat that is read again may predate the last tick, like the first one seen.
             is_reread = previous is not None and _is_same_heartbeat(previous, heartbeat)
@@ -148,28 +152,24 @@ def _is_same_heartbeat(neighbour: Neighbour, heartbeat: Heartbeat) -> bool:
     return neighbour.seq == heartbeat.seq and neighbour.epoch == heartbeat.epoch
 
 
-def _store_cluster_reports(
+def _store_confirmed_orders(
     peer: LocalPeer, authorization: Authorization, heartbeats: list[Heartbeat]
 ) -> None:
-    """Record the bridges' announced summaries and, in a linked cluster, the members' orders."""
+    """Record the orders that the members have, if the cluster is linked to another."""
+    if not (
+        authorization.linked_clusters or (authorization.roster and authorization.roster.linked)
+    ):
+        return
     state = peer.home.state
-    is_linked = authorization.linked_clusters or (
-        authorization.roster and authorization.roster.linked
-    )
     for heartbeat in heartbeats:
-        bundle = heartbeat.summaries
-        values: dict[state_keys.KeyFamily[Any], str | int] = {}
-        if bundle is not None:
-            values[state_keys.ANNOUNCED_BUNDLE_HASH] = bundle.hash
-            values[state_keys.BUNDLE_HAS_VOTES] = 1 if bundle.votes else 0
-        if is_linked:
-            values[state_keys.CONFIRMED_ORDERS] = " ".join(_list_announced_orders(heartbeat))
-        for family, value in values.items():
-            name = peer.short_name(heartbeat.author)
-            if value and value != state.get(family[name]):
-                state.put(family[name], value)
-            elif not value and name in state.list_suffixes(family):
-                state.delete(family[name])
+        key = state_keys.CONFIRMED_ORDERS[peer.short_name(heartbeat.author)]
+        orders = " ".join(_list_announced_orders(heartbeat))
+        if orders == (state.get(key) or ""):
+            continue
+        if orders:
+            state.put(key, orders)
+        else:
+            state.delete(key)
 
 
 def _list_announced_orders(heartbeat: Heartbeat) -> list[str]:
@@ -208,7 +208,7 @@ def _verify_heartbeat(
     """Return a heartbeat if it is genuine, and new or newly readable. Quarantine an invalid one."""
     address = peer.full_address(member.name)
     try:
-        heartbeat = verify_heartbeat(data, peer.identity.network, address)
+        heartbeat = validate_sections(verify_heartbeat(data, peer.identity.network, address))
         state = member.get_key_state(heartbeat.key)
         if state == "retired":
             return None  # It predates a key rotation, so it is merely stale.
@@ -249,7 +249,7 @@ def _decrypt_if_possible(peer: LocalPeer, heartbeat: Heartbeat) -> _Reading:
         key_id = b""  # No roster will bring this key.
     if key is None:
         return _Reading(heartbeat, key_id)
-    return _Reading(decrypt_heartbeat(heartbeat, key), None)
+    return _Reading(validate_sections(decrypt_heartbeat(heartbeat, key)), None)
 
 
 def _quarantine_heartbeat(
@@ -288,7 +288,7 @@ def _build_neighbour(
 ) -> Neighbour:
     """Build the neighbour row for a new heartbeat, updating the mean tick interval."""
     heartbeat, missing_key_id = reading
-    work = _encode_section(heartbeat.work)
+    work = _encode_section((heartbeat.extra_fields or {}).get(CAPACITY_SECTION))
     agent = _encode_section(heartbeat.agent)
     if previous is not None and missing_key_id is not None:
         work, agent = previous.work, previous.agent
@@ -328,7 +328,7 @@ def _build_neighbour(
     )
 
 
-def _encode_section(section: Capacity | AgentStatus | None) -> str:
+def _encode_section(section: object) -> str:
     return "" if section is None else canonical.encode(wire.dump(section)).decode()
 
 

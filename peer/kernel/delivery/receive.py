@@ -79,7 +79,7 @@ def receive_pages(
             pull_outbox(peer, authorization, report, neighbour.name, peer.name, pending)
             if neighbour.name in updated_peers:
                 _schedule_receipt(peer, neighbour.name)
-    if not get_worker_pool(peer.name):  # A worker lacks the key, and gets insights with its task.
+    if not get_worker_pool(peer.name):  # A pool worker lacks the key to the feeds.
         _read_feeds(peer, authorization, report)
         _read_departed_feeds(peer, authorization, report)
     for message in download_attachments(peer, pending, report):

@@ -14,10 +14,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import accumulate
 
-from peer.extensions.collective.voting import store as votes
-from peer.extensions.collective.voting.store import VoteStore
 from peer.kernel.base import ingest
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.delivery.item_receivers import ITEM_RECEIVERS
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.lasting import LASTING_KINDS, OBSOLETE, LastingItem
 from peer.trust.governance.authorization import get_authorization
@@ -131,8 +130,8 @@ def recover_lasting_items(peer: LocalPeer, page: Page) -> None:
             home.sent.add([item], ALL, item.head.at)
             home.lasting.mark_recovered(item.id, page.header.key)
             ingest.ingest_knowledge(peer, item, ALL)
-            if votes.find_vote_error(item, peer.identity.network) is None:
-                votes.store_vote(home[VoteStore], item, peer.identity.network)
+            if receiver := ITEM_RECEIVERS.load(item.head.kind):
+                receiver(peer, item, ALL)
 
 
 def _recover_relay(peer: LocalPeer, relay_id: str, relay: Relay) -> bool:

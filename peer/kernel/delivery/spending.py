@@ -2,24 +2,26 @@
 
 Every heartbeat holds its author's whole report for the last `REPORTED_DAYS` days. A newcomer or a
 peer that was offline therefore needs no history, and the report of an offline member stays
-readable. A peer reports only the agents that ran on it, so no task is counted twice (SPEND-1).
-
-`peer.extensions.tasks.budgets.cluster` and `peer.interfaces.views.spending` add the reports up.
+readable. A peer reports only the agents that ran on it, so no run is counted twice (SPEND-1).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.extensions.tasks.heartbeat.announced_tasks import is_announcing
-from peer.extensions.tasks.storage.spending import SpendingStore, Usage
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import find_secret, mask_secrets
+from peer.kernel.delivery.hooks import DeliveryHooks, may_disclose
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.neighbours import Neighbour
+from peer.kernel.storage.usage import Usage, UsageStore
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.policy import evaluate_policy
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits, wire
 from soma_protocol.cache import memoized
+from soma_protocol.messages import Announcement
+from soma_protocol.page import ALL
 from soma_protocol.peer_documents import Heartbeat, Spending, SpendingGroup
 from soma_protocol.relay import cluster_of
 
@@ -32,6 +34,13 @@ _SHIFT_TOLERANCE_MS = 5 * 60_000
 _PeriodKey = tuple[int, SpendingGroup | None]
 
 
+def list_local_usage(peer: LocalPeer, since_ms: int) -> list[Usage]:
+    """Return the usage of each turn and other agent run on this peer since a time, oldest first."""
+    runs = [run for hooks in list_hooks(DeliveryHooks) for run in hooks.list_usage(peer, since_ms)]
+    turns = peer.home[UsageStore].list_turn_usage(since_ms, peer.clock.wall_ms())
+    return sorted(runs + turns, key=lambda usage: usage.at_ms)
+
+
 def build_own_report(peer: LocalPeer, free_bytes: int = MAX_SPENDING_BYTES) -> Spending | None:
     """Return the report for the local peer's heartbeat, or None if there is nothing to report.
 
@@ -42,10 +51,11 @@ def build_own_report(peer: LocalPeer, free_bytes: int = MAX_SPENDING_BYTES) -> S
         free_bytes: The room for the report in the heartbeat.
     """
     now_ms = peer.clock.wall_ms()
-    runs = peer.home[SpendingStore].list_local_usage(now_ms - REPORTED_DAYS * DAY_MS, now_ms)
+    runs = list_local_usage(peer, now_ms - REPORTED_DAYS * DAY_MS)
     if not runs:
         return None
-    may_name = is_announcing(peer)
+    verdict = evaluate_policy(peer, Announcement.kind, ALL).verdict
+    may_name = verdict in ("allowed", "notice") and may_disclose(peer, "usage names")
     hourly_since_ms = (now_ms - _HOURLY_MS) // DAY_MS * DAY_MS
     groups: dict[tuple[object, ...], SpendingGroup] = {}
     periods: dict[_PeriodKey, list[Usage]] = {}
@@ -228,4 +238,4 @@ def list_usage_by_member(peer: LocalPeer, since_ms: int) -> dict[str, list[Usage
         name: list_remote_usage(peer, name, since_ms)
         for name in list_reporters(peer)
         if is_report_valid(peer, name)
-    } | {peer.name: peer.home[SpendingStore].list_local_usage(since_ms, peer.clock.wall_ms())}
+    } | {peer.name: list_local_usage(peer, since_ms)}

@@ -9,6 +9,8 @@ from collections.abc import Callable
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery import remote_epochs
+from peer.kernel.delivery.hooks import DeliveryHooks
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.mail.received import IncomingStream, StoredPage
 from soma_protocol import canonical
 from soma_protocol.messages import Item
@@ -101,11 +103,15 @@ def store_page(
     epoch_ended = header.epoch in remote_epochs.get_ended_epochs(peer, header.author)
     stream = received.ensure_stream(page.stream, epoch_ended=epoch_ended)
     if header.audience != ALL:
-        # A task's sender waits for its record or result instead of a receipt.
-        is_about_tasks = all(
-            isinstance(item, Item) and item.head.kind.startswith("task-") for item in page.items
+        awaits_reply = all(
+            isinstance(item, Item)
+            and any(
+                hooks.is_acknowledged_by_reply(item.head.kind)
+                for hooks in list_hooks(DeliveryHooks)
+            )
+            for item in page.items
         )
-        received.schedule_receipt(header.author, is_urgent=not is_about_tasks)
+        received.schedule_receipt(header.author, is_urgent=not awaits_reply)
     adjacent = received.get_adjacent_pages(stream.row_id, header.seq)
     stored = adjacent.get(header.seq)
     if stored is not None:

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from hashlib import sha256
 from typing import Any
 
-from peer.extensions.sessions.runtime import announcements
-from peer.extensions.tasks.heartbeat import announced_tasks, cadence
-from peer.extensions.tasks.storage.statistics import get_busiest_lifecycle, list_task_roles
 from peer.kernel.base import lock, version
 from peer.kernel.base.encryption.keyring import get_writing_key
 from peer.kernel.base.local_peer import LocalPeer, load_announced_interval_ms
 from peer.kernel.delivery import key_state, pushes, spending
+from peer.kernel.delivery.heartbeat_sections import load_sections
+from peer.kernel.delivery.hooks import DeliveryHooks
 from peer.kernel.delivery.pool_heartbeats import encrypt_for_readers, restrict_heartbeat
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.trust.governance import refresh
 from peer.trust.governance.admissions import expects_joiners
@@ -24,14 +25,7 @@ from soma_protocol.encrypted_fields import (
     encrypt_heartbeat,
     measure_free_bytes,
 )
-from soma_protocol.peer_documents import (
-    AgentStatus,
-    AnnouncedSession,
-    BundleHead,
-    Capacity,
-    FeedHead,
-    Heartbeat,
-)
+from soma_protocol.peer_documents import AgentStatus, FeedHead, Heartbeat
 from soma_protocol.records import replace
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
@@ -40,11 +34,10 @@ from soma_registry.interface import content_digest
 # A header takes about 600 bytes for one item and 2,000 for twenty.
 MAX_WITNESSED_PAGE_BYTES = 2_048
 # Other peers wait for changes of these fields.
-_URGENT_FIELDS = ("key", "epoch", "halted", "feed", "pending_recipients", "summaries")
+_URGENT_FIELDS = ("key", "epoch", "halted", "feed", "pending_recipients")
 # These often change on all members at once, so an idle one waits for its turn.
 _TURN_FIELDS = ("software", "heads")
-# These fields of `work` change with every task, and travel with the next push.
-_LOAD_FIELDS = frozenset(("free_slots", "leases"))
+_LIFECYCLES = ("busy", "warm", "paused", "idle")  # The first that applies is announced.
 _MAX_INTERVAL_RATIO = 1.25  # A peer counts as late after about 1.3 announced intervals.
 
 
@@ -63,28 +56,27 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
     current = canonical.decode(
         canonical.encode(wire.dump(build_heartbeat(peer, "idle", 1, halted)))
     )
-    last_work = last.get("work") or {}
-    work = current.get("work") or {}
+    urgencies = {
+        section.classify_change(peer, last.get(name), current.get(name))
+        for name, section in load_sections().items()
+        if last.get(name) != current.get(name)
+    }
     if (
         last["lifecycle"] == "left"
         or any(last.get(name) != current.get(name) for name in _URGENT_FIELDS)
         or _get_agent_needs(last) != _get_agent_needs(current)
-        or (work.get("fault") and not last_work.get("fault"))
+        or "urgent" in urgencies
         or (current.get("resident") and not last.get("resident") and _may_be_admitter(peer))
         or has_urgent_presence(peer)
     ):
         return True
-    roles = list_task_roles(peer.home.db)
-    # A coordinator counts the slots that it fills itself, and needs to hear only of freed ones.
-    if "coordinator" not in roles and _has_freed_slot(last_work, work):
-        return True
     is_due = (
         not _is_promise_valid(peer, abs(current["at"] - last["at"]), last["next_tick_ms"])
         or any(last.get(name) != current.get(name) for name in _TURN_FIELDS)
-        or any(last_work.get(name) != work.get(name) for name in {*last_work, *work} - _LOAD_FIELDS)
+        or "routine" in urgencies
         or peer_folder.fetch_heartbeats(peer.share, [peer.name], [content_digest(data)]) != [None]
     )
-    return is_due and (bool(roles) or not peer.is_resident or pushes.take_turn(peer))
+    return is_due and (_has_shared_work(peer) or not peer.is_resident or pushes.take_turn(peer))
 
 
 def _get_agent_needs(heartbeat: dict[str, Any]) -> list[object]:
@@ -98,17 +90,17 @@ def _may_be_admitter(peer: LocalPeer) -> bool:
 
 
 def has_urgent_presence(peer: LocalPeer) -> bool:
-    """Return whether a change of the sessions, tasks or spending needs a heartbeat of its own."""
-    if announcements.is_announcement_due(peer) or announced_tasks.has_unpublished_tasks(peer):
+    """Return whether a change of a section or of the spending needs a heartbeat of its own."""
+    if any(section.is_due(peer) for section in load_sections().values()):
         return True
-    # The spending for a shared task travels with its result.
+    # The spending for shared work travels with its result.
     return spending.has_unpublished_spending(peer) and not (
-        get_batching(peer.share).is_rate_limited and list_task_roles(peer.home.db)
+        get_batching(peer.share).is_rate_limited and _has_shared_work(peer)
     )
 
 
-def _has_freed_slot(last_work: dict[str, Any], work: dict[str, Any]) -> bool:
-    return bool(work.get("free_slots", 0) > last_work.get("free_slots", 0))
+def _has_shared_work(peer: LocalPeer) -> bool:
+    return any(hooks.has_shared_work(peer) for hooks in list_hooks(DeliveryHooks))
 
 
 def publish_between_ticks(peer: LocalPeer) -> bool:
@@ -132,7 +124,8 @@ def publish_between_ticks(peer: LocalPeer) -> bool:
 
 def _is_promise_valid(peer: LocalPeer, age_ms: int, promised_ms: int) -> bool:
     """Return whether the last heartbeat's interval lasts until the next tick and still applies."""
-    wait_ms = cadence.BUSY_TICK_INTERVAL_MS if cadence.is_ticking_often(peer) else peer.next_tick_ms
+    intervals_ms = (hooks.get_short_tick_interval_ms(peer) for hooks in list_hooks(DeliveryHooks))
+    wait_ms = min(filter(None, intervals_ms), default=peer.next_tick_ms)
     return (
         age_ms + wait_ms < promised_ms * _MAX_INTERVAL_RATIO
         and age_ms + peer.next_tick_ms > promised_ms / _MAX_INTERVAL_RATIO
@@ -141,7 +134,8 @@ def _is_promise_valid(peer: LocalPeer, age_ms: int, promised_ms: int) -> bool:
 
 def publish_current_heartbeat(peer: LocalPeer, *, halted: bool) -> int:
     """Publish a heartbeat with the peer's present activity, and return its sequence number."""
-    lifecycle = get_busiest_lifecycle(peer.home.db, peer.home.state, peer.clock.wall_ms())
+    states = (hooks.get_lifecycle(peer) for hooks in list_hooks(DeliveryHooks))
+    lifecycle = min(states, key=_LIFECYCLES.index, default="idle")
     if agent := _load_agent_status(peer):
         lifecycle = agent.state
     return publish_heartbeat(peer, "paused" if halted else lifecycle, halted=halted)
@@ -161,13 +155,13 @@ def publish_heartbeat(peer: LocalPeer, lifecycle: str, *, halted: bool = False) 
         The heartbeat's sequence number.
     """
     state = peer.home.state
+    on_published: list[Callable[[], None]] = []
     with peer.home.transaction():
         key_state.reload_signing_key(peer)
         heartbeat = build_heartbeat(
             peer, lifecycle, state.get(state_keys.HEARTBEAT_SEQ) + 1, halted
         )
-        sessions = announcements.describe_local_sessions(peer)
-        heartbeat, free_bytes = _add_announcements(peer, heartbeat, sessions)
+        heartbeat, free_bytes = _fill_free_room(peer, heartbeat, on_published)
         private_fields = canonical.encode_unchecked(dump_private_fields(heartbeat))
         if is_pool_worker(peer.name):
             heartbeat = restrict_heartbeat(heartbeat)
@@ -187,16 +181,17 @@ def publish_heartbeat(peer: LocalPeer, lifecycle: str, *, halted: bool = False) 
 
     def record_outcome(is_durable: bool) -> None:
         if is_durable:
-            announcements.record_announcement(peer, sessions)
+            for callback in on_published:
+                callback()
 
     get_batching(peer.share).after_batch(record_outcome)
     return heartbeat.seq
 
 
-def _add_announcements(
-    peer: LocalPeer, heartbeat: Heartbeat, sessions: list[AnnouncedSession]
+def _fill_free_room(
+    peer: LocalPeer, heartbeat: Heartbeat, on_published: list[Callable[[], None]]
 ) -> tuple[Heartbeat, int]:
-    """Add as much spending and as many tasks, sessions and edits as fit.
+    """Add as much spending and as many entries of each section as fit.
 
     Returns:
         The heartbeat, and the room in bytes that is left. It is negative if even the other fields
@@ -207,12 +202,11 @@ def _add_announcements(
     if report := spending.build_own_report(peer, free_bytes - len(',"spending":')):
         heartbeat = replace(heartbeat, spending=report)
         free_bytes = measure_free_bytes(heartbeat, is_encrypted=is_encrypted)
-    if tasks := announced_tasks.take_own_tasks(peer, free_bytes - len(',"tasks":[]')):
-        heartbeat = replace(heartbeat, tasks=tasks)
-        free_bytes = measure_free_bytes(heartbeat, is_encrypted=is_encrypted)
-    if fitting := announcements.fit_sessions(sessions, free_bytes - len(',"sessions":[]')):
-        heartbeat = replace(heartbeat, sessions=fitting)
-        free_bytes = measure_free_bytes(heartbeat, is_encrypted=is_encrypted)
+    for name, section in load_sections().items():
+        if entries := section.fit(peer, free_bytes - len(f',"{name}":[]'), on_published):
+            extra_fields = (heartbeat.extra_fields or {}) | {name: entries}
+            heartbeat = replace(heartbeat, extra_fields=extra_fields)
+            free_bytes = measure_free_bytes(heartbeat, is_encrypted=is_encrypted)
     return heartbeat, free_bytes
 
 
@@ -224,7 +218,7 @@ def _sample_witnessed_page(peer: LocalPeer) -> dict[str, Any] | None:
 
 
 def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> Heartbeat:
-    """Build an unsigned heartbeat from the local peer's current state, without its sessions.
+    """Build an unsigned heartbeat from the local peer's state, without the parts that may not fit.
 
     Args:
         peer: The local peer.
@@ -265,39 +259,18 @@ def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> 
         pending_recipients=tuple(pull_recipients[: limits.pending_recipients_max]),
         heads=get_heartbeat_heads(peer),
         witnessed_header=_sample_witnessed_page(peer),
-        work=_load_capacity(peer),
         agent=_load_agent_status(peer),
-        summaries=load_bundle_head(peer),
+        extra_fields=build_sections(peer),
     )
 
 
-def load_bundle_head(peer: LocalPeer) -> BundleHead | None:
-    """Return the reference to the bundle of summaries that was last written, if any."""
-    digest = peer.home.state.get(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name])
-    if digest is None:
-        return None
-    has_votes = bool(peer.home.state.get(state_keys.BUNDLE_HAS_VOTES[peer.name]))
-    return BundleHead(hash=digest, votes=has_votes)
+def build_sections(peer: LocalPeer) -> dict[str, Any] | None:
+    """Return the values of the sections that always fit, or None if there are none."""
+    values = {name: section.build(peer) for name, section in load_sections().items()}
+    return {name: value for name, value in values.items() if value is not None} or None
 
 
 def _load_agent_status(peer: LocalPeer) -> AgentStatus | None:
     """Return the state that `peer.agents.turns.launcher` last recorded, if the peer is an agent."""
     data = peer.home.state.get(state_keys.AGENT_STATUS)
     return None if data is None else AgentStatus(**canonical.decode(data))
-
-
-def _load_capacity(peer: LocalPeer) -> Capacity | None:
-    """Return the task capacity that was last recorded, if any."""
-    data = peer.home.state.get(state_keys.CAPACITY)
-    if data is None:
-        return None
-    fields = canonical.decode(data)
-    return Capacity(
-        free_slots=fields.pop("free_slots"),
-        version=fields.pop("version", 1),
-        fault=fields.pop("fault", None),
-        has_sandbox=fields.pop("has_sandbox", None),
-        worker=fields.pop("worker", None),
-        revision=fields.pop("revision", None),
-        **{name: tuple(values) for name, values in fields.items()},
-    )

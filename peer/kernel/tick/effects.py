@@ -17,9 +17,6 @@ from __future__ import annotations
 
 from collections import deque
 
-from peer.extensions.collective.voting import store as votes
-from peer.extensions.collective.voting.store import VoteStore
-from peer.extensions.collective.wire.voting import Proposal, Vote
 from peer.kernel.base import ingest
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
@@ -32,10 +29,8 @@ from peer.trust.governance.policy import (
 from peer.trust.governance.secret_screening import mask_body_secrets
 from soma_protocol import canonical, limits
 from soma_protocol.effect import (
-    CountVote,
     Effect,
     Escalate,
-    HandleTask,
     Publish,
     RecordEscalation,
     RecordEvidence,
@@ -44,7 +39,15 @@ from soma_protocol.effect import (
     StoreKnowledge,
 )
 from soma_protocol.handler import Received, is_direct_question
-from soma_protocol.messages import Answer, Body, Item, ItemHead, Question, build_item
+from soma_protocol.messages import (
+    BODY_TYPES_BY_KIND,
+    Answer,
+    Body,
+    Item,
+    ItemHead,
+    Question,
+    build_item,
+)
 from soma_protocol.page import ALL
 
 MAX_AUTO_DEPTH = 4
@@ -74,17 +77,15 @@ def apply_effects(peer: LocalPeer, effects: list[Effect], received: Received) ->
             or _check_rate_limits(peer, effect, received)
             or _check_local_policy(peer, effect)
         )
-        if reason is None and not isinstance(effect, Send | Publish):
-            reason = _apply_local_effect(peer, effect, item, received.audience)
         if reason is not None:
-            is_task = isinstance(effect, HandleTask)
-            subject = "task message" if is_task else f"{effect.name} for item"
-            problems.append(f"{subject} {item.id[:8]} refused: {reason}")
+            problems.append(f"{effect.name} for item {item.id[:8]} refused: {reason}")
         elif isinstance(effect, Send | Publish):
             is_queued, reply_problems = _queue_reply(peer, effect, received)
             problems += reply_problems
             if is_queued and isinstance(effect, Send) and effect.acknowledgement is not None:
                 queue.appendleft(Send(to=item.head.author, body=effect.acknowledgement))
+        else:
+            _apply_local_effect(peer, effect, item, received.audience)
     return problems
 
 
@@ -140,16 +141,11 @@ def _queue_reply(
 
 
 def _validate_effect(peer: LocalPeer, effect: Effect, received: Received) -> str | None:
-    """Return the reason why a vote or reply is invalid, or None."""
-    if isinstance(effect, CountVote):
-        return votes.find_vote_error(received.item, peer.identity.network)
+    """Return the reason why a reply is invalid, or None."""
     if not isinstance(effect, Send | Publish):
         return None
-    if isinstance(effect.body, Proposal | Vote):
-        return (
-            "handlers cannot propose or vote; use `peer charter vote propose` or `peer charter "
-            "vote cast`"
-        )
+    if effect.body.kind not in BODY_TYPES_BY_KIND:
+        return f"handlers cannot send items of the kind `{effect.body.kind}`"
     if isinstance(effect, Send) and not get_authorization(peer).admits(effect.to):
         is_reply_to_sender = (
             effect.to == received.item.head.author and received.audience == peer.address
@@ -218,8 +214,8 @@ def _check_rate_limits(peer: LocalPeer, effect: Effect, received: Received) -> s
     return reason
 
 
-def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: str) -> str | None:
-    """Apply an effect that sends no item. Return the reason if it was refused."""
+def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: str) -> None:
+    """Apply an effect that sends no item."""
     home = peer.home
     now_ms = peer.clock.wall_ms()
     author = item.head.author
@@ -246,15 +242,6 @@ def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: s
             home.problems.resolve("message", now_ms, target, author)
         case RecordEscalation(topic=topic, resolved=resolved):
             home.escalations.update_topic(author, topic, item.id, resolved=resolved, now_ms=now_ms)
-        case CountVote():
-            votes.store_vote(peer.home[VoteStore], item, peer.identity.network)
-        case HandleTask():
-            from peer.extensions.tasks.replication.receive import (
-                receive_task_message,  # Most peers exchange no tasks.
-            )
-
-            return receive_task_message(peer, item)
-    return None
 
 
 def _find_original_item(peer: LocalPeer, author: str, item_id: str) -> str | None:

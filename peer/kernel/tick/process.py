@@ -14,6 +14,7 @@ from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.tick_report import TickReport
+from peer.kernel.delivery.item_receivers import ITEM_RECEIVERS
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage.mail.received import UnprocessedItem
 from peer.kernel.tick import effects
@@ -188,15 +189,24 @@ def _process_batch(
 
 def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
     """Apply all effects of one item atomically and return the problems to report."""
-    if pending.understood and pending.kind == Relay.kind:
-        return _process_relay(peer, pending)
-    handler = get_handlers(peer).get(pending.kind) if pending.understood else None
-    if handler is None:
+    if not pending.understood:
         return []
+    if pending.kind == Relay.kind:
+        return _process_relay(peer, pending)
+    handler = get_handlers(peer).get(pending.kind)
+    receiver = ITEM_RECEIVERS.load(pending.kind)
+    if handler is None and receiver is None:
+        return []
+    problems = []
     with peer.home.db.savepoint():
-        item = load_stored_item(pending.data, bool(pending.understood))
-        received = Received(item, pending.audience, _find_original_question(peer, item))
-        return effects.apply_effects(peer, handler(received, HomeView(peer, received)), received)
+        item = load_stored_item(pending.data, understood=True)
+        if receiver and item.body and (problem := receiver(peer, item, pending.audience)):
+            problems.append(problem)
+        if handler:
+            received = Received(item, pending.audience, _find_original_question(peer, item))
+            item_effects = handler(received, HomeView(peer, received))
+            problems += effects.apply_effects(peer, item_effects, received)
+    return problems
 
 
 def _find_original_question(peer: LocalPeer, item: Item) -> Item | None:

@@ -3,19 +3,18 @@
 A handler is a pure function from an item and a view to a list of effects. It imports only
 `soma_protocol` and reads state only through its view. After a crash it may see an item again, but
 effects are never applied partly. `peer.kernel.tick.effects` enforces which effects are allowed. To
-add a kind, write a handler and add it to `HANDLERS`.
+add a kind, write a handler and add it to `HANDLERS`. An extension adds its kinds through the points
+`item_kinds` and `item_receivers`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
-from peer.extensions.tasks.replication.handlers import handle_task_message
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.health.handlers import handle_alert
 from peer.knowledge.handlers import answer_question, record_opinion, report_overlap, store_knowledge
 from peer.trust.governance.handlers import (
-    count_vote,
     flag_announcement_without_goal,
     record_escalation_topic,
 )
@@ -34,17 +33,9 @@ HANDLERS: dict[str, Handler] = {
     "dispute": record_opinion,
     "retraction": store_knowledge,
     "alert": handle_alert,
-    "proposal": count_vote,
-    "vote": count_vote,
     "escalation": record_escalation_topic,
     "request": record_escalation_topic,
     "digest": record_escalation_topic,
-    "task": handle_task_message,
-    "task-submit": handle_task_message,
-    "task-state": handle_task_message,
-    "task-event": handle_task_message,
-    "task-notifier": handle_task_message,
-    "task-commits": handle_task_message,
 }
 
 

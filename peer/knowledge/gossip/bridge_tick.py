@@ -18,7 +18,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import key_state
 from peer.kernel.delivery.pending import deliver_pending
-from peer.kernel.delivery.write_heartbeat import load_bundle_head, publish_current_heartbeat
+from peer.kernel.delivery.write_heartbeat import build_sections, publish_current_heartbeat
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.mail.sent import UnsentMonitor
 from peer.knowledge.gossip.forward import forward_knowledge
@@ -100,7 +100,7 @@ def _forward_and_deliver(peer: LocalPeer, report: TickReport) -> None:
     if authorization.member is None or authorization.withheld_orders:
         return
     published_before = report.published
-    bundle_before = load_bundle_head(peer)
+    sections_before = build_sections(peer)
     with get_batching(peer.share).snapshot():
         if authorization.may_act:
             forward_knowledge(peer, report)
@@ -109,6 +109,6 @@ def _forward_and_deliver(peer: LocalPeer, report: TickReport) -> None:
                 report.problems += hooks.finish_round(peer)
             if authorization.may_act and UnsentMonitor(peer.home.db).has_unsent():
                 deliver_pending(peer, report)
-            if report.published > published_before or load_bundle_head(peer) != bundle_before:
+            if report.published > published_before or build_sections(peer) != sections_before:
                 report.seq = publish_current_heartbeat(peer, halted=authorization.halted)
     report.problems[:] = dict.fromkeys(report.problems)  # A failed delivery was tried twice.

@@ -1,9 +1,9 @@
-"""Message handlers for announcements, votes and escalations to stewards."""
+"""Message handlers for announcements and escalations to stewards."""
 
 from __future__ import annotations
 
 from soma_protocol import canonical
-from soma_protocol.effect import CountVote, Effect, Escalate, RecordEscalation
+from soma_protocol.effect import Effect, Escalate, RecordEscalation
 from soma_protocol.governance.effective import check_served_goals
 from soma_protocol.handler import HandlerView, Received
 from soma_protocol.messages import (
@@ -12,7 +12,6 @@ from soma_protocol.messages import (
     Request,
     item_id,
 )
-from soma_protocol.page import ALL
 
 
 def flag_announcement_without_goal(received: Received, view: HandlerView) -> list[Effect]:
@@ -42,11 +41,6 @@ def flag_announcement_without_goal(received: Received, view: HandlerView) -> lis
             severity="info",
         )
     ]
-
-
-def count_vote(received: Received, view: HandlerView) -> list[Effect]:
-    """Count a proposal or vote, unless it is a direct message, which other voters cannot see."""
-    return [CountVote()] if received.audience == ALL else []
 
 
 def record_escalation_topic(received: Received, view: HandlerView) -> list[Effect]:

@@ -90,7 +90,7 @@ def test_message_handler_cannot_propose_a_vote() -> None:
 
     network.send("scout", "core", Question(text="what now?"))
     report = network.tick("core")
-    assert any("`peer charter vote propose`" in line for line in report.problems)
+    assert any("cannot send items of the kind `proposal`" in line for line in report.problems)
     network.run_rounds()
     assert get_proposal_states(network, "scout") == {}
 

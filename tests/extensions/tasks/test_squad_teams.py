@@ -10,11 +10,11 @@ from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.equipment.skill_approval import approve_skill, withdraw_skill
 from peer.extensions.tasks.lifecycle.methods import find_skill, list_skills
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.spending import Usage
 from peer.extensions.tasks.submission import submit
 from peer.interfaces.views.spending import MemberUsage, summarize_spending
 from peer.kernel.base.config import settings
 from peer.kernel.mail.send import build_dispute, build_insight, send_items
+from peer.kernel.storage.usage import Usage
 from peer.knowledge.insights.visibility import filter_visible
 from peer.trust.stewards.charters import add_goal
 from soma_protocol.governance.documents import SquadSkill

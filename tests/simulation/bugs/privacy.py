@@ -34,7 +34,7 @@ BUGS = (
     Bug(
         "heartbeat-field-public",
         "Leaves a private field of the heartbeat unencrypted.",
-        (Constant("soma_protocol.encrypted_fields:PRIVATE_FIELDS", ("work", "sessions")),),
+        (Constant("soma_protocol.encrypted_fields:PRIVATE_FIELDS", ("extra_fields",)),),
     ),
     Bug(
         "reason-not-encrypted",

@@ -6,7 +6,8 @@ clock, so it does not matter how far two machines' clocks are apart (SESS-22).
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from hashlib import sha256
 
 from peer.extensions.sessions.runtime import EDIT_WINDOW_MS
@@ -14,16 +15,54 @@ from peer.extensions.sessions.runtime.registry import REFRESH_INTERVAL_MS, list_
 from peer.extensions.sessions.runtime.withheld import predict_obstacle
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage.presence import FileEdit, PresenceStore, RemoteSession
+from peer.extensions.sessions.wire import AnnouncedEdit, AnnouncedSession, SessionsField
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.delivery.heartbeat_sections import (
+    HeartbeatSection,
+)
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.neighbours import Neighbour
 from soma_protocol import canonical, limits, wire
-from soma_protocol.peer_documents import AnnouncedEdit, AnnouncedSession, Heartbeat
+from soma_protocol.peer_documents import Heartbeat
 from soma_protocol.records import replace
 from soma_registry.batch import get_batching
 
 MAX_ANNOUNCEMENT_BYTES = 16 * 1024
 _STUCK_STATES = ("waiting", "limited")
+
+
+class SessionsSection(HeartbeatSection[Sequence[AnnouncedSession]]):
+    """The section `sessions` of heartbeats."""
+
+    wire_type = SessionsField
+
+    def fit(
+        self, peer: LocalPeer, free_bytes: int, on_published: list[Callable[[], None]]
+    ) -> Sequence[AnnouncedSession]:
+        """Return as many live sessions and edits as fit."""
+        sessions = describe_local_sessions(peer)
+        on_published.append(partial(record_announcement, peer, sessions))
+        return fit_sessions(sessions, free_bytes)
+
+    def is_due(self, peer: LocalPeer) -> bool:
+        """Return the result of `is_announcement_due`."""
+        return is_announcement_due(peer)
+
+    def list_stored(self, peer: LocalPeer) -> Collection[str]:
+        """Return the neighbours that have stored sessions."""
+        return peer.home[PresenceStore].list_remote_peers()
+
+    def store(
+        self,
+        peer: LocalPeer,
+        value: Sequence[AnnouncedSession] | None,
+        heartbeat: Heartbeat,
+        previous: Neighbour | None,
+    ) -> None:
+        """Replace a neighbour's stored sessions."""
+        written_at = _estimate_writing_time(heartbeat, previous, peer.clock.wall_ms())
+        announced = () if heartbeat.lifecycle == "left" else value or ()
+        _store_remote_sessions(peer, peer.short_name(heartbeat.author), announced, written_at)
 
 
 def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
@@ -133,19 +172,9 @@ def _compute_digest(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -> by
     return sha256(ascii(summary).encode()).digest()
 
 
-def store_remote_sessions(
-    peer: LocalPeer, name: str, heartbeat: Heartbeat, previous: Neighbour | None
+def _store_remote_sessions(
+    peer: LocalPeer, name: str, announced: Sequence[AnnouncedSession], written_at: int
 ) -> None:
-    """Replace a neighbour's stored sessions. Must be called inside a transaction.
-
-    Args:
-        peer: The local peer.
-        name: The neighbour's short name.
-        heartbeat: Its new, verified heartbeat.
-        previous: Its previous heartbeat, or None if this is the first one seen.
-    """
-    written_at = _estimate_writing_time(heartbeat, previous, peer.clock.wall_ms())
-    announced = () if heartbeat.lifecycle == "left" else heartbeat.sessions or ()
     sessions = [
         RemoteSession(
             name,

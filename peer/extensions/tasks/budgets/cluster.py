@@ -12,10 +12,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from peer.extensions.tasks.storage.spending import SpendingStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, format_exact_duration
+from peer.kernel.storage.usage import UsageStore
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.governance.documents import CLUSTER_RESOURCES, Budget
 from soma_protocol.records import record
@@ -58,7 +58,7 @@ class ClusterBudget(JsonModel):
 def sum_own_usage(peer: LocalPeer, since_ms: int) -> tuple[int, int]:
     """Return the tokens and micro-USD since a local time for the charter's budgets per peer."""
     tokens, micro_usd = peer.home[TaskStore].sum_usage(since_ms)
-    for usage in peer.home[SpendingStore].list_turn_usage(since_ms, peer.clock.wall_ms()):
+    for usage in peer.home[UsageStore].list_turn_usage(since_ms, peer.clock.wall_ms()):
         tokens += usage.tokens
         micro_usd += usage.micro_usd
     return tokens, micro_usd

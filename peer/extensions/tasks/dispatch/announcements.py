@@ -18,12 +18,12 @@ from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.heartbeat import AnnouncedTask
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import find_secret, mask_secrets
 from peer.kernel.base.text import one_line
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, limits
-from soma_protocol.peer_documents import AnnouncedTask
 from soma_protocol.relay import cluster_of
 
 MAX_TITLE_CHARS = 200

@@ -48,6 +48,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys, select_equipped_members
 from peer.extensions.tasks.transfer import borrowing, checkpoints, publish, settlement, submissions
+from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
 from peer.extensions.tasks.wire.tasks import (
     BUILTIN_METHODS,
@@ -74,7 +75,6 @@ from peer.trust.governance.squads import (
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.page import ALL
-from soma_protocol.peer_documents import Capacity
 from soma_registry.batch import get_batching
 
 # The rest of a message is for the task's notes, its context and its result.

@@ -29,6 +29,7 @@ from peer.extensions.tasks.tool_servers.offers import (
     POOL_REMEDY,
     list_needed_keys,
 )
+from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.task_messages import Assignment, TaskEvent, TaskRecord
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.wire.tasks import WORK_VERSION, ReasonCode
@@ -39,7 +40,6 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.peer_documents import Capacity
 from soma_protocol.records import replace
 
 

@@ -8,6 +8,7 @@ from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tool_servers.offers import list_offered_keys
+from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION
 from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer
@@ -15,7 +16,6 @@ from peer.kernel.base.validation import validate_topics
 from peer.kernel.storage import state_keys
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import limits
-from soma_protocol.peer_documents import Capacity
 
 
 def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacity:

@@ -11,6 +11,7 @@ from functools import lru_cache
 
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.succession import Rank
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
@@ -19,7 +20,6 @@ from peer.kernel.storage import state_keys
 from peer.kernel.storage.neighbours import Neighbour
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, canonical
-from soma_protocol.peer_documents import Capacity
 
 MIN_LEASE_MS = 3 * 60_000
 # A worker that is cut off continues for this long, because its attempt can still be adopted.

@@ -51,17 +51,20 @@ _REQUEST_HANDLERS = {
 }
 
 
-def receive_task_message(peer: LocalPeer, item: Item) -> str | None:
-    """Apply a submission, a record or an event. Must be called inside a transaction.
+def receive_task_message(peer: LocalPeer, item: Item, audience: str) -> str | None:
+    """Apply a direct submission, record or event. Must be called inside a transaction.
 
     Returns:
-        The reason if the message was refused, otherwise None.
+        The problem to report if the message was refused, otherwise None.
     """
+    if audience != peer.address:
+        return None
     takeover.check_own_epoch(peer)
     if reason := _check_signer(peer, item):
         _refuse_message(peer, item, reason)
-        return reason
-    return _route_message(peer, item)
+    else:
+        reason = _route_message(peer, item)
+    return None if reason is None else f"task message {item.id[:8]} refused: {reason}"
 
 
 def _route_message(peer: LocalPeer, item: Item) -> str | None:

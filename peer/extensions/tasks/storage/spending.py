@@ -1,10 +1,9 @@
-"""Read the usage of agent runs and turns, with the names under which it is reported."""
+"""Read the usage of agent runs, with the names under which it is reported."""
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from peer.kernel.storage.database import Store
+from peer.kernel.storage.usage import Usage
 from soma_protocol import DAY_MS
 
 # A run that failed or is starting without any usage has not reached a model.
@@ -17,54 +16,18 @@ _SELECT_USAGE = (
     " AND (tokens OR micro_usd OR (ended_at AND reason = '' AND instr(engine, '@') = 0))"
     " ORDER BY 1, row_id"
 )
-# A cost that an engine omits is estimated. The turn of a command or a function has no known usage.
-_SELECT_TURN_USAGE = (
-    "SELECT coalesce(ended_at, started_at), tokens, micro_usd, 1, 0, engine FROM turn"
-    " WHERE started_at >= ? AND (tokens OR micro_usd)"
-)
-
-
-class Usage(NamedTuple):
-    """The usage of one agent run, or the total of several.
-
-    Attributes:
-        at_ms: The end of the latest run, or its start while it runs.
-        runs: The number of runs.
-        unpriced_runs: The number of them whose engine has reported no cost.
-        model: The engine and its model, or "" if they are unknown.
-        project: The name of the task's repository, or "" if it has none.
-        is_private: Whether the project and the labels must not be disclosed.
-        submitter: The full address of the task's submitter, or "" for the local peer.
-    """
-
-    at_ms: int
-    tokens: int
-    micro_usd: int
-    runs: int
-    unpriced_runs: int
-    model: str = ""
-    project: str = ""
-    labels: tuple[str, ...] = ()
-    is_private: bool = False
-    submitter: str = ""
 
 
 class SpendingStore(Store):
-    """Queries on the usage in the table `agent_run`, which outlives the tasks, and `turn`."""
+    """Queries on the usage in the table `agent_run`, which outlives the tasks."""
 
     def mark_pool_run(self, run_id: int) -> None:
         """Count a pool worker's run as local usage, which outlasts that worker's heartbeat."""
         self._db.write("UPDATE agent_run SET is_pool_run = 1 WHERE row_id = ?", run_id)
 
-    def list_local_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
-        """Return the usage of each run and turn on this peer since a time, oldest first."""
-        runs = [usage for _, usage in self._list_usage(since_ms, now_ms, is_remote=False)]
-        return sorted(runs + self.list_turn_usage(since_ms, now_ms), key=lambda usage: usage.at_ms)
-
-    def list_turn_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
-        """Return the usage of each of this peer's turns since a time."""
-        rows = self._db.read_cached(_SELECT_TURN_USAGE, since_ms - since_ms % DAY_MS - DAY_MS)
-        return [Usage(*row) for row in rows if since_ms <= row[0] <= now_ms + DAY_MS]
+    def list_run_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
+        """Return the usage of each run on this peer since a time, oldest first."""
+        return [usage for _, usage in self._list_usage(since_ms, now_ms, is_remote=False)]
 
     def list_delegated_usage(self, since_ms: int, now_ms: int) -> list[tuple[str, Usage]]:
         """Return the usage of the user's tasks on other peers, each with its worker's address."""

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.database import Database
-from peer.kernel.storage.key_value import KeyValueStore
 from soma_protocol import DAY_MS
 
 _ANY_TASK = "SELECT 1 FROM task UNION ALL SELECT 1 FROM task_standby LIMIT 1"
 # The reason code in `agent_run.state` for a remote attempt whose worker stopped renewing its lease.
 LEASE_EXPIRED: Final = "lease-expired"
-_SESSION_TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
 
 
 def has_any_task(db: Database) -> bool:
@@ -77,27 +74,3 @@ def list_expired_leases(db: Database, since_ms: int) -> list[tuple[int, str, int
         since_ms,
         LEASE_EXPIRED,
     )
-
-
-def get_busiest_lifecycle(db: Database, state: KeyValueStore, now_ms: int) -> str:
-    """Return the most active state among local agent sessions: busy, warm, paused or idle.
-
-    Args:
-        db: The home's database, for the sessions that run tasks.
-        state: The key-value table, for the interactive session that hooks report on.
-        now_ms: The wall-clock time.
-    """
-    latest_state = (
-        "(SELECT state FROM agent_run WHERE task_row_id = task.row_id ORDER BY row_id DESC LIMIT 1)"
-    )
-    rows = db.read_cached(
-        f"SELECT iif({latest_state} = 'warm', 'warm', 'busy') FROM task"
-        " WHERE state = 'running' AND assignee IS NULL UNION ALL"
-        f" SELECT 'paused' FROM task WHERE state = 'waiting' AND {latest_state} = 'paused'"
-    )
-    hook_state, _, reported_ms = (state.get(state_keys.AGENT_LIFECYCLE) or "idle 0").partition(" ")
-    states = [
-        *(str(row[0]) for row in rows),
-        hook_state if 0 <= now_ms - int(reported_ms) < _SESSION_TIMEOUT_MS else "idle",
-    ]
-    return min(states, key=("busy", "warm", "paused", "idle").index)

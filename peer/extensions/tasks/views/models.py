@@ -46,7 +46,7 @@ class TaskSummary(JsonModel):
         question: Its agent's question, in the state `needs_input`. The text is untrusted. It is
             None if the task is in that state because its repository failed the baseline.
         reason: The reason for the current state.
-        reason_code: Its code from `peer.extensions.tasks.wire.tasks.ReasonCode`, or None if it has none.
+        reason_code: Its `ReasonCode`, or None if it has none.
         hints: The hosts, ports, paths and programs that its latest attempt or failed check could
             not use, each with its remedy.
         evidence: How far its result was verified: checked, unchecked, flaky, tests_changed or

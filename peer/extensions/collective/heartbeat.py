@@ -1,0 +1,75 @@
+"""The section of a heartbeat in which a bridge announces its bundle of summaries."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.delivery.heartbeat_sections import (
+    HeartbeatSection,
+    Urgency,
+)
+from peer.kernel.storage import state_keys
+from peer.kernel.storage.neighbours import Neighbour
+from soma_protocol.peer_documents import Heartbeat
+from soma_protocol.records import record
+from soma_protocol.wire import Hash
+
+
+@record(kw_only=True)
+class BundleHead:
+    """A heartbeat's reference to the summaries of other clusters that its author publishes.
+
+    Attributes:
+        hash: The SHA-256 hash of the file.
+        votes: Whether any of the summaries holds regional proposals or ballots.
+    """
+
+    hash: Hash
+    votes: bool = False
+
+
+@record(kw_only=True)
+class SummariesField:
+    """The field of a heartbeat with the summaries that its author publishes as a bridge."""
+
+    summaries: BundleHead | None = None
+
+
+class SummariesSection(HeartbeatSection[BundleHead]):
+    """The section `summaries`."""
+
+    wire_type = SummariesField
+
+    def build(self, peer: LocalPeer) -> BundleHead | None:
+        """Return the reference to the bundle that was last written, if any."""
+        digest = peer.home.state.get(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name])
+        if digest is None:
+            return None
+        has_votes = bool(peer.home.state.get(state_keys.BUNDLE_HAS_VOTES[peer.name]))
+        return BundleHead(hash=digest, votes=has_votes)
+
+    def classify_change(self, peer: LocalPeer, last: Any, current: Any) -> Urgency:
+        """Treat every change as urgent, because other peers wait for it."""
+        return "urgent"
+
+    def store(
+        self,
+        peer: LocalPeer,
+        value: BundleHead | None,
+        heartbeat: Heartbeat,
+        previous: Neighbour | None,
+    ) -> None:
+        """Record the bundle that a bridge announces."""
+        if value is None:
+            return
+        state = peer.home.state
+        name = peer.short_name(heartbeat.author)
+        if value.hash != state.get(state_keys.ANNOUNCED_BUNDLE_HASH[name]):
+            state.put(state_keys.ANNOUNCED_BUNDLE_HASH[name], value.hash)
+        if value.votes == bool(state.get(state_keys.BUNDLE_HAS_VOTES[name])):
+            return
+        if value.votes:
+            state.put(state_keys.BUNDLE_HAS_VOTES[name], 1)
+        else:
+            state.delete(state_keys.BUNDLE_HAS_VOTES[name])

@@ -1,0 +1,26 @@
+"""Tell delivery about the state of the open sessions, and whether it is private."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from peer.extensions.sessions.settings import SESSIONS
+from peer.kernel.delivery.hooks import DeliveryHooks, Disclosure
+from peer.kernel.storage import state_keys
+
+if TYPE_CHECKING:
+    from peer.kernel.base.local_peer import LocalPeer
+
+_TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
+
+
+class SessionDeliveryHooks(DeliveryHooks):
+    """The influence of sessions on heartbeats and receipts."""
+
+    def get_lifecycle(self, peer: LocalPeer) -> str:
+        report = peer.home.state.get(state_keys.AGENT_LIFECYCLE) or "idle 0"
+        state, _, reported_ms = report.partition(" ")
+        return state if 0 <= peer.clock.wall_ms() - int(reported_ms) < _TIMEOUT_MS else "idle"
+
+    def withholds(self, peer: LocalPeer, subject: Disclosure) -> bool:
+        return subject == "progress" and peer.settings[SESSIONS].publish != "yes"
