@@ -26,7 +26,7 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.tick.phases import run_tick
 from soma_protocol.messages import Insight, ItemHead, build_item
 from soma_protocol.page import ALL
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 ROUNDS = 25
 NAMES = ("core", "librarian", "scout", "smith", "warden")

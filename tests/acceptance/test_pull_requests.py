@@ -31,7 +31,7 @@ from tests.extensions.engines.programs.support import (
 )
 from tests.support.forge.fake import BOT, STRANGER
 from tests.support.forge.gitea import GiteaProject, run_gitea
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(3600)]
 

@@ -31,6 +31,7 @@ from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import HANG_TIMEOUT_S
 from tests.extensions.engines.sandbox.support import SRT_DIRECTORY, commit_all, require_sandbox
 from tests.support.polling import wait_until
+from tests.support.repositories import run_git
 from tests.support.tasks.equipment import (
     PERSONAL_FILES,
     PERSONAL_MARKS,
@@ -38,7 +39,6 @@ from tests.support.tasks.equipment import (
     create_project,
     write_files,
 )
-from tests.support.tasks.git_repositories import run_git
 from tests.support.tasks.tool_servers import (
     OWNER_SERVER,
     REPOSITORY_SERVER,

@@ -15,7 +15,7 @@ import psutil
 from tests.support.daemon_process import DaemonProcess
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 
 class Account(PeerCli):

@@ -36,9 +36,9 @@ from soma_protocol.records import replace
 from soma_registry import inbox, layout, outbox, peer_folder
 from tests.journeys.team import Account
 from tests.support.canaries import Canaries
+from tests.support.repositories import run_git
 from tests.support.schemas import build_schemas
 from tests.support.servers.nats_servers import running_servers
-from tests.support.tasks.git_repositories import run_git
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 

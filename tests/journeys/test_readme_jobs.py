@@ -8,8 +8,8 @@ from contextlib import ExitStack
 import pytest
 
 from tests.journeys.team import Account
+from tests.support.repositories import run_git
 from tests.support.scripted_session import ScriptedSession, run_hook
-from tests.support.tasks.git_repositories import run_git
 
 pytestmark = [pytest.mark.journey, pytest.mark.posix]
 

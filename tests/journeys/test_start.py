@@ -6,7 +6,7 @@ import pytest
 
 from tests.journeys.team import Account
 from tests.support.governance.steward_cli import run_in_terminal
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 pytestmark = pytest.mark.posix
 

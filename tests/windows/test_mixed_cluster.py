@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 LAB = os.path.abspath(os.environ["WINDOWS_LAB"]) if "WINDOWS_LAB" in os.environ else ""
 TEXT = "café is open 😀"

@@ -15,7 +15,7 @@ import pytest
 
 from peer.kernel.platform.processes import KILL, find_processes_by_variable, signal_process
 from tests.docs.pages import HIDDEN_COMMAND, output_matches, parse_steps, replace_ids
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 pytestmark = [pytest.mark.integration, pytest.mark.windows]
 

@@ -17,7 +17,7 @@ from tests.extensions.engines.programs.model import ModelRequest, ModelResponse,
 from tests.extensions.engines.programs.support import shell_call, task_tool_call
 from tests.support.agents.fake_acp_agent import FakeAcpAgent
 from tests.support.portable_account import PortableAccount, open_account
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 pytestmark = [pytest.mark.integration, pytest.mark.windows, pytest.mark.timeout(600)]
 

@@ -19,7 +19,8 @@ from peer.kernel.base.config.settings_editor import save_setting
 from peer.kernel.base.local_peer import LocalPeer
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, repo, shop
+from tests.support.repositories import repo
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.network import STUB_ENGINE_SETTINGS
 from tests.support.tasks.night import ALL, SERVERS, Night, night
 

@@ -15,8 +15,9 @@ from peer.extensions.tasks.submission.checkout_warnings import (
     list_local_only_paths,
 )
 from peer.extensions.tasks.submission.commands import submit_command
+from tests.support.repositories import run_git
 from tests.support.tasks.external_content import add_external_content, needs_lfs
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 
 pytestmark = pytest.mark.integration
 

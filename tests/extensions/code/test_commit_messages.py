@@ -15,7 +15,8 @@ from peer.extensions.code.merging.message_hook import HookBlockedError, HookReje
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.tasks.storage.rows import Task
 from soma_protocol.errors import SecretError, SomaError
-from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks
 from tests.support.tasks.git_repositories import shop as plain_shop
 from tests.support.tasks.merges import land
 

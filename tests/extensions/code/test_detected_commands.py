@@ -14,7 +14,8 @@ from peer.extensions.engines.git.command import Git
 from peer.extensions.tasks.repository import detection
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 

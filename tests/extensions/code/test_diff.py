@@ -9,7 +9,8 @@ import pytest
 from peer.extensions.code.git import patches
 from peer.extensions.code.merging import diff
 from peer.extensions.tasks.repository.repositories import open_mirror
-from tests.support.tasks.git_repositories import RepositoryPeer, global_config, run_attempt, shop
+from tests.support.repositories import global_config
+from tests.support.tasks.git_repositories import RepositoryPeer, run_attempt, shop
 
 pytestmark = pytest.mark.integration
 

@@ -12,7 +12,8 @@ from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import commit_verification
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import accept_done_tasks, global_config, run_git, shop
+from tests.support.repositories import global_config, run_git
+from tests.support.tasks.git_repositories import accept_done_tasks, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["global_config", "shop", "squad"]

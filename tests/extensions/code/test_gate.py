@@ -27,7 +27,8 @@ from peer.interfaces.api.peer import Peer
 from peer.kernel.storage.paths import select_identity
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.merges import add_task, call, land
 
 pytestmark = pytest.mark.integration

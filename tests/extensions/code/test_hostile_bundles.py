@@ -25,7 +25,8 @@ from peer.extensions.tasks.transfer.result_files import locate_working_directory
 from peer.kernel.platform import disks
 from soma_protocol.errors import SomaError
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, read_objects, run_git, shop
+from tests.support.repositories import read_objects, run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import (
     build_bundle,
     build_pack,

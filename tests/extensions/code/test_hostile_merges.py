@@ -28,7 +28,8 @@ from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import HumanNeededError, SomaError
 from tests.support.homes import tasks as homes
 from tests.support.polling import wait_until
-from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git, shop
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, shop
 from tests.support.tasks.transfers import bundle_commits, commit_in_clone, receive_attachments
 from tests.support.web_client import WebClient
 

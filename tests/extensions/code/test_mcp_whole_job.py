@@ -28,8 +28,9 @@ from peer.kernel.base import lock
 from tests.support.agents.mcp_client import connect_session, run_async
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.repositories import global_config
 from tests.support.tasks.cli import claim_next_task
-from tests.support.tasks.git_repositories import RepositoryPeer, global_config, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 
 __all__ = ["global_config", "shop"]
 

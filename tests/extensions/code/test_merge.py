@@ -16,7 +16,8 @@ from peer.extensions.tasks.worker.methods import reload_settings
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
 from peer.interfaces.views.models import TaskActionKind
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks
 from tests.support.tasks.merges import BRANCH, add_task, call, land, plain_shop, shop
 
 pytestmark = pytest.mark.integration

@@ -28,7 +28,8 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.action_items import list_action_items
 from soma_protocol.errors import UsageError
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, run_git
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks
 from tests.support.tasks.merges import BRANCH, add_task, call, land, plain_shop, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 

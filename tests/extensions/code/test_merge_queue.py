@@ -22,13 +22,8 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.kernel.tick.phases import run_tick
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import (
-    FINISH,
-    RepositoryPeer,
-    accept_done_tasks,
-    run_git,
-    shop,
-)
+from tests.support.repositories import FINISH, run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 pytestmark = pytest.mark.integration

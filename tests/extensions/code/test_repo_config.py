@@ -14,8 +14,9 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.checkout_warnings import list_config_warnings
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from soma_protocol.errors import UsageError
+from tests.support.repositories import repo, run_git
 from tests.support.tasks.checks import write_config
-from tests.support.tasks.git_repositories import RepositoryPeer, repo, run_git, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 
 pytestmark = pytest.mark.integration
 

@@ -16,13 +16,8 @@ from peer.extensions.tasks.storage.rows import ResultMetadata
 from peer.interfaces.cli.errors import run_cli
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import (
-    FINISH,
-    GIT_IDENTITY,
-    RepositoryPeer,
-    run_git,
-    shop,
-)
+from tests.support.repositories import FINISH, GIT_IDENTITY, run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 
 pytestmark = pytest.mark.integration
 

@@ -26,7 +26,8 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.base.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.lessons import recall
 from tests.support.tasks.network import make_governed_network
 from tests.support.tasks.results import CHANGED_TEST, add_result

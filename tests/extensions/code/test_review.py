@@ -17,8 +17,9 @@ from peer.extensions.tasks.dispatch import launcher
 from peer.kernel.base.config.settings_editor import update_settings
 from tests.support.homes import tasks as homes
 from tests.support.polling import wait_until
+from tests.support.repositories import run_git
 from tests.support.tasks.cli import claim_next_task
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 from tests.support.web_client import ParsedPage, WebClient, fill_decision
 

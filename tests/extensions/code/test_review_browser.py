@@ -12,7 +12,8 @@ from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.interfaces.api.peer import Peer
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.invoice_plan import INVOICE, WORKFLOW, run_invoice_plan
 
 __all__ = ["shop"]

@@ -34,9 +34,10 @@ from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
+from tests.support.repositories import repo, run_git
 from tests.support.tasks import commands as task_commands
 from tests.support.tasks.cli import open_local_peer
-from tests.support.tasks.git_repositories import RepositoryPeer, repo, run_git, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.network import make_squad_network, submit_plan_file
 
 __all__ = ["repo", "shop"]

@@ -8,8 +8,9 @@ import sys
 
 import pytest
 
+from tests.support.repositories import run_git
 from tests.support.tasks.checks import write_config
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 
 pytestmark = pytest.mark.integration
 

@@ -32,13 +32,8 @@ from peer.service.ticks.runner import run_monitored_tick
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Attachment
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import (
-    accept_done_tasks,
-    global_config,
-    read_objects,
-    run_git,
-    shop,
-)
+from tests.support.repositories import global_config, read_objects, run_git
+from tests.support.tasks.git_repositories import accept_done_tasks, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["global_config", "shop", "squad"]

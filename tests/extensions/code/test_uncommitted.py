@@ -18,15 +18,8 @@ from peer.extensions.tasks.submission.plan_file import read_plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.submit import submit_tasks
 from soma_protocol.errors import SecretError, UsageError
-from tests.support.tasks.git_repositories import (
-    FINISH,
-    RepositoryPeer,
-    accept_done_tasks,
-    finish_with_output,
-    read_objects,
-    run_git,
-    shop,
-)
+from tests.support.repositories import FINISH, finish_with_output, read_objects, run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 pytestmark = pytest.mark.integration

@@ -14,7 +14,8 @@ from peer.extensions.code.views.merge import format_merge
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.accept import accept_results
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 
 pytestmark = pytest.mark.integration
 

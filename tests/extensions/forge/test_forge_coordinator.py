@@ -17,7 +17,8 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import apply_command
 from tests.support.forge.fake import FakeForge
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import run_git, shop
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 pytestmark = pytest.mark.integration

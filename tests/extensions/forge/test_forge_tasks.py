@@ -33,7 +33,8 @@ from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 from tests.support.homes import forge as homes
-from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, run_git, shop
+from tests.support.repositories import FINISH, run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.lessons import recall
 from tests.support.tasks.merges import land
 from tests.support.tasks.squad import WORKERS, Squad

@@ -26,7 +26,7 @@ from tests.support.forge.fake import BOT, MAINTAINER, STRANGER
 from tests.support.forge.gitea import GUIDE_SCOPES, GiteaProject, GiteaServer
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 pytestmark = pytest.mark.integration
 

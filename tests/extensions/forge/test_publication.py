@@ -34,7 +34,8 @@ from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from tests.support.forge.fake import BOT, STRANGER, FakeForge
 from tests.support.homes import forge as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.merges import add_task, call, land, plain_shop, shop
 from tests.support.web_client import WebClient, fill_decision
 

@@ -15,7 +15,8 @@ from peer.kernel.base import lock
 from soma_protocol.errors import UsageError
 from tests.support.forge.fake import BOT
 from tests.support.forge.gitea import GiteaServer
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.merges import call, land, plain_shop, shop
 
 pytestmark = pytest.mark.integration

@@ -22,7 +22,8 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import forge as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]

@@ -14,7 +14,8 @@ from tests.support.forge.fake import BOT
 from tests.support.forge.gitea import GiteaServer
 from tests.support.homes import forge as homes
 from tests.support.polling import wait_until
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 
 __all__ = ["shop"]
 

@@ -27,7 +27,8 @@ from tests.support.forge.fake import BOT, STRANGER
 from tests.support.forge.gitea import GiteaProject, GiteaServer
 from tests.support.homes import tasks as homes
 from tests.support.polling import wait_until
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.merges import call, land, plain_shop, shop
 
 pytestmark = pytest.mark.integration

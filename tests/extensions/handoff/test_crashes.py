@@ -20,7 +20,8 @@ from peer.extensions.handoff.source import HandoffSource
 from peer.extensions.tasks.storage.options import SourceSession, TaskOrigin
 from tests.crash.processes import Job, Strace, run_in_fork
 from tests.support.harness.in_process import run_command
-from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, shop
+from tests.support.repositories import FINISH
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]

@@ -46,7 +46,8 @@ from peer.kernel.tick.phases import run_tick
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, run_git, shop
+from tests.support.repositories import FINISH, run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 pytestmark = pytest.mark.integration

@@ -41,7 +41,8 @@ from tests.support.agents.mcp_client import connect_session, run_async
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network
-from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, shop
+from tests.support.repositories import FINISH
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.network import make_squad_network
 from tests.support.tasks.transfers import RemoteSquad, squad
 

@@ -20,7 +20,7 @@ from soma_protocol.governance.documents import Budget
 from tests.support import homes
 from tests.support.network import DAY_MS, make_insight
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 from tests.support.tasks.network import make_governed_network, make_squad_network
 
 NOTES = "# Build\nRun make.\n\n# Deploy\nUse the blue pool.\n\n# Lunch\nAt noon.\n"

@@ -18,7 +18,7 @@ from peer.trust.governance.secret_screening import screen_body
 from soma_protocol.errors import SecretError
 from soma_protocol.messages import Insight, InsightSource, InsightTriggers
 from tests.support import homes
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 from tests.support.tasks.network import make_governed_network
 
 SHOP = "example.org/team/shop"

@@ -13,7 +13,7 @@ from soma_protocol.messages import Insight, InsightTriggers
 from tests.support.insights import SHOP, network, note, publish, select
 from tests.support.network import Network
 from tests.support.peer_cli import make_network
-from tests.support.tasks.git_repositories import repo, run_git
+from tests.support.repositories import repo, run_git
 
 __all__ = ["network", "repo"]
 

@@ -23,7 +23,7 @@ from peer.kernel.tick.receiving import fetch_presence
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import NAMES, PeerCli, make_network
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 pytestmark = pytest.mark.integration
 

@@ -19,7 +19,7 @@ from peer.kernel.base.repository import (
 )
 from soma_protocol import limits, names
 from tests.support.agents.sessions import make_repository
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,8 @@ from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
-from tests.support.tasks.git_repositories import global_config, shop
+from tests.support.repositories import global_config
+from tests.support.tasks.git_repositories import shop
 from tests.support.tasks.network import make_squad_network, run_ready_tasks
 from tests.support.tasks.transfers import RemoteSquad, squad
 

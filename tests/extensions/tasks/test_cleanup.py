@@ -14,7 +14,8 @@ from peer.extensions.tasks.task_paths import get_task_dir
 from peer.kernel.base import lock
 from peer.service.scheduling import environment as user_environment
 from peer.service.ticks.runner import run_monitored_tick
-from tests.support.tasks.git_repositories import FINISH, RepositoryPeer, run_script, shop
+from tests.support.repositories import FINISH
+from tests.support.tasks.git_repositories import RepositoryPeer, run_script, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 pytestmark = pytest.mark.integration

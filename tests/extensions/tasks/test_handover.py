@@ -19,7 +19,7 @@ from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage.paths import select_identity
 from peer.kernel.tick.phases import run_tick
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.tasks.git_repositories import repo, run_git
+from tests.support.repositories import repo, run_git
 
 __all__ = ["repo"]
 

@@ -22,7 +22,8 @@ from soma_protocol.messages import Endorsement
 from tests.support.homes import tasks as homes
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.lessons import LESSON, finish_tasks, recall
 from tests.support.tasks.network import (
     decide_request,

@@ -28,9 +28,9 @@ from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
+from tests.support.repositories import repo, run_git
 from tests.support.tasks import commands
 from tests.support.tasks.cli import add_script_engine, claim_next_task, open_local_peer
-from tests.support.tasks.git_repositories import repo, run_git
 from tests.support.tasks.network import (
     decide_request,
     dispatch_task,

@@ -19,7 +19,8 @@ from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
-from tests.support.tasks.git_repositories import global_config, run_git, shop
+from tests.support.repositories import global_config, run_git
+from tests.support.tasks.git_repositories import shop
 from tests.support.tasks.network import (
     forge_assignment,
     forge_record,

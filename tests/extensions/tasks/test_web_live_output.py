@@ -12,7 +12,7 @@ import pytest
 from tests.journeys.team import Account
 from tests.support.browser import NEEDS_BROWSER, open_dashboard
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 pytestmark = pytest.mark.posix
 

@@ -21,7 +21,7 @@ from soma_protocol.errors import SomaError, UsageError
 from tests.support.inspection import read_all_files
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 
 def list_processes(folder: Path) -> list[int]:

@@ -18,8 +18,9 @@ from peer.kernel.base.config.settings_editor import update_settings
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.repositories import run_git
 from tests.support.tasks.drafts import add_draft
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]

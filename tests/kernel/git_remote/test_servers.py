@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.repositories import run_git
 from tests.support.servers.git_servers import HttpsGitServer, SshGitServer
-from tests.support.tasks.git_repositories import run_git
 
 pytestmark = pytest.mark.integration
 

@@ -35,7 +35,7 @@ from tests.support.network import (
     make_insight,
     make_network,
 )
-from tests.support.tasks.git_repositories import FINISH
+from tests.support.repositories import FINISH
 
 HOURS = 24.0
 _GIT_IDENTITY = ("-c", "user.name=Me", "-c", "user.email=me@example.org")

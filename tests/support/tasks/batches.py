@@ -10,7 +10,8 @@ from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.rows import Task
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer
 
 _UNUSED_SLOT = 99
 

@@ -20,7 +20,7 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import select_identity
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 
 def write_config(repository: Path, **values: object) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 needs_lfs = pytest.mark.skipif(not shutil.which("git-lfs"), reason="git-lfs is not installed")
 needs_git_crypt = pytest.mark.skipif(

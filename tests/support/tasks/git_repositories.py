@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -38,27 +37,9 @@ from peer.kernel.storage.paths import select_identity
 from soma_protocol import wire
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
+from tests.support.repositories import run_git
 
 Case = TypeVar("Case")
-
-GIT_IDENTITY = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
-# Without this, a scripted agent that has changed nothing has only ended its turn.
-FINISH = """echo '{"result": "ok"}'"""
-
-
-def finish_with_output(script: str) -> str:
-    """Return an agent that submits a script's output as its result."""
-    encode = "import json, sys; print(json.dumps(dict(result=sys.stdin.read())))"
-    return f"({script}) | {sys.executable} -ISc '{encode}'"
-
-
-def run_git(folder: Path, *arguments: str) -> str:
-    """Run git with a test identity, assert success and return its output."""
-    process = subprocess.run(
-        ["git", *GIT_IDENTITY, *arguments], cwd=folder, capture_output=True, text=True
-    )
-    assert process.returncode == 0, process.stderr
-    return process.stdout.strip()
 
 
 def accept_done_tasks(peer: LocalPeer) -> None:
@@ -213,26 +194,6 @@ def shop(tmp_path: Path) -> Iterator[RepositoryPeer]:
     repository_peer.peer.home.close()
 
 
-@pytest.fixture
-def repo(tmp_path: Path) -> Path:
-    path = tmp_path / "shop"
-    path.mkdir()
-    run_git(path, "init", "-q", "-b", "main")
-    (path / "price.txt").write_text("wrong\n")
-    run_git(path, "add", ".")
-    run_git(path, "commit", "-qm", "start")
-    return path
-
-
-@pytest.fixture
-def global_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Return an empty directory for the user's global `config`, `ignore` and `attributes`."""
-    directory = tmp_path / "xdg" / "git"
-    directory.mkdir(parents=True)
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(directory.parent))
-    return directory
-
-
 class SavedWork(NamedTuple):
     """A commit in the mirror with an agent's files, and the paths that differ from its base."""
 
@@ -270,9 +231,3 @@ def run_attempt(shop: RepositoryPeer, task: Task, script: str) -> SavedWork:
     """Run a script as a task's agent and save its work."""
     run_script(shop, task, script)
     return save_work(shop, task)
-
-
-def read_objects(repository: Path) -> bytes:
-    """Return the content of all objects in a repository, reachable or not."""
-    command = ["git", "cat-file", "--batch-all-objects", "--batch"]
-    return subprocess.check_output(command, cwd=repository)

@@ -12,7 +12,8 @@ import tomlkit
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.config.settings_editor import update_settings
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.repositories import run_git
+from tests.support.tasks.git_repositories import RepositoryPeer
 
 INVOICE = '''"""Compute the totals of invoices."""
 

@@ -14,8 +14,9 @@ from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from tests.support.homes import tasks as homes
+from tests.support.repositories import run_git
 from tests.support.tasks.cli import UNUSED_SLOT
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.git_repositories import shop as plain_shop
 
 __all__ = ["BRANCH", "add_task", "call", "land", "plain_shop", "shop"]

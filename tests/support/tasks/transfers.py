@@ -27,8 +27,9 @@ from peer.trust.governance.approval_requests import compose_automatic
 from soma_protocol.messages import Attachment, Note
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
+from tests.support.repositories import run_git
 from tests.support.tasks.cli import open_local_peer
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git
+from tests.support.tasks.git_repositories import RepositoryPeer
 
 
 def build_pack(*entries: bytes) -> bytes:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 CLAIM = "Implemented the change. All tests pass."
 # `replace FILE OLD NEW` fails without a match, so that no behaviour passes by doing nothing.

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.extensions.code.behaviours.catalog import Behaviour
 from tests.support.peer_cli import PeerCli
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 
 def assert_held(cli: PeerCli, repository: Path, task_id: str, expected: Behaviour) -> None:

@@ -34,11 +34,11 @@ from tests.extensions.engines.sandbox.targets import (
     parse_escapes,
     plant_targets,
 )
+from tests.support.repositories import run_git
 from tests.support.tasks.equipment import (
     define,
     write_files,
 )
-from tests.support.tasks.git_repositories import run_git
 
 # A small real package whose source distribution includes its tests.
 PACKAGE = "six==1.17.0"

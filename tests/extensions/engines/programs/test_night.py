@@ -28,7 +28,7 @@ from tests.extensions.engines.programs.support import (
     shell_call,
 )
 from tests.extensions.engines.sandbox.support import commit_all, stop_workers
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 # Its tests can import it only once it is installed, because its code is in `src`.
 PACKAGE = "itsdangerous==2.2.0"

@@ -15,8 +15,8 @@ from tests.extensions.engines.programs.support import (
     open_core_peer,
     shell_call,
 )
+from tests.support.repositories import repo
 from tests.support.tasks.drafts import DRAFT
-from tests.support.tasks.git_repositories import repo
 
 __all__ = ["repo"]
 

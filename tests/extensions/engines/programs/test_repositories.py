@@ -14,7 +14,7 @@ from tests.extensions.engines.programs.support import (
     run_task,
     shell_call,
 )
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 
 @for_each_agent

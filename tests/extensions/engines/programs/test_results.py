@@ -19,7 +19,7 @@ from tests.extensions.engines.programs.support import (
     shell_call,
     task_tool_call,
 )
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 MESSAGE = "fix: validate version objects\n\nCallers no longer have to convert them to text."
 SUCCESS = "the script has succeeded"

@@ -14,7 +14,7 @@ from tests.extensions.engines.programs.support import (
     run_task,
     shell_call,
 )
-from tests.support.tasks.git_repositories import repo, run_git
+from tests.support.repositories import repo, run_git
 
 __all__ = ["repo"]
 

@@ -8,7 +8,7 @@ from peer.extensions.tasks.task_paths import CONVERSATION, FILES
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.programs.terminal import create_project
 from tests.extensions.engines.programs.team import open_agent, wait_for_sessions
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 
 @pytest.mark.parametrize("program", ["claude", "codex"])

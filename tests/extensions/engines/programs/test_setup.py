@@ -15,8 +15,8 @@ from tests.extensions.engines.programs.support import (
     shell_call,
 )
 from tests.support.polling import wait_until
+from tests.support.repositories import run_git
 from tests.support.tasks.checks import query_port, serve_tcp, write_config
-from tests.support.tasks.git_repositories import run_git
 
 
 @for_each_agent

@@ -17,7 +17,7 @@ from peer.kernel.base.local_peer import open_peer
 from peer.kernel.platform.programs import find_program
 from peer.kernel.storage.paths import select_identity
 from tests.support.peer_cli import ROOT, PeerCli
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 Json = dict[str, Any]
 HANG_TIMEOUT_S = 300

@@ -6,7 +6,7 @@ import pytest
 
 from tests.extensions.engines.sandbox.support import poll_after_workers, user_home
 from tests.support.peer_cli import PeerCli
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 pytestmark = pytest.mark.integration
 

@@ -23,9 +23,9 @@ from tests.extensions.engines.sandbox.support import (
     user_home,
 )
 from tests.support.peer_cli import PeerCli
+from tests.support.repositories import run_git
 from tests.support.tasks.checks import CheckedRepository, query_port, serve_tcp, write_config
 from tests.support.tasks.external_content import READ_ALL_CONTENT, add_external_content, needs_lfs
-from tests.support.tasks.git_repositories import run_git
 
 pytestmark = pytest.mark.integration
 

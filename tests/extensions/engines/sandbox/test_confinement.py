@@ -48,8 +48,8 @@ from tests.extensions.engines.sandbox.targets import (
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.repositories import run_git
 from tests.support.tasks.checks import CheckedRepository
-from tests.support.tasks.git_repositories import run_git
 
 pytestmark = pytest.mark.integration
 

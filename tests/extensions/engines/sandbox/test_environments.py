@@ -17,8 +17,8 @@ from peer.extensions.tasks.repository.copies import CopiedFile
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from soma_protocol.records import replace
 from tests.support.peer_cli import make_network
+from tests.support.repositories import run_git
 from tests.support.tasks.checks import CheckedRepository
-from tests.support.tasks.git_repositories import run_git
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.governance.steward_cli import run_in_terminal
 from tests.support.peer_cli import PeerCli
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 

@@ -18,8 +18,8 @@ import pytest
 
 from tests.extensions.engines.sandbox.support import stop_workers
 from tests.support.peer_cli import PeerCli
+from tests.support.repositories import run_git
 from tests.support.servers.git_servers import https_server
-from tests.support.tasks.git_repositories import run_git
 
 __all__ = ["https_server"]
 

@@ -20,8 +20,8 @@ from tests.extensions.engines.sandbox.support import (
     user_home,
 )
 from tests.support.peer_cli import PeerCli
+from tests.support.repositories import run_git
 from tests.support.tasks.checks import serve_tcp, write_config
-from tests.support.tasks.git_repositories import run_git
 from tests.support.web_client import ParsedPage, WebClient
 
 pytestmark = pytest.mark.integration

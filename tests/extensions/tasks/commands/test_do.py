@@ -10,8 +10,8 @@ from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.repositories import finish_with_output, run_git
 from tests.support.tasks.cli import add_script_engine
-from tests.support.tasks.git_repositories import finish_with_output, run_git
 
 pytestmark = pytest.mark.integration
 

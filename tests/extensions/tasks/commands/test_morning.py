@@ -12,8 +12,8 @@ from peer.interfaces.views.models import TaskActionKind
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
+from tests.support.repositories import repo, run_git
 from tests.support.tasks.cli import open_local_peer
-from tests.support.tasks.git_repositories import repo, run_git
 
 pytestmark = pytest.mark.integration
 

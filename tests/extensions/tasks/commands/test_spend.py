@@ -13,7 +13,7 @@ from peer.interfaces.web.json_api import JSON_ROUTES
 from tests.support.governance.two_homes import TwoHomeNetwork
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
-from tests.support.tasks.git_repositories import run_git
+from tests.support.repositories import run_git
 
 pytestmark = pytest.mark.integration
 

@@ -18,8 +18,8 @@ from peer.extensions.tasks.submission.submit import add_task
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.polling import wait_until
+from tests.support.repositories import finish_with_output
 from tests.support.tasks.cli import add_script_engine, open_local_peer
-from tests.support.tasks.git_repositories import finish_with_output
 
 TIMEOUT_S = 120.0  # Only reached if something hangs.
 ESCAPE = "\x1b[2J"

@@ -13,13 +13,12 @@ from peer.extensions.code.workspace.checkout import Checkout, detach_git_directo
 from peer.extensions.code.workspace.checks import run_checks
 from peer.extensions.code.workspace.worktree import load_state
 from soma_protocol.errors import SomaError
+from tests.support.repositories import read_objects, run_git
 from tests.support.tasks.checks import write_config
 from tests.support.tasks.git_repositories import (
     RepositoryPeer,
     accept_done_tasks,
-    read_objects,
     run_attempt,
-    run_git,
     run_script,
     save_work,
     shop,

@@ -23,13 +23,14 @@ from peer.extensions.tasks.transfer.commit_verification import verify_claims
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
+from tests.support.repositories import run_git
 from tests.support.tasks.external_content import (
     READ_ALL_CONTENT,
     SUBMODULE_COMMAND,
     add_external_content,
     needs_lfs,
 )
-from tests.support.tasks.git_repositories import RepositoryPeer, run_git, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]

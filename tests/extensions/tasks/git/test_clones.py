@@ -18,13 +18,11 @@ from peer.extensions.tasks.repository.repositories import open_mirror, prepare_s
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.platform.deletion import delete_tree
 from soma_protocol.errors import SomaError, UsageError
+from tests.support.repositories import global_config, read_objects, run_git
 from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.git_repositories import (
     RepositoryPeer,
-    global_config,
-    read_objects,
     run_attempt,
-    run_git,
     run_script,
     save_work,
     shop,

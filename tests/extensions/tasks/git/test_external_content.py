@@ -12,6 +12,7 @@ from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.tasks.git.read_only import ChangeRefusedError
 from peer.extensions.tasks.submission.commands import submit_command
 from soma_protocol.errors import UsageError
+from tests.support.repositories import read_objects, run_git
 from tests.support.tasks.external_content import (
     READ_ALL_CONTENT,
     SUBMODULE_COMMAND,
@@ -23,9 +24,7 @@ from tests.support.tasks.external_content import (
 from tests.support.tasks.git_repositories import (
     RepositoryPeer,
     list_accepted_scripts,
-    read_objects,
     run_attempt,
-    run_git,
     run_script,
     shop,
 )

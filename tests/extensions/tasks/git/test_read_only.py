@@ -23,6 +23,7 @@ from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.tick.phases import run_tick
 from soma_protocol.errors import SomaError, UsageError
+from tests.support.repositories import global_config, read_objects, run_git
 from tests.support.tasks import commands
 from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.external_content import (
@@ -34,11 +35,8 @@ from tests.support.tasks.external_content import (
 )
 from tests.support.tasks.git_repositories import (
     RepositoryPeer,
-    global_config,
     list_accepted_scripts,
-    read_objects,
     run_attempt,
-    run_git,
     shop,
 )
 

@@ -12,12 +12,11 @@ from peer.extensions.engines.git.command import Git, GitCrashError
 from peer.extensions.tasks.repository.repositories import open_mirror
 from soma_protocol.errors import UsageError
 from tests.support.homes import tasks as homes
+from tests.support.repositories import global_config, run_git
 from tests.support.tasks.git_repositories import (
     RepositoryPeer,
-    global_config,
     list_accepted_scripts,
     run_attempt,
-    run_git,
     run_script,
     save_work,
     shop,

@@ -13,12 +13,8 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.replies import retract_item
 from peer.kernel.mail.send import build_insight, send_items
 from peer.kernel.tick.phases import run_tick
-from tests.support.tasks.git_repositories import (
-    FINISH,
-    RepositoryPeer,
-    run_git,
-    shop,
-)
+from tests.support.repositories import FINISH, run_git
+from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 pytestmark = pytest.mark.integration

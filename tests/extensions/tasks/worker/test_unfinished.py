@@ -33,14 +33,9 @@ from peer.kernel.base.clock import SystemClock
 from soma_protocol.errors import UsageError
 from tests.support.agents.stub_engines import open_stub_worker, print_events
 from tests.support.polling import wait_until
+from tests.support.repositories import FINISH, repo
 from tests.support.tasks.cli import claim_next_task
-from tests.support.tasks.git_repositories import (
-    FINISH,
-    RepositoryPeer,
-    repo,
-    run_attempt,
-    shop,
-)
+from tests.support.tasks.git_repositories import RepositoryPeer, run_attempt, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["repo", "shop", "squad"]
