@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-from unittest.mock import Mock
-
 import pytest
 
-from peer.extensions.code.attempts.attempt import RepositoryAttempt
-from peer.extensions.code.workspace import worktree
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle.offers import load_adoption
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
@@ -22,18 +18,12 @@ from peer.extensions.tasks.worker.loop import commit_outcome, recover_task
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery.read_heartbeats import read_member_heartbeats
 from peer.kernel.delivery.write_heartbeat import publish_heartbeat
-from peer.kernel.tick.phases import run_tick
 from peer.trust.governance.authorization import get_authorization
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
-from tests.support.repositories import global_config
-from tests.support.tasks.git_repositories import shop
 from tests.support.tasks.network import make_squad_network, run_ready_tasks
-from tests.support.tasks.transfers import RemoteSquad, squad
-
-__all__ = ["global_config", "shop", "squad"]
 
 SURVIVORS = ("core", "kay", "librarian")
 TOKENS = 700
@@ -259,69 +249,6 @@ def test_offer_needs_an_eligible_worker_and_coordinator(author: str, assigner: s
     scene.tick(author)
     scene.tick("kay")
     assert (scene.get("kay").state, scene.get("kay").attempt) == ("open", 1)
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("destination", ["core", "librarian"])
-@pytest.mark.parametrize("is_running", [False, True])
-def test_commits_land_without_a_second_run(
-    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch, destination: str, is_running: bool
-) -> None:
-    runs = list[str]()
-    run_setup = RepositoryAttempt.run_setup
-
-    def start_agent(attempt: RepositoryAttempt) -> AttemptOutcome | None:
-        runs.append(attempt.task.id)
-        if is_running and len(runs) == 2:
-            takeover.move_tasks(squad.submitter, "scout", destination)
-            for peer in (squad.worker, squad.submitter) * 2:
-                run_tick(peer)
-        return run_setup(attempt)
-
-    monkeypatch.setattr(RepositoryAttempt, "run_setup", start_agent)
-    first = squad.submit("echo 1 >first")
-    squad.step(squad.coordinator, squad.worker, squad.coordinator)
-    second = squad.submit("cp first second")  # Its base exists only on scout's branch.
-    squad.step(squad.coordinator, squad.worker)
-    if not is_running:
-        takeover.move_tasks(squad.submitter, "scout", destination)
-    squad.step(*(squad.worker, squad.submitter) * 4)
-    assert runs == [first.id, second.id]
-    for task, path in ((first, "first"), (second, "second")):
-        current = homes.get_task(squad.submitter, task.id)
-        assert (current.state, current.result_metadata.changed) == ("done", (path,))
-
-
-@pytest.mark.integration
-def test_rebooted_worker_keeps_its_directory_when_it_becomes_the_coordinator(
-    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    task = squad.submit("test -e before && touch after; touch before")
-    squad.step(squad.coordinator)
-    with monkeypatch.context() as patch:
-        patch.setattr(worktree, "save_workspace", Mock(side_effect=SystemExit))
-        with pytest.raises(SystemExit):
-            squad.step(squad.worker)
-    takeover.move_tasks(squad.submitter, "scout", "librarian")
-    run_tick(squad.worker)
-    recover_task(squad.worker, homes.get_task(squad.worker, task.id))
-    squad.step(squad.worker, squad.worker, squad.submitter)
-    assert homes.get_task(squad.submitter, task.id).result_metadata.changed == ("after", "before")
-
-
-@pytest.mark.integration
-def test_agent_resolves_a_conflict_of_adopted_work(squad: RemoteSquad) -> None:
-    first = squad.submit("echo 1 >price")
-    second = squad.submit("grep -q '<<<' price && touch resolved; echo 2 >price")
-    squad.step(squad.coordinator, squad.worker)
-    takeover.move_tasks(squad.submitter, "scout", "librarian")
-    run_tick(squad.worker)
-    with squad.worker.home.transaction():  # The second result is then delivered on the first.
-        rows = [homes.get_task(squad.worker, task.id) for task in (first, second)]
-        homes.add_dependencies(squad.worker, rows[1], rows[:1])
-    squad.step(*[squad.worker] * 3)
-    current = homes.get_task(squad.worker, second.id)
-    assert (current.attempt, current.result_metadata.changed) == (1, ("price", "resolved"))
 
 
 def test_hostile_worker_cannot_take_a_task_back_with_further_offers() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from pathlib import Path
 from typing import Any
 
@@ -19,51 +18,15 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.views.drafts import get_draft_details
 from peer.extensions.tasks.views.task_items import list_task_items
 from peer.extensions.tasks.wire.tasks import PLAN
-from peer.extensions.tasks.worker.work import MAX_REFUSALS
-from peer.kernel.base.config.settings import build_settings
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import tasks as homes
-from tests.support.network import make_trusting_network
-from tests.support.polling import wait_until
 from tests.support.tasks.cli import claim_next_task
-from tests.support.tasks.drafts import DRAFT, add_draft
-from tests.support.tasks.git_repositories import RepositoryPeer, shop
-from tests.support.tasks.network import STUB_ENGINE_SETTINGS
-from tests.support.tasks.transfers import RemoteSquad, squad
-from tests.support.web_client import WebClient
+from tests.support.tasks.drafts import DRAFT, ONE_TASK, accept, add_draft, core, show
 
-__all__ = ["shop", "squad"]
+__all__ = ["core"]
 
-ONE_TASK = '[[task]]\nname = "a"\ntext = "Do it"\n'
 WITH_FENCE = "[[task]]\nname = 'a'\ntext = '''Use:\n```\nx = 1\n```\n\nThen stop.'''"
-
-
-@pytest.fixture
-def core(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LocalPeer:
-    """Return a peer that shares a squad with scout, but not with smith."""
-    monkeypatch.setattr(confinement, "find_sandbox_problem", lambda peer: None)
-    network = make_trusting_network("core", "scout", "smith")
-    network.roles = dict.fromkeys(("core", "scout"), ("squad/dev",))
-    for name, peer in network.peers.items():
-        (tmp_path / name).mkdir()
-        peer.folder = str(tmp_path / name)
-        peer.settings = build_settings(STUB_ENGINE_SETTINGS)
-    network.roles["smith"] = ("squad/other",)
-    network.sign_roster(network.members())
-    network.run_rounds(2)
-    return network.peers["core"]
-
-
-def show(peer: LocalPeer, task: Task) -> dict[str, Any]:
-    draft: dict[str, Any] = get_draft_details(peer, homes.get_task(peer, task.id))["draft"]
-    drafts.record_shown(peer, task.id, draft["hash"])
-    return draft
-
-
-def accept(peer: LocalPeer, task: Task) -> list[Task]:
-    show(peer, task)
-    return drafts.accept_draft(peer, task.id).tasks
 
 
 def count_planned(peer: LocalPeer, task: Task) -> int:
@@ -258,74 +221,3 @@ def test_command_that_overtakes_an_acceptance_wins(
         with pytest.raises(HumanNeededError):
             accept(core, task)
         assert count_planned(core, task) == 0
-
-
-@pytest.mark.integration
-def test_invalid_plan_goes_back_a_bounded_number_of_times(shop: RepositoryPeer) -> None:
-    options = TaskOptions(engine="hand", repo=str(shop.repo))
-    task = submit.add_task(shop.peer, "Add codes", method=PLAN, options=options)
-    shop.run_until_idle(f"echo '{ONE_TASK}wishes = 3'")
-    assert shop.reload(task).state == "failed"
-    assert ["wishes" in text for text in shop.list_prompts()] == [
-        False,
-        *[True] * (MAX_REFUSALS - 1),
-    ]
-
-
-@pytest.mark.integration
-def test_commands_draft_on_a_red_baseline_then_edit_return_and_accept(shop: RepositoryPeer) -> None:
-    cli = shop.cli
-    cli.env["PEER_NAME"] = "core"
-    shop.commit_files({".peer.toml": 'setup = "false"\ncheck = "sh test.sh"\n'})
-    shop.script.write_text(
-        f"case \"$1\" in *Explain*Shorter*) echo '{ONE_TASK}';; *) echo {shlex.quote(DRAFT)};; esac"
-    )
-    arguments = ("--repo", str(shop.repo), "--engine", "hand", "--wait", "--json")
-    task = cli("task", "plan", "Add codes", *arguments).json
-    task_id = task["id"]
-    assert task["draft"]["text"] == DRAFT
-    cli("task", "edit", task_id, "nonsense", code=2)
-    cli("task", "accept", task_id, code=2)
-    shown = cli("task", "edit", task_id, DRAFT.replace("Document", "Explain")).stdout
-    assert all(text in shown for text in ("Explain the codes", "grep SAVE10", "sh test.sh"))
-    web = WebClient(cli, "core").log_in()
-    assert f"/plans/{task_id}" in web.get(f"/tasks/{task_id}")
-    drafts.reject_draft(shop.peer, task_id, "Shorter.")
-    cli("work")
-    wait_until(lambda: homes.get_task(shop.peer, task_id).state == "review")
-    assert "Do it" in cli("task", "accept", task_id, code=6).stdout
-    first, second = (cli("task", "accept", task_id, "--json").json for _ in range(2))
-    assert first["planned_tasks"] == second["planned_tasks"] == [first["tasks"][0]["id"]]
-
-
-@pytest.mark.integration
-def test_remote_draft_leaves_no_change_and_its_tasks_pass_both_checks(
-    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """PLAN-2: the first result passes the plan's check, but not the repository's."""
-    # No sandbox is installed here; tests/sandbox covers the confinement.
-    monkeypatch.setattr(confinement, "select_sandbox_mode", lambda *_, trusted: "off")
-    core = squad.submitter
-    squad.shop.commit_files({".peer.toml": 'check = "test ! -e junk"\n'})
-    spec = squad.shop.cli.base / "spec.md"
-    spec.write_text("SAVE10\n")
-    squad.shop.script.write_text(f"""case "$1" in
-      *"Draft a plan"*Never*) touch planner.txt; echo {shlex.quote(DRAFT)};;
-      *"Draft a plan"*) echo '{{"question": "Combine codes?"}}';;
-      *"not accepted"*) rm junk; echo corrected;;
-      *"Store discount"*) cp ../inputs/files/spec.md codes.txt; touch junk; echo stored;;
-      *) touch guide.md; ls *.txt;;
-    esac""")
-    options = TaskOptions(squad="dev", on="librarian", engine="hand", repo=str(squad.shop.repo))
-    task = submit.add_task(core, "Add codes", method=PLAN, options=options, files=[str(spec)])
-    squad.run_night(task, state="needs_input")
-    squad.shop.command(task, "answer", "Never")
-    squad.run_night(task, state="review")
-    drafts.reject_draft(core, task.id, "Think again.")
-    squad.run_night(task, state="review")
-    codes, guide = accept(core, task)
-    assert not drafts.accept_draft(core, task.id).is_new
-    squad.run_night(task, codes, guide)
-    assert squad.shop.list_outcomes(task) == ["question", "rejected", "done"]
-    assert squad.shop.list_outcomes(codes) == ["check_failed", "landed"]
-    assert (squad.shop.reload(guide).result or "").split() == ["codes.txt", "price.txt"]

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from peer.extensions.tasks.learning.feedback import extract_lesson
@@ -12,31 +10,20 @@ from peer.extensions.tasks.lifecycle.topics import derive_task_topics
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
-from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.send import send_items
-from peer.kernel.tick.phases import run_tick
 from peer.knowledge.insights.trust import filter_trustworthy
 from soma_protocol import wire
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.messages import Endorsement
 from tests.support.homes import tasks as homes
-from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
-from tests.support.repositories import run_git
-from tests.support.tasks.git_repositories import RepositoryPeer, shop
-from tests.support.tasks.lessons import LESSON, finish_tasks, recall
+from tests.support.tasks.lessons import LESSON, finish_tasks, list_lessons, recall
 from tests.support.tasks.network import (
     decide_request,
     dispatch_task,
     make_governed_network,
     make_squad_network,
 )
-
-__all__ = ["shop"]
-
-
-def list_lessons(peer: LocalPeer) -> list[dict[str, Any]]:
-    return [item.body for item in homes.list_written(peer, "insight")]
 
 
 def command(network: Network, task_id: str, action: str, text: str = "") -> None:
@@ -142,44 +129,6 @@ def test_submitter_outside_the_squad_recalls_the_lesson() -> None:
     finish_tasks(network.peers["scout"])
     network.run_rounds(4, hours=0)
     assert [hit.text for hit in recall(kay, "damp", kinds=["insight"])] == [LESSON]
-
-
-@pytest.mark.integration
-def test_lesson_without_a_repository_or_squad_crosses_a_link() -> None:
-    networks = make_linked_clusters("lab", "shop")
-    lab, shop = networks
-    submit.add_task(lab.peers["core"], "Repair the valve.")
-    finish_tasks(lab.peers["core"])
-    run_all_rounds(networks, 5)
-    assert [node.text for node in homes.list_nodes(shop.peers["ada"], "insight")] == [LESSON]
-
-
-@pytest.mark.integration
-def test_lesson_of_a_command_survives_a_conflict_and_is_retracted_with_its_result(
-    shop: RepositoryPeer,
-) -> None:
-    """LESSON-1, LESSON-2: the engine has no tools, and its second attempt gives no lesson."""
-    run_git(shop.repo, "remote", "add", "origin", "https://example.org/team/shop.git")
-    tasks = [shop.add_task("Set the price."), shop.add_task("Set it again.")]
-    shop.run_merge_queues()
-    shop.run_agents('echo "$PEER_TASK" > price.txt; echo Done.; echo "LESSON: $PEER_TASK"')
-    assert "LESSON:" in shop.list_prompts()[0]
-    run_tick(shop.peer)
-    assert list_lessons(shop.peer) == []
-    shop.run_until_idle("echo both > price.txt; echo Resolved.")
-    assert shop.list_outcomes(tasks[1]) == ["conflict", "landed"]
-    run_tick(shop.peer)
-    assert [(body["task"], body["repository"]) for body in list_lessons(shop.peer)] == [
-        (task.id, "example.org/team/shop") for task in tasks
-    ]
-    assert shop.reload(tasks[0]).result == "Done."
-    shop.command(tasks[1], "cancel")
-    run_tick(shop.peer)
-    hits = recall(shop.peer, "", kinds=["insight"])
-    assert [(tasks[1].id in hit.text, hit.state) for hit in hits] == [
-        (False, "current"),
-        (True, "retracted"),
-    ]
 
 
 def test_repeated_empty_and_private_lessons_are_not_published() -> None:

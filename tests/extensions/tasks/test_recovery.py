@@ -3,33 +3,26 @@
 from __future__ import annotations
 
 from contextlib import nullcontext
-from pathlib import Path
 
 import pytest
 
-from peer.extensions.tasks.replication import lost_tasks, recovery
+from peer.extensions.tasks.replication import recovery
 from peer.extensions.tasks.replication.lost_tasks import list_lost_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands, submit
 from peer.extensions.tasks.wire.task_messages import SharedOptions, TaskEvent, TaskState
-from peer.kernel.platform.deletion import delete_tree
 from soma_protocol.errors import UsageError
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
-from tests.support.repositories import global_config, run_git
-from tests.support.tasks.git_repositories import shop
 from tests.support.tasks.network import (
     forge_assignment,
     forge_record,
     make_squad_network,
     run_ready_tasks,
 )
-from tests.support.tasks.transfers import RemoteSquad, squad
-
-__all__ = ["global_config", "shop", "squad"]
 
 
 @pytest.fixture
@@ -141,42 +134,3 @@ def test_invented_task_never_runs_on_its_alleged_submitter(network: Network) -> 
     network.run_rounds(2)
     assert run_ready_tasks(core) == []
     assert not homes.get_task(core, record.id).options.send_copies
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("name", ["core", "librarian"])
-def test_result_is_merged_in_a_fresh_clone_only_after_its_acceptance(
-    squad: RemoteSquad, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
-) -> None:
-    """RECOVER-2: the lost machine also had a commit that the clone lacks."""
-    cli = squad.shop.cli
-    run_git(
-        tmp_path,
-        "clone",
-        "-q",
-        "-cuser.name=Me",
-        "-cuser.email=me@example.org",
-        str(squad.shop.repo),
-        "fresh",
-    )
-    run_git(squad.shop.repo, "remote", "add", "origin", str(squad.shop.repo))
-    squad.shop.commit_files({"unpushed": "1"})
-    task = squad.submit("echo 12 >price", check="test -e price")
-    squad.run_night(task)
-    peer = squad.submitter if name == "core" else squad.worker
-    if name == "core":
-        delete_tree(str(squad.shop.get_mirror(task)))
-        homes.forget_task(peer, task)
-    else:
-        monkeypatch.setattr(lost_tasks, "is_heir", lambda *_: True)
-    recovery.request_lost_tasks(peer)
-    squad.step(squad.coordinator, peer)
-    clone = tmp_path / "fresh"
-    assert recovery.select_recoverable(peer, list_lost_tasks(peer), "") == []
-    selected = recovery.select_recoverable(peer, list_lost_tasks(peer), str(clone))
-    recovery.recover_tasks(peer, selected, str(clone))
-    squad.step(squad.coordinator, peer)
-    cli("task", "merge", task.id, "--as", name, code=6)
-    cli("task", "accept", task.id, "--as", name)
-    cli("task", "merge", task.id, "--as", name)
-    assert run_git(clone, "diff", "--name-only", "origin/HEAD", "HEAD").split() == ["price"]

@@ -9,6 +9,7 @@ from peer.extensions.tasks.storage.rows import ResultMetadata
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
+from tests.support.homes import tasks as homes
 
 LESSON = "Damp valves stick unless they are greased."
 
@@ -24,3 +25,7 @@ def recall(peer: LocalPeer, text: str, **fields: Any) -> tuple[RecallHit, ...]:
     search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
     query = Query(text=text, private=True, **fields)
     return search.run(query, ignore_progress).hits
+
+
+def list_lessons(peer: LocalPeer) -> list[dict[str, Any]]:
+    return [item.body for item in homes.list_written(peer, "insight")]

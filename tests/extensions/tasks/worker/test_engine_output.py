@@ -24,9 +24,6 @@ from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.platform.processes import is_process_running
 from tests.support.agents.stub_engines import StubWorker, open_stub_worker, print_events
 from tests.support.peer_cli import make_network
-from tests.support.tasks.git_repositories import RepositoryPeer, shop
-
-__all__ = ["shop"]
 
 ANSWER = {"type": "result", "result": "42"}
 
@@ -176,14 +173,6 @@ def test_invalid_unicode_and_numbers_do_not_rerun_a_task(worker: StubWorker) -> 
     worker.install("claude", f"printf '\\377\\n'; printf '\\376\\n' >&2; {events}")
     task = worker.run_task(engine="claude")
     assert (task.result, task.attempt) == ("4?2", 1)
-
-
-@pytest.mark.integration
-def test_file_name_that_is_not_unicode_does_not_rerun_a_task(shop: RepositoryPeer) -> None:
-    task = shop.add_task(check="")
-    shop.run_until_idle('name=$(printf \'caf\\351\'); touch "$name"; echo "made $name"')
-    task = shop.reload(task)
-    assert (task.state, task.attempt) == ("done", 1), task.reason
 
 
 FIELDS = (

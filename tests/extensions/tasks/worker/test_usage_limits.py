@@ -12,21 +12,15 @@ from typing import Any
 import pytest
 
 from peer.extensions.engines.base import turn_progress
-from peer.extensions.engines.selection.rate_limits import MAX_UNTRUSTED_COOLDOWN_MS
 from peer.extensions.engines.selection.status import get_cooldown
-from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.views import engines
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import HOUR_MS
 from tests.support.agents.stub_engines import StubWorker, open_stub_worker, print_events
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import shop
-from tests.support.tasks.transfers import RemoteSquad, squad
+from tests.support.tasks.faults import retry_engines
 
 pytestmark = pytest.mark.integration
 
-__all__ = ["shop", "squad"]
 
 Json = dict[str, Any]
 SESSION = {"type": "system", "subtype": "init", "session_id": "s1"}
@@ -60,11 +54,6 @@ def report_limit(worker: StubWorker, used: float = 1, **fields: str) -> Json:
 
 def describe_engine(worker: StubWorker, name: str) -> Json:
     return next(row for row in engines.describe_engines(worker.peer) if row["name"] == name)
-
-
-def retry_engines(peer: LocalPeer, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(engines, "start_worker", lambda peer: None)
-    engines.clear_cooldowns(peer)
 
 
 def test_task_waits_for_the_reported_reset_and_resumes_its_session(worker: StubWorker) -> None:
@@ -217,31 +206,3 @@ def test_session_that_was_never_saved_starts_anew_without_a_failure(worker: Stub
     worker.install("claude", f'case "$*" in *--resume*) {missing};; esac\n{print_events(ANSWER)}')
     task = worker.continue_task(task, HOUR_MS)
     assert (task.result, task.failed_attempts) == ("done", 0)
-
-
-def test_remote_task_survives_repeated_limits_and_keeps_its_work(
-    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(transitions, "MAX_INTERRUPTIONS", 1)
-    limit = "echo Usage limit reached, try again in 30 days >&2; exit 1"
-    task = squad.submit(f"test -e draft || {{ touch draft; {limit}; }}")
-    for _ in range(3):
-        squad.step(squad.coordinator, squad.worker)
-    waiting = homes.get_task(squad.coordinator, task.id)
-    assert (waiting.is_finished, waiting.failed_attempts) == (False, 0)
-    cooldown = get_cooldown(squad.worker, "hand")
-    assert cooldown
-    assert cooldown[0] <= squad.worker.clock.wall_ms() + MAX_UNTRUSTED_COOLDOWN_MS
-    retry_engines(squad.worker, monkeypatch)
-    retry_engines(squad.coordinator, monkeypatch)
-    squad.run_night(task)
-
-
-def test_remote_task_fails_over_on_its_worker(squad: RemoteSquad) -> None:
-    limited = "sh -c 'echo Too Many Requests; exit 1' sh"
-    changes = {"engines.limited": limited, "work.normal": "limited hand"}
-    update_settings(squad.worker.folder or "", changes)
-    task = squad.submit("touch draft")
-    squad.run_night(task)
-    assert get_cooldown(squad.worker, "limited")
-    assert homes.get_task(squad.coordinator, task.id).attempt == 1
