@@ -13,7 +13,6 @@ from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, ShareUnavailableError
 
 if TYPE_CHECKING:
-    from peer.extensions.sessions.listing import Session
     from peer.interfaces.views.activity import ActivityEntry
     from peer.interfaces.views.briefing import Briefing
     from peer.interfaces.views.models import ActionItem, Approval, Goal, Neighbour, Status
@@ -85,27 +84,6 @@ class RuntimeApi(PeerBase):
         from peer.interfaces.views.status import list_neighbours
 
         return list_neighbours(self.local)
-
-    def sessions(self) -> list[Session]:
-        """Return the live agent sessions of all machines in the cluster, sorted by address.
-
-        The latest heartbeats are read first, for at most two seconds. If that fails,
-        `self.warning` is set and the heartbeats that were read earlier are used.
-        """
-        from peer.extensions.sessions.listing import list_sessions
-        from peer.kernel.tick.receiving import fetch_presence
-
-        self.warning = None
-        try:
-            is_current = fetch_presence(self.local)
-        except HomeError:  # An agent's sandbox can read the home, but not write to it.
-            is_current = False
-        if not is_current:
-            self.warning = (
-                "could not read the latest heartbeats, so other machines' sessions may be out of"
-                " date; check with `peer status`"
-            )
-        return list_sessions(self.local)
 
     def liveness_history(self) -> dict[str, str]:
         """Return each neighbour's liveness over the last 28 days, by name.

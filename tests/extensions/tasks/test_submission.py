@@ -10,8 +10,10 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
+from peer.extensions.tasks import attempt_hooks
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.commands import do
+from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import prepare, submit
 from peer.extensions.tasks.submission.request import NewTask
@@ -23,6 +25,7 @@ from peer.interfaces.cli.invocation import Invocation
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
+from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.network import dispatch_task, make_run_rule, make_squad_network, start_task
 
 TEXT = "Count the stock."
@@ -166,3 +169,17 @@ def test_agent_cannot_leave_the_sandbox(core: Peer) -> None:
     request = NewTask(TEXT, options=TaskOptions(no_sandbox=True))
     with pytest.raises(HumanNeededError):
         Tasks(core).submit_prepared(prepare.prepare_tasks(core.local, request, "agent"))
+
+
+@pytest.mark.parametrize("options", [TaskOptions(repo="."), TaskOptions(check="true")])
+def test_repository_or_check_is_refused_without_an_extension_that_runs_it(
+    network: Network, monkeypatch: pytest.MonkeyPatch, options: TaskOptions
+) -> None:
+    peer = network.peers["core"]
+    stored = submit.add_task(peer, TEXT)._replace(options=options)
+    monkeypatch.setattr(attempt_hooks, "list_hooks", lambda _: [])
+    with pytest.raises(UsageError, match="no extension"):
+        submit.add_task(peer, TEXT, options=options)
+    with pytest.raises(UsageError, match="no extension"):
+        permissions.admit_foreign_task(peer, stored)
+    assert not permissions.authorize_start(peer, claim_next_task(peer)._replace(options=options))

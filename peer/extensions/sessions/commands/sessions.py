@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.extensions.sessions.api import Sessions
 from peer.extensions.sessions.listing import format_session_table
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.invocation import Invocation
@@ -19,7 +20,7 @@ def command(invocation: Invocation) -> None:
     six minutes.
     """
     peer = invocation.open_peer()
-    sessions = peer.sessions()
+    sessions = Sessions(peer).list_live()
     output.print_warning(peer.warning)
     output.print_result(
         invocation,

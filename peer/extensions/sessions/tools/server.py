@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from click import unstyle
 
+from peer.extensions.sessions.api import Sessions
 from peer.extensions.sessions.listing import Session, format_session_table
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
@@ -200,7 +201,7 @@ def format_recall(results: RecallResult) -> Iterator[str]:
 
 def status(peer: Peer) -> Iterator[str]:
     """Show machines, open sessions, health and signed orders."""
-    sessions = peer.sessions()
+    sessions = Sessions(peer).list_live()
     peer_status = peer.status()
     yield from format_status(replace(peer_status, sessions=()))
     yield ""

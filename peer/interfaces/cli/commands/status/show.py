@@ -6,6 +6,7 @@ from contextlib import suppress
 
 import click
 
+from peer.extensions.sessions.api import Sessions
 from peer.extensions.sessions.storage.presence import PresenceStore
 from peer.extensions.tasks.api import Tasks
 from peer.interfaces.api.peer import Peer
@@ -60,7 +61,9 @@ def _watch_status(invocation: Invocation, peer: Peer) -> None:
         while True:
             Tasks(peer).sync_tasks()
             if peer.home[PresenceStore].list_remote_peers():
-                peer.sessions()  # Other machines' sessions would otherwise time out between ticks.
+                Sessions(
+                    peer
+                ).list_live()  # Other machines' sessions would otherwise time out between ticks.
             lines = format_status(peer.status(), unscheduled=unscheduled)
             screen.draw([line if has_colour else click.unstyle(line) for line in lines])
             sleep_ms(WATCH_INTERVAL_MS)
