@@ -32,6 +32,7 @@ class Manifest:
     hooks: Mapping[str, str] = {}  # Subclasses of hook classes, by the name of the base class.
     item_kinds: Mapping[str, str] = {}  # The record class of each kind's body.
     jobs: Mapping[str, str] = {}  # A sequence of `Job` for each stage of a tick.
+    setup_steps: Mapping[str, str] = {}  # Subclasses of `SetupStep`, for `peer setup`.
     conversions: Mapping[str, str] = {}  # SQL files for old tables; see `storage.migrations`.
     item_refusals: Mapping[str, str] = {}  # See `peer.kernel.item_kinds.find_refusal`.
     decision_subjects: Mapping[str, str] = {}  # The `DecisionSubjects` that stewards decide on.

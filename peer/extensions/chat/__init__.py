@@ -27,4 +27,7 @@ class Extension(Manifest):
     item_kinds = {"task-notifier": "wire:TaskNotifier"}
     secrets = {"telegram": "settings:get_token_source"}
     commands = {"config test-notification": "command:command"}
-    hooks = {"TaskHooks": "task_hooks:ChatTaskHooks"}
+    hooks = {
+        "TaskHooks": "task_hooks:ChatTaskHooks",
+        "ServiceHooks": "service_hooks:ChatServiceHooks",
+    }

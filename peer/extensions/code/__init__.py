@@ -21,5 +21,6 @@ class Extension(Manifest):
         "ResultHooks": "result_hooks:CommitHooks",
         "DemoHooks": "demo.night:NightAct",
         "SimulationHooks": "simulation.hooks:TaskWorkload",
+        "ServiceHooks": "service_hooks:CodeServiceHooks",
     }
     jobs = {"retention": "jobs:RETENTION"}

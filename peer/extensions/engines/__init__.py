@@ -16,3 +16,4 @@ class Extension(Manifest):
     hooks = {"ServiceHooks": "service_hooks:EngineServiceHooks"}
     command_traits = {"agent": ("agent engines",), "user_flag": ("agent engines --retry",)}
     jobs = {"retention": "jobs:RETENTION"}
+    setup_steps = {"sandbox": "setup_step:EngineSetup"}

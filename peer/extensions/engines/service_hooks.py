@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
+from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
-from peer.service.hooks import ServiceHooks, VariableKind
+from peer.service.findings import Findings
+from peer.service.hooks import Identities, ServiceHooks, UninstallStep, VariableKind
 
 
 class EngineServiceHooks(ServiceHooks):
@@ -36,3 +38,31 @@ class EngineServiceHooks(ServiceHooks):
             if peer.home.state.has(state_keys.ENGINES_STAMP):
                 with peer.home.transaction(durable=False):
                     peer.home.state.delete(state_keys.ENGINES_STAMP)
+
+    def diagnose(self, home: str, identities: Identities) -> Findings:
+        from peer.extensions.engines.readable_paths import check_readable_paths
+        from peer.extensions.engines.readiness import check_agents
+        from peer.extensions.engines.sandbox.doctor import check_sandbox
+
+        yield from check_sandbox([entry for entry in identities if not find_host_folder(entry[0])])
+        yield from check_readable_paths(identities)
+        yield from check_agents(identities)
+
+    def apply_setting(
+        self, open_peer: Callable[[], LocalPeer], name: str, value: str
+    ) -> Iterator[str]:
+        if name in ("work.light", "work.normal", "work.hard", "work.expose_login"):
+            from peer.extensions.engines.selection.status import list_engine_programs
+
+            known = list_engine_programs(open_peer())
+            for agent in (entry.partition(":")[0] for entry in value.split()):
+                if agent not in known:
+                    yield f"warning: unknown engine {agent}; run `peer agent engines` to list them"
+
+    def plan_uninstall(self, home: str) -> Iterator[UninstallStep]:
+        from peer.extensions.engines.sandbox.launch import tools_directory
+        from peer.kernel.platform.deletion import delete_tree
+
+        if os.path.isdir(tools := tools_directory()):
+            description = f"delete the sandbox in {tools}"
+            yield UninstallStep(description, lambda: delete_tree(tools), is_shared=True)

@@ -9,7 +9,10 @@ class Extension(Manifest):
     requires = ("engines",)
     tables = "schema.sql"
     settings = {"memory": "settings:MEMORY"}
-    hooks = {"KnowledgeHooks": "knowledge_hooks:MemoryKnowledgeHooks"}
+    hooks = {
+        "KnowledgeHooks": "knowledge_hooks:MemoryKnowledgeHooks",
+        "ServiceHooks": "service_hooks:MemoryServiceHooks",
+    }
     commands = {
         "knowledge export": "commands.files:export_files",
         "knowledge import": "commands.files:import_files",

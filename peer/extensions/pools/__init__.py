@@ -7,5 +7,9 @@ class Extension(Manifest):
     """The manifest of this extension."""
 
     requires = ("code",)
-    hooks = {"TaskHooks": "task_hooks:PoolTaskHooks"}
+    hooks = {
+        "TaskHooks": "task_hooks:PoolTaskHooks",
+        "ServiceHooks": "service_hooks:PoolServiceHooks",
+    }
     jobs = {"processed": "jobs:PROCESSED", "sending": "jobs:SENDING"}
+    options = {"run": "run_options:options"}

@@ -13,6 +13,7 @@ class Extension(Manifest):
         "StorageHooks": "storage_hooks:SessionStorageHooks",
         "MailHooks": "mail_hooks:SessionMailHooks",
         "DeliveryHooks": "delivery_hooks:SessionDeliveryHooks",
+        "ServiceHooks": "service_hooks:SessionServiceHooks",
     }
     commands = {
         "agent sessions": "commands.sessions:command",
@@ -30,3 +31,5 @@ class Extension(Manifest):
         "'is_from_turn' NOT IN (SELECT name FROM pragma_table_info('agent_inbox'))": "from_0_4.sql"
     }
     heartbeat_sections = {"sessions": "runtime.announcements:SessionsSection"}
+    setup_steps = {"connections": "setup_step:SessionSetup"}
+    options = {"setup": "setup_step:options"}

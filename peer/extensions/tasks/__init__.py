@@ -73,3 +73,4 @@ class Extension(Manifest):
         "tasks": "heartbeat.sections:TasksSection",
         "work": "heartbeat.sections:WorkSection",
     }
+    setup_steps = {"git": "setup_step:TaskSetup"}

@@ -2,16 +2,9 @@
 
 The workers stop their agents and send the saved work. A last tick then sends the records, and a
 heartbeat that reports a fault, on which a standby takes over. Any later tick withdraws the fault.
-
-    python -m peer.extensions.tasks.hand_back PEER_DIRECTORY
-
-A supervisor uses that form, because it must not touch a shared folder itself.
 """
 
 from __future__ import annotations
-
-import sys
-from contextlib import closing, suppress
 
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle.transitions import release_task
@@ -20,11 +13,9 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import list_worker_slots, slot_lock_name
 from peer.kernel.base import lock
 from peer.kernel.base.departure import DEPARTURE_REASON, announce_departure
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage.paths import read_identity
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.tick.phases import run_tick
 from peer.service.scheduling.service import wait_until
-from soma_protocol.errors import SomaError
 
 _SAVE_TIMEOUT_MS = 20_000
 _TICK_LOCK_TIMEOUT_MS = 5_000
@@ -57,14 +48,6 @@ def wait_for_attempts(peer: LocalPeer, timeout_ms: int) -> None:
     wait_until(lambda: not any(lock.is_held(peer.folder, name) for name in slot_locks), timeout_ms)
 
 
-def hand_back_work_in(folder: str) -> None:
-    """Hand back the work of the peer in a directory, as far as its home and network allow."""
-    with suppress(SomaError):
-        peer = open_peer(folder, read_identity(folder))
-        with closing(peer.home):
-            hand_back_work(peer)
-
-
 def _release_attempts(peer: LocalPeer) -> int:
     """Decline the assigned attempts that no worker has returned, and count them."""
     return sum(
@@ -76,7 +59,3 @@ def _release_attempts(peer: LocalPeer) -> int:
 
 def _run_last_tick(peer: LocalPeer) -> None:
     wait_until(lambda: run_tick(peer, tick_linked=None).state != "busy", _TICK_LOCK_TIMEOUT_MS)
-
-
-if __name__ == "__main__":
-    hand_back_work_in(sys.argv[1])

@@ -2,13 +2,83 @@
 
 from __future__ import annotations
 
-from peer.extensions.tasks.storage.statistics import list_task_roles
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from peer.extensions.tasks.heartbeat.cadence import BUSY_TICK_INTERVAL_MS, is_ticking_often
+from peer.extensions.tasks.storage.statistics import has_any_task, list_task_roles
+from peer.extensions.tasks.storage.worker_files import OPEN_ATTEMPTS, slot_lock_name
+from peer.kernel.base import lock
+from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.local_peer import LocalPeer
-from peer.service.hooks import ServiceHooks
+from peer.service.findings import Findings
+from peer.service.hooks import Identities, Pace, ServiceHooks
+from peer.trust.governance.squads import list_own_squads
+
+DEAD_WORKER_RETRY_MS = 5_000
 
 
 class TaskServiceHooks(ServiceHooks):
     """The hooks of this extension."""
 
+    background_commands = ("work",)
+    foreign_folders = ("tasks", "mirrors", "repositories")
+
     def needs_service(self, peer: LocalPeer) -> bool:
         return bool(list_task_roles(peer.home.db) - {"submitter"})
+
+    def get_pace(self, peer: LocalPeer) -> Pace:
+        if is_ticking_often(peer):
+            return Pace("tasks", BUSY_TICK_INTERVAL_MS, is_busy=True, expects_work=True)
+        return Pace(expects_work=bool(list_own_squads(peer)))
+
+    def find_tick_reason(self, peer: LocalPeer, elapsed_ms: int, ticked_at: int) -> str:
+        is_due = elapsed_ms >= BUSY_TICK_INTERVAL_MS and is_ticking_often(peer)
+        is_due = is_due or (elapsed_ms >= DEAD_WORKER_RETRY_MS and _has_dead_worker(peer))
+        return "tasks" if is_due else ""
+
+    def diagnose(self, home: str, identities: Identities) -> Findings:
+        from peer.extensions.tasks.views.progress import check_progress
+        from peer.extensions.tasks.views.skills import check_skills
+        from peer.extensions.tasks.views.sleep import check_sleep_inhibitor
+
+        yield from check_sleep_inhibitor(
+            home, [entry for entry in identities if not find_host_folder(entry[0])]
+        )
+        yield from check_progress(identities)
+        yield from check_skills(identities)
+
+    def describe_new_member(self, peer: LocalPeer) -> tuple[Mapping[str, object], Sequence[str]]:
+        from peer.extensions.tasks.views.engines import describe_squad_readiness, format_readiness
+
+        readiness = describe_squad_readiness(peer)
+        return {"work": readiness}, list(format_readiness(readiness)) if readiness else []
+
+    def hand_back_work(self, peer: LocalPeer) -> None:
+        from peer.extensions.tasks.hand_back import hand_back_work
+
+        hand_back_work(peer)
+
+    def clean_up(self, folder: str, peer: LocalPeer | None) -> None:
+        from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
+        from peer.kernel.base.child_process import kill_leftover_processes
+
+        for path in Path(folder).glob(f"{OPEN_ATTEMPTS}/*"):
+            with suppress(OSError), open(path, encoding="utf-8", errors="replace") as record:
+                kill_leftover_processes(folder, record.readline().strip())
+        if peer is not None:
+            clean_up_attempts(peer)
+
+
+def _has_dead_worker(peer: LocalPeer) -> bool:
+    if peer.folder is None or not has_any_task(peer.home.db):
+        return False
+    from peer.extensions.tasks.storage.rows import AWAITING_SLOT
+    from peer.extensions.tasks.storage.store import TaskStore
+
+    return any(
+        not lock.is_held(peer.folder, slot_lock_name(task.slot or 0))
+        for task in peer.home[TaskStore].list_running()
+        if task.slot != AWAITING_SLOT
+    )

@@ -2,8 +2,8 @@
 
 Ticks run one at a time in the calling thread. The first change triggers a tick immediately. A
 cooldown at least as long as that tick follows, with exponential backoff if the changes bring no
-work, so a flood of files cannot keep the peer ticking. While tasks are shared, the cooldown after a
-useful tick is capped, because workers are waiting for assignments and receipts.
+work, so a flood of files cannot keep the peer ticking. While an extension's `Pace` is busy, the
+cooldown after a useful tick is capped, because other peers are waiting for its results.
 
 Shared-folder errors are emitted as events and retried with backoff. During an outage, each
 scheduled slot is recorded as one failed tick, and the retries in between are not recorded.
@@ -14,22 +14,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.extensions.forge.schedule import is_poll_due
-from peer.extensions.sessions.runtime.registry import list_unrecorded_deaths
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.extensions.tasks.heartbeat.cadence import (
-    BUSY_TICK_INTERVAL_MS,
-    awaits_first_heartbeat,
-    is_ticking_often,
-)
-from peer.extensions.tasks.storage.rows import AWAITING_SLOT
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.storage.worker_files import slot_lock_name
-from peer.kernel.base import lock
 from peer.kernel.base.config.settings import RunSettings
 from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import pushes
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.mail.sent import UnsentMonitor
 from peer.kernel.storage.paths import is_git_url, is_nats_url
 from peer.service.daemon.agents import HostedAgents
@@ -38,21 +27,19 @@ from peer.service.daemon.bridges import HostedBridges
 from peer.service.daemon.due_ticks import TickSchedule
 from peer.service.daemon.waiter import Waiter
 from peer.service.daemon.watcher import ChangeNotifier, FolderScanner
+from peer.service.hooks import Pace, ServiceHooks
 from peer.service.ticks.runner import record_failed_tick, record_outage, run_monitored_tick
-from peer.trust.governance.squads import list_own_squads
 from soma_protocol.errors import ShareError
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS, get_batching
 
 EmitEvent = Callable[..., None]
 MIN_COOLDOWN_MS = 20
-MAX_TASK_COOLDOWN_MS = 2_000
+MAX_BUSY_COOLDOWN_MS = 2_000
 MAX_IDLE_BACKOFF_MS = 5_000
 FALLBACK_SCAN_INTERVAL_MS = 30_000  # Catches changes for which no notification arrived.
 MIN_SCAN_INTERVAL_MS = 5  # Rate limit for scans, because unrelated files may arrive in floods.
 HOME_POLL_INTERVAL_MS = 2_000
-TASK_SCAN_INTERVAL_MS = 1_000  # A handover takes two scans, and must take under five seconds.
-DEAD_WORKER_RETRY_MS = 5_000
-NEW_WORKER_RETRY_MS = 2_000
+BUSY_SCAN_INTERVAL_MS = 1_000  # A handover takes two scans, and must take under five seconds.
 BUSY_RETRY_MS = 1_000
 PROGRESS_DELAY_MS = 1_000  # Lets the events of one wake-up share a receipt.
 RATE_LIMITED_PROGRESS_DELAY_MS = 120_000  # Lets them travel with another push.
@@ -118,9 +105,8 @@ class DaemonLoop:
         self._required_action: str | None = None
         self._last_tick_wall_ms = 0
         self._last_tick_ms = 0
-        self._had_shared_tasks = False
-        self._awaits_worker = False
-        self._scans_for_tasks = False
+        self._paces: list[Pace] = []
+        self._scans_often = False
 
     def run(self) -> bool:
         """Run ticks until a stop is requested or the identity's files change.
@@ -161,8 +147,8 @@ class DaemonLoop:
     @property
     def scan_interval_ms(self) -> int:
         """The current time between periodic scans of the shared folder."""
-        if self._scans_for_tasks:
-            return TASK_SCAN_INTERVAL_MS
+        if self._scans_often:
+            return BUSY_SCAN_INTERVAL_MS
         return self._scan_interval_ms if self._polling_reason is None else self._poll_interval_ms
 
     @property
@@ -225,29 +211,17 @@ class DaemonLoop:
         except ShareError as error:
             self._handle_outage(error)
             return None
-        return self._get_send_reason() or self._get_task_reason() or self._get_session_reason()
+        return self._get_send_reason() or self._get_extension_reason()
 
-    def _get_session_reason(self) -> str | None:
-        """Return a reason to tick if a session has died, or its notification has become due."""
-        if self._now_ms() - self._last_tick_ms < BUSY_TICK_INTERVAL_MS:
-            return None
-        home = self._peer.home
-        alert_times = home[AgentSessionStore].list_alert_times(self._peer.clock.wall_ms())
-        is_due = max(alert_times, default=0) > self._last_tick_wall_ms
-        return "home" if is_due or list_unrecorded_deaths(home) else None
-
-    def _get_task_reason(self) -> str | None:
-        """Return a reason to tick for current or recent shared tasks, a poll or a dead worker."""
-        is_due = self._now_ms() - self._last_tick_ms >= BUSY_TICK_INTERVAL_MS
-        if is_due and (self._had_shared_tasks or is_ticking_often(self._peer)):
-            return "tasks"
-        if is_due and is_poll_due(self._peer):
-            return "tasks"
-        if self._awaits_worker and self._now_ms() - self._last_tick_ms >= NEW_WORKER_RETRY_MS:
-            return "tasks"
-        may_retry = self._now_ms() - self._last_tick_ms >= DEAD_WORKER_RETRY_MS
-        if may_retry and _has_dead_worker(self._peer):
-            return "tasks"
+    def _get_extension_reason(self) -> str | None:
+        """Return a reason to tick if the interval of a pace is over, or an extension has one."""
+        elapsed_ms = self._now_ms() - self._last_tick_ms
+        for pace in self._paces:
+            if 0 < pace.interval_ms <= elapsed_ms:
+                return pace.reason
+        for hooks in list_hooks(ServiceHooks):
+            if reason := hooks.find_tick_reason(self._peer, elapsed_ms, self._last_tick_wall_ms):
+                return reason
         return None
 
     def _get_send_reason(self) -> str | None:
@@ -325,10 +299,8 @@ class DaemonLoop:
         self._schedule.record_tick(peer.next_tick_ms)
         self._last_tick_wall_ms = wall_ms
         self._last_tick_ms = started_ms
-        self._had_shared_tasks = is_ticking_often(peer)
-        self._awaits_worker = awaits_first_heartbeat(peer)
-        expects_tasks = self._had_shared_tasks or bool(list_own_squads(peer))
-        self._scans_for_tasks = expects_tasks and _may_scan_often(peer)
+        self._paces = [hooks.get_pace(peer) for hooks in list_hooks(ServiceHooks)]
+        self._scans_often = any(pace.expects_work for pace in self._paces) and _may_scan_often(peer)
         self._outage_backoff_ms = 0
         self._scanner.select_folders()
         self._refresh_watches()
@@ -364,8 +336,9 @@ class DaemonLoop:
             self._idle_backoff_ms = min(
                 max(2 * self._idle_backoff_ms, MIN_COOLDOWN_MS), MAX_IDLE_BACKOFF_MS
             )
-        if self._had_shared_tasks and (report.processed or reason != "change"):
-            duration_ms = min(duration_ms, MAX_TASK_COOLDOWN_MS)
+        is_busy = any(pace.is_busy for pace in self._paces)
+        if is_busy and (report.processed or reason != "change"):
+            duration_ms = min(duration_ms, MAX_BUSY_COOLDOWN_MS)
         self._cooldown_until_ms = self._now_ms() + max(
             MIN_COOLDOWN_MS, duration_ms, self._idle_backoff_ms
         )
@@ -421,11 +394,3 @@ def _may_scan_often(peer: LocalPeer) -> bool:
     share = peer.identity.share
     is_directory = not (is_git_url(share) or is_nats_url(share))
     return is_directory and peer.settings.run.poll_s <= RunSettings().poll_s
-
-
-def _has_dead_worker(peer: LocalPeer) -> bool:
-    return peer.folder is not None and any(
-        not lock.is_held(peer.folder, slot_lock_name(task.slot or 0))
-        for task in peer.home[TaskStore].list_running()
-        if task.slot != AWAITING_SLOT
-    )

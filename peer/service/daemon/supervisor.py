@@ -78,10 +78,10 @@ def hold_daemon_lock(folder: str | None, name: str) -> Iterator[None]:
 
 
 def run_hand_back(specs: Sequence[DaemonSpec]) -> None:
-    """Hand back the tasks of identities whose daemons a shutdown has stopped."""
+    """Hand back the work of identities whose daemons a shutdown has stopped."""
     for spec in specs:
         with suppress(OSError, subprocess.TimeoutExpired):
-            command = [*python_command("peer.extensions.tasks.hand_back"), spec.folder]
+            command = [*python_command("peer.service.daemon.hand_back"), spec.folder]
             subprocess.run(command, cwd=spec.folder, timeout=DEPARTURE_TIMEOUT_S, check=False)
 
 

@@ -14,20 +14,16 @@ import sys
 from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 
-from peer.extensions.engines.sandbox.doctor import check_sandbox
-from peer.extensions.engines.settings import WORK
 from peer.kernel.base import keys, lock
 from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.clock import Clock
 from peer.kernel.base.config import settings
 from peer.kernel.base.effective_documents import load_effective_documents, load_effective_roster
 from peer.kernel.base.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
-from peer.kernel.base.local_peer import open_peer
 from peer.kernel.base.shared_folder import open_share, start_watchdog
 from peer.kernel.delivery.key_state import CLONE_FIX
 from peer.kernel.platform.files import HAS_PERMISSION_BITS
 from peer.kernel.platform.shell import quote_argument
-from peer.kernel.platform.sleep import probe_inhibitor
 from peer.kernel.storage import Home, open_home_in, state_keys
 from peer.kernel.storage.join_files import is_joining
 from peer.kernel.storage.location import (
@@ -61,7 +57,6 @@ from soma_protocol.errors import (
     ShareDeniedError,
     ShareError,
     ShareUnavailableError,
-    SomaError,
     UsageError,
 )
 from soma_protocol.names import get_worker_pool
@@ -101,9 +96,7 @@ def run_diagnostics(
     findings += [finding_from_error("identity", error) for error in errors]
     local_peers = list(local_peers)
     machines = [entry for entry in local_peers if not find_host_folder(entry[0])]
-    findings += check_sandbox(machines)
     findings += check_schedules(home, machines)
-    findings += _check_sleep_inhibitor(home, machines)
     for folder, identity in local_peers:
         findings += _check_key(folder, identity)
         findings += _check_settings(folder, identity)
@@ -422,42 +415,6 @@ def _check_free_space(check: str, path: str) -> Findings:
     if shutil.disk_usage(path).free < MIN_FREE_BYTES:
         text = f"less than {MIN_FREE_BYTES >> 20} MiB are free at {path}"
         yield finding_warn(check, text, "free some space; undelivered messages wait in the home")
-
-
-def _check_sleep_inhibitor(home: str, identities: Iterable[tuple[str, Identity]]) -> Findings:
-    """Test once for the machine whether sleep can be prevented, unless no peer wants that.
-
-    Args:
-        home: The home directory.
-        identities: The local peers, each with its directory.
-    """
-    name = next(
-        (identity.name for folder, identity in identities if _inhibits_sleep(folder, identity)), ""
-    )
-    if not name:
-        return
-    if problem := probe_inhibitor():
-        folders = [folder for folder, _ in list_identities(home, "peers", errors=[])]
-        option = (
-            f" --as {name}" if sum(not find_host_folder(entry) for entry in folders) > 1 else ""
-        )
-        yield finding_warn(
-            "sleep",
-            f"tasks cannot keep this machine awake: {problem}",
-            "turn off automatic sleep in the system settings, then run "
-            f"`peer config set work.awake no{option}`",
-        )
-    else:
-        yield finding_ok("sleep", "the system accepts requests to stay awake during tasks")
-
-
-def _inhibits_sleep(folder: str, identity: Identity) -> bool:
-    try:
-        peer = open_peer(folder, identity)
-    except SomaError:
-        return False  # Other checks report a peer that cannot be opened.
-    with closing(peer.home):
-        return peer.settings[WORK].awake == "yes"
 
 
 def _check_git_remote(identity: Identity) -> Findings:

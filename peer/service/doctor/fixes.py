@@ -16,12 +16,14 @@ from functools import partial
 from peer.kernel.base import keys
 from peer.kernel.base.clock import Clock
 from peer.kernel.delivery.card import publish_card
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.files import HAS_PERMISSION_BITS
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.platform.system import get_user_id
 from peer.kernel.storage import Home, state_keys
 from peer.kernel.storage.paths import Identity, is_url
 from peer.service.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.service.hooks import ServiceHooks
 from soma_protocol import limits
 from soma_protocol.errors import (
     HomeError,
@@ -288,8 +290,8 @@ def _list_other_inboxes(identity: Identity) -> Iterator[str]:
 def _walk_paths(folder: str) -> Iterator[str]:
     """Yield a folder and at most `MAX_SCANNED_PATHS` paths below it, without following links.
 
-    The content of `tasks`, `mirrors`, `repositories` and `clones` is left out. Other programs
-    choose the names and modes in there, and only the owner can enter those directories.
+    The content of the extensions' `foreign_folders` is left out. Other programs choose the names
+    and modes in there, and only the owner can enter those directories.
     """
     if not os.path.isdir(folder):
         return
@@ -302,11 +304,8 @@ def _walk_paths(folder: str) -> Iterator[str]:
                 remaining -= 1
                 yield path
         if parent == folder:
-            folders[:] = [
-                name
-                for name in folders
-                if name not in ("tasks", "mirrors", "repositories", "clones")
-            ]
+            foreign = {name for hooks in list_hooks(ServiceHooks) for name in hooks.foreign_folders}
+            folders[:] = [name for name in folders if name not in foreign]
 
 
 def _get_mode(path: str) -> int:

@@ -9,35 +9,21 @@ from __future__ import annotations
 
 import glob
 import os
-from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, suppress
 from functools import partial
-from typing import NamedTuple
 
 from peer.agents.turns.launcher import end_dead_turn
-from peer.extensions.code.merging.unmerged import list_unmerged_tasks
-from peer.extensions.engines.connect.connector import Connector, list_connectors
-from peer.extensions.engines.sandbox.launch import tools_directory
-from peer.extensions.forge.views import list_departure_warnings
-from peer.extensions.memory.indexing import MARKER_FILE
-from peer.extensions.sessions.connect.connect import disconnect_agent
-from peer.extensions.sessions.connect.connections import find_connection, find_plugin_folder
-from peer.extensions.sessions.hooks.receiver import is_receiving
-from peer.extensions.tasks.hand_back import hand_back_work_in
-from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
-from peer.extensions.tasks.storage.worker_files import OPEN_ATTEMPTS
-from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
-from peer.interfaces.locator import Locator
 from peer.kernel.base import keys, lock
 from peer.kernel.base.agent_access import FORMER_HOME
-from peer.kernel.base.child_process import kill_leftover_processes
 from peer.kernel.base.keychain import KeychainError
 from peer.kernel.base.local_peer import open_peer
-from peer.kernel.base.text import format_count
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform import processes
 from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.platform.drives import is_inside
 from peer.kernel.storage import paths
+from peer.service.daemon.hand_back import hand_back_work_in
+from peer.service.hooks import ServiceHooks, UninstallStep
 from peer.service.installation.network import (
     JOURNAL_FILE,
     delete_network_files,
@@ -60,32 +46,19 @@ _DATA_PATTERNS = (
     "peers/schedule.lock",
     "peers/agents.lock",
     f"stewards/*.{_HASH}",
-    f"plugins/*-{_HASH}",
     f"git/{_HASH}{_HASH}*",
-    "connections/state.json*",
-    "connections/lock",
     JOURNAL_FILE,
     lock.SETUP_LOCK,
-    MARKER_FILE,
 )
 _STOP_TIMEOUT_MS = 5_000
 
 
-class UninstallStep(NamedTuple):
-    """One change. `apply` makes it, and may return the steps that are left for the user."""
-
-    description: str
-    apply: Callable[[], list[str] | None]
-    deletes_data: bool = False
-
-
 def plan_uninstall(home: str, *, purge: bool) -> list[UninstallStep]:
     """Return the steps that reverse the setup of a home, and with `purge` delete its data."""
-    steps = [
-        UninstallStep(f"disconnect {agent.title}", partial(_disconnect, home, agent))
-        for agent in list_connectors()
-        if _may_be_connected(home, agent)
+    extra_steps = [
+        step for hooks in list_hooks(ServiceHooks) for step in hooks.plan_uninstall(home)
     ]
+    steps = [step for step in extra_steps if not step.is_shared]
     steps += [
         UninstallStep(f"remove the {job.scheduler.name} job {job.label}", job.remove)
         for job in list_installed_jobs(home)
@@ -97,10 +70,7 @@ def plan_uninstall(home: str, *, purge: bool) -> list[UninstallStep]:
         if os.path.exists(os.path.join(home, systemd.LINGER_FILE)):
             restore = partial(systemd.restore_lingering, Host(os.environ), home)
             steps.append(UninstallStep("undo `loginctl enable-linger`", restore))
-        if os.path.isdir(tools := tools_directory()):
-            steps.append(
-                UninstallStep(f"delete the sandbox in {tools}", partial(delete_tree, tools))
-            )
+        steps += [step for step in extra_steps if step.is_shared]
     if purge and os.path.isdir(home):
         description = f"delete the keys, messages, insights and tasks in {home}"
         steps.append(UninstallStep(description, partial(_purge_home, home), deletes_data=True))
@@ -129,13 +99,14 @@ def apply_uninstall(home: str, steps: list[UninstallStep]) -> tuple[list[str], l
     return errors, todo
 
 
-def list_forge_warnings(home: str) -> Iterator[str]:
-    """Yield a warning for each watched repository and open pull request of a home's peers."""
+def list_departure_warnings(home: str) -> Iterator[str]:
+    """Yield a warning for each duty of a home's peers that nobody takes over."""
     for folder, identity in paths.list_identities(home, "peers", errors=[]):
         with suppress(SomaError):  # A damaged home must not prevent its removal.
             peer = open_peer(folder, identity, defer_key=True)
             with closing(peer.home):
-                yield from list_departure_warnings(peer)
+                for hooks in list_hooks(ServiceHooks):
+                    yield from hooks.list_departure_warnings(peer)
 
 
 def list_purge_warnings(home: str) -> Iterator[str]:
@@ -152,16 +123,10 @@ def list_purge_warnings(home: str) -> Iterator[str]:
         try:
             peer = open_peer(folder, identity, defer_key=True)
             with closing(peer.home):
-                count = sum(
-                    task.state != "cancelled"
-                    for queue in list_user_queues(peer)
-                    for task in list_unmerged_tasks(peer, queue)
-                )
+                for hooks in list_hooks(ServiceHooks):
+                    yield from hooks.list_purge_warnings(peer)
         except SomaError:
             is_damaged = True
-            continue
-        if count:
-            yield f"unmerged work of {format_count(count, 'task')} is lost; see `peer task list`"
     if errors or is_damaged:
         yield "the home is damaged, and may hold unmerged work or the only steward key"
     if os.path.isdir(former_home := os.path.join(home, FORMER_HOME)):
@@ -182,20 +147,6 @@ def set_aside_local_network(home: str) -> None:
                 os.rename(folder, os.path.join(parent, os.path.basename(folder)))
 
 
-def _may_be_connected(home: str, agent: Connector) -> bool:
-    try:
-        if connection := find_connection(agent):
-            return paths.is_same_path(connection.home or home, home)
-        plugin = find_plugin_folder(agent)
-    except SomaError:
-        return True  # Disconnecting reports the unreadable file.
-    return plugin is not None and is_inside(plugin, home)
-
-
-def _disconnect(home: str, agent: Connector) -> list[str]:
-    return list(disconnect_agent(Locator(home=home, environment={}), agent, dry_run=False).steps)
-
-
 def _glob(directory: str, pattern: str) -> list[str]:
     return glob.glob(os.path.join(glob.escape(directory), pattern))
 
@@ -206,15 +157,20 @@ def _list_peer_folders(home: str) -> list[str]:
 
 def _find_processes(home: str) -> list[int]:
     """Return the PIDs of a home's services, workers, turns and scheduled ticks."""
+    names = [name for hooks in list_hooks(ServiceHooks) for name in hooks.background_commands]
     pids = []
     for pid in processes.list_pids():
         command = processes.read_command_line(pid)
         match command[command.index("peer") + 1 :] if "peer" in command else []:
-            case (
-                ["work", "--home", path, *_]
-                | ["tick", "--spread", "--home", path, *_]
-                | ["run", "--service", "--home", path, *_]
-            ) if paths.is_same_path(path, home):
+            case ["tick", "--spread", "--home", path, *_] | [
+                "run",
+                "--service",
+                "--home",
+                path,
+                *_,
+            ] if paths.is_same_path(path, home):
+                pids.append(pid)
+            case [name, "--home", path, *_] if name in names and paths.is_same_path(path, home):
                 pids.append(pid)
         match command:
             case [*_, "peer.agents.runner", path, _] if paths.is_same_path(
@@ -236,19 +192,27 @@ def _stop_processes(home: str) -> None:
     else:
         raise SomaError("a worker is still running", "try again")
     for folder in _list_peer_folders(home):
-        for path in _glob(folder, f"{OPEN_ATTEMPTS}/*"):
-            with suppress(OSError), open(path, encoding="utf-8", errors="replace") as record:
-                kill_leftover_processes(folder, record.readline().strip())
-        with suppress(SomaError):  # The agents have been ended even if the home is damaged.
+        _clean_up(folder)
+
+
+def _clean_up(folder: str) -> None:
+    """End what the killed processes of the peer in a directory have left, even if it is damaged."""
+    with ExitStack() as cleanup:
+        peer = None
+        with suppress(SomaError):
             peer = open_peer(folder, paths.read_identity(folder), defer_key=True)
-            with closing(peer.home):
-                end_dead_turn(peer)
-                clean_up_attempts(peer)
+            cleanup.callback(peer.home.close)
+            end_dead_turn(peer)
+        for hooks in list_hooks(ServiceHooks):
+            with suppress(SomaError):
+                hooks.clean_up(folder, peer)
 
 
 def _is_in_use(home: str) -> bool:
     return any(
-        is_receiving(folder) or lock.is_held(folder, lock.WEB_LOCK)
+        lock.is_held(folder, lock.DAEMON_LOCK)
+        or lock.is_held(folder, lock.WEB_LOCK)
+        or any(hooks.is_in_use(folder) for hooks in list_hooks(ServiceHooks))
         for folder in _list_peer_folders(home)
     )
 
@@ -264,7 +228,8 @@ def _purge_home(home: str) -> list[str]:
     except KeychainError as error:
         entries = ", ".join(sorted(list_keychain_entries(home)))
         todo.append(f"delete {entries} from the keychain ({error.problem})")
-    for pattern in _DATA_PATTERNS:
+    extra_patterns = [name for hooks in list_hooks(ServiceHooks) for name in hooks.home_files]
+    for pattern in (*_DATA_PATTERNS, *extra_patterns):
         for path in _glob(home, pattern):
             delete_tree(path)
         with suppress(OSError):  # It still has other files.

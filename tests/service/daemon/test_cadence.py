@@ -6,7 +6,7 @@ import pytest
 
 from peer.extensions.tasks.heartbeat.cadence import BUSY_TICK_INTERVAL_MS
 from peer.kernel.base.local_peer import load_announced_interval_ms
-from peer.service.daemon.loop import TASK_SCAN_INTERVAL_MS
+from peer.service.daemon.loop import BUSY_SCAN_INTERVAL_MS
 from tests.support.daemon_loop import MINUTE_MS, LoopHarness
 from tests.support.tasks.network import dispatch_task, make_squad_network, run_ready_tasks
 
@@ -24,7 +24,7 @@ def test_daemon_promises_a_heartbeat_each_minute_only_while_it_has_work(name: st
     network.run_rounds(2, hours=0.001)
     assert "tasks" not in dict(harness.run_for(MINUTE_MS))
     assert load_announced_interval_ms(harness.peer.home) > MINUTE_MS
-    assert harness.loop.scan_interval_ms == TASK_SCAN_INTERVAL_MS
+    assert harness.loop.scan_interval_ms == BUSY_SCAN_INTERVAL_MS
 
 
 def test_scheduled_tick_promises_no_frequent_heartbeats() -> None:

@@ -17,7 +17,7 @@ from peer.kernel.base.config.settings import load_settings
 from peer.kernel.storage.paths import Identity, list_identities
 from peer.service.findings import finding_warn
 from peer.service.installation.network import NetworkChoice, enter_network
-from peer.service.installation.setup import SetupResult
+from peer.service.installation.setup_steps import SetupResult
 from soma_protocol.errors import UsageError
 from tests.support.peer_cli import PeerCli
 
@@ -217,7 +217,9 @@ def test_purge_of_a_damaged_home_keeps_the_drive_and_foreign_files(
 def test_summary_fits_ten_lines_and_ends_with_the_next_step(count: int) -> None:
     identity = Identity(name="kay", cluster="lab", network="", share="/" + "x" * 99, key="")
     todo = [finding_warn("git", "a problem " * 12, "a fix " * 9)] * count
-    lines = format_summary("/home", SetupResult(identity, has_sandbox=True, todo=todo))
+    lines = format_summary(
+        "/home", SetupResult(identity, working=[("sandbox", "passed its test")], todo=todo)
+    )
     assert sum(-(-len(line) // 80) for line in lines) <= 10
     assert sum(line.startswith("to do") for line in lines) == min(count, 9)
     assert lines[-1].startswith("next")

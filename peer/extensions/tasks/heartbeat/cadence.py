@@ -39,17 +39,3 @@ def shorten_promised_interval(peer: LocalPeer) -> None:
     is_rate_limited = get_batching(peer.share).is_rate_limited
     if "coordinator" in roles or (roles & {"worker", "standby"} and not is_rate_limited):
         peer.next_tick_ms = min(peer.next_tick_ms, BUSY_HEARTBEAT_INTERVAL_MS)
-
-
-def awaits_first_heartbeat(peer: LocalPeer) -> bool:
-    """Return whether a worker that this peer has just admitted has yet to announce its slots.
-
-    Heartbeats wake no daemon, and the worker may exit if it gets no task soon.
-    """
-    lists = (load_lease_list(peer.home, pool) for pool in list_coordinated_pools(peer))
-    return any(
-        0 <= peer.clock.wall_ms() - lease.since < BUSY_TICK_INTERVAL_MS
-        and lease.name not in peer.home.neighbours.all()
-        for lease_list in filter(None, lists)
-        for lease in lease_list.leases
-    )

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
-from peer.extensions.engines.sandbox.probe import find_sandbox_problem
+from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
 from peer.extensions.engines.selection.login_exposure import find_login_refusal
@@ -23,6 +24,7 @@ from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.dispatch.select_engine import is_engine_available
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.interfaces.formatting.output import sanitize_line
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_timestamp
 from peer.kernel.storage import state_keys
@@ -126,3 +128,23 @@ def describe_squad_readiness(peer: LocalPeer) -> dict[str, Any] | None:
         "engines": [engine["name"] for engine in describe_engines(peer) if engine["installed"]],
         "sandbox_problem": None if problem is None else problem.description,
     }
+
+
+def format_readiness(readiness: dict[str, Any]) -> Iterator[str]:
+    """Yield the peer's squads and anything that it still needs in order to run their tasks."""
+    for squad in readiness["squads"]:
+        if squad == readiness["owner"] and squad in readiness["coordinates"]:
+            yield f"it runs and coordinates {squad}'s tasks, so leave this machine on"
+        elif squad == readiness["owner"]:
+            yield f"it runs {squad}'s tasks"
+        elif squad in readiness["coordinates"]:
+            yield f"it coordinates the squad {squad}, so leave this machine on"
+        else:
+            yield f"it is in the squad {squad}"
+    if readiness["engines"]:
+        yield f"agents for its tasks: {', '.join(readiness['engines'])}"
+    else:
+        yield "no agent is installed, so it cannot run agent tasks; see `peer agent engines`"
+    if readiness["sandbox_problem"] is not None:
+        yield f"the sandbox does not work ({sanitize_line(readiness['sandbox_problem'])})"
+        yield f"checks and agents' commands need it; {SANDBOX_REMEDY}"

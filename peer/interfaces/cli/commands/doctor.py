@@ -9,22 +9,16 @@ from typing import Any
 
 import click
 
-from peer.extensions.chat.doctor import check_notifications
-from peer.extensions.engines.readable_paths import check_readable_paths
-from peer.extensions.engines.readiness import check_agents
-from peer.extensions.forge.views import check_forges
-from peer.extensions.memory.embedding.doctor import check_shared_indexes
-from peer.extensions.sessions.connect.doctor import check_connections, check_sessions
-from peer.extensions.tasks.views.progress import check_progress
-from peer.extensions.tasks.views.skills import check_skills
 from peer.interfaces.cli.confirmation import shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.text import format_count
+from peer.kernel.extension_points import list_hooks
 from peer.service.doctor.checks import run_diagnostics
 from peer.service.findings import Finding, FixResult, fix_and_recheck
+from peer.service.hooks import ServiceHooks
 from peer.service.installation.uninstall import plan_uninstall
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 
@@ -42,9 +36,9 @@ def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
     """Check the shared folder, permissions, keys, database, clock and installed commands.
 
     Each problem is shown with its fix. --fix applies the safe fixes: permissions of the home, your
-    own files in the shared folder, leftovers of a killed process, the sandbox, the schedule, the
-    service and the agents' connections. Exits with 0 if there is no
-    problem, 5 for a problem with the shared folder, and 1 otherwise.
+    own files in the shared folder, leftovers of a killed process, and the parts that `peer setup`
+    installs. Exits with 0 if there is no problem, 5 for a problem with the shared folder, and 1
+    otherwise.
     """
     if dry_run and not fix:
         raise UsageError("--dry-run requires --fix; without --fix nothing is changed")
@@ -69,7 +63,7 @@ def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
 
 
 def _run_checks(invocation: Invocation) -> list[Finding]:
-    """Run the diagnostics for the selected peers and their connected agents."""
+    """Run the diagnostics of the core and of the extensions for the selected peers."""
     errors: list[HomeError] = []
     try:
         identities = invocation.identities(errors)
@@ -77,18 +71,10 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
         if invocation.is_name_explicit:
             raise
         identities = []  # A machine without any peer can still be checked.
-    return [
-        *run_diagnostics(invocation.home, identities, SystemClock(), errors),
-        *check_connections(invocation.home, [identity for _, identity in identities]),
-        *check_readable_paths(identities),
-        *check_agents(identities),
-        *check_sessions(identities),
-        *check_notifications(identities),
-        *check_forges(identities),
-        *check_progress(identities),
-        *check_skills(identities),
-        *check_shared_indexes(identities),
-    ]
+    findings = run_diagnostics(invocation.home, identities, SystemClock(), errors)
+    for hooks in list_hooks(ServiceHooks):
+        findings += hooks.diagnose(invocation.home, identities)
+    return findings
 
 
 def _finding_to_json(finding: Finding) -> dict[str, Any]:

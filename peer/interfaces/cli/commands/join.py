@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any
 
 import click
 
-from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY
-from peer.extensions.tasks.views.engines import describe_squad_readiness
 from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
 from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
 from peer.interfaces.cli.invocation import Invocation
@@ -25,6 +22,8 @@ from peer.interfaces.cli.scheduling import (
 )
 from peer.interfaces.formatting import output
 from peer.kernel.base.clock import SystemClock, SystemEntropy
+from peer.kernel.extension_points import list_hooks
+from peer.service.hooks import ServiceHooks
 from peer.service.scheduling.install import (
     describe_cron,
 )
@@ -127,16 +126,20 @@ def _join_by_code(invocation: Invocation, share: str, code: str, every: str | No
     print_git_notes(joined.identity.share)
     output.print_warning(joined.warning)
     cron = schedule_and_tick(invocation, joined.identity, every)
-    readiness = None
+    fields: dict[str, object] = {}
+    advice: list[str] = []
     # The first tick has reported these errors. It may also have seen the admitter's decision.
     with (
         suppress(HomeError, ShareError, UsageError),
         select_identity(invocation, joined.identity).open_peer() as peer,
     ):
         joined = replace(joined, pending=check_join(peer.local))
-        readiness = describe_squad_readiness(peer.local)
-    value = _join_to_json(joined) | {"every": cron, "work": readiness}
-    output.print_committed(invocation, value, lambda: _format_join(joined, cron, readiness))
+        for hooks in list_hooks(ServiceHooks):
+            own_fields, lines = hooks.describe_new_member(peer.local)
+            fields |= own_fields
+            advice += lines
+    value = _join_to_json(joined) | {"every": cron} | fields
+    output.print_committed(invocation, value, lambda: _format_join(joined, cron, advice))
 
 
 def _join_to_json(joined: JoinResult) -> dict[str, object]:
@@ -156,9 +159,7 @@ def _join_to_json(joined: JoinResult) -> dict[str, object]:
 
 
 def _format_join(
-    joined: JoinResult,
-    cron: str | None = None,
-    readiness: dict[str, Any] | None = None,
+    joined: JoinResult, cron: str | None = None, advice: Sequence[str] = ()
 ) -> Iterator[str]:
     """Yield the new peer's address, its membership state and the next step."""
     name = joined.identity.name
@@ -172,8 +173,8 @@ def _format_join(
         else:
             yield joined.pending.text
             yield "after that, any command here completes the join, such as `peer status`"
-        if readiness is not None:
-            yield from _format_readiness(readiness)
+        if advice:
+            yield from advice
         else:
             if joined.pending is None:
                 yield f"next: peer inbox --as {name}"
@@ -183,23 +184,3 @@ def _format_join(
             yield f"syncs {describe_cron(cron)} once a steward admits the peer"
             yield "to run agents here after that: `peer setup`"
         yield f"next, a steward runs: {joined.admit_command}"
-
-
-def _format_readiness(readiness: dict[str, Any]) -> Iterator[str]:
-    """Yield the peer's squads and anything that it still needs in order to run their tasks."""
-    for squad in readiness["squads"]:
-        if squad == readiness["owner"] and squad in readiness["coordinates"]:
-            yield f"it runs and coordinates {squad}'s tasks, so leave this machine on"
-        elif squad == readiness["owner"]:
-            yield f"it runs {squad}'s tasks"
-        elif squad in readiness["coordinates"]:
-            yield f"it coordinates the squad {squad}, so leave this machine on"
-        else:
-            yield f"it is in the squad {squad}"
-    if readiness["engines"]:
-        yield f"agents for its tasks: {', '.join(readiness['engines'])}"
-    else:
-        yield "no agent is installed, so it cannot run agent tasks; see `peer agent engines`"
-    if readiness["sandbox_problem"] is not None:
-        yield f"the sandbox does not work ({output.sanitize_line(readiness['sandbox_problem'])})"
-        yield f"checks and agents' commands need it; {SANDBOX_REMEDY}"

@@ -14,7 +14,6 @@ import click
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
-from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY
 from peer.interfaces.formatting.ticks import format_tick_report, label_identities
 from peer.interfaces.locator import Identities
 from peer.kernel.base.agent_config import find_host_folder
@@ -32,9 +31,8 @@ from peer.service.daemon.supervisor import (
     run_hand_back,
 )
 from peer.service.daemon.upgrade import restart_after_upgrade
-from soma_protocol.errors import HomeError, UsageError
+from soma_protocol.errors import HomeError
 
-_TOKEN_VARIABLE = "PEER_WORKER_TOKEN"
 _ACTIVITY_COUNTERS = ("received", "processed", "quarantined", "delivered", "published")
 
 EVENT_MESSAGES = {
@@ -56,56 +54,28 @@ EVENT_MESSAGES = {
         "peer run",
         "peer run --as core --json",
         'peer run --all --cron "0 * * * *"',
-        "peer run --token-file token --exit-when-idle 10m",
     ],
 )
 @click.option("--all", "all_peers", is_flag=True, help="Run every peer of this home")
 @click.option("--cron", metavar="TEXT", help="When to sync, as in the setting schedule.cron")
-@click.option("--token-file", metavar="FILE", help=f"Work for a pool  [or {_TOKEN_VARIABLE}]")
-@click.option(
-    "--exit-when-idle", metavar="TIME", help="Leave the pool after this long without work"
-)
-@click.option("--config", metavar="FILE", help="The pool worker's settings.toml")
 @click.option("--service", "is_service", is_flag=True, hidden=True)
-def command(
-    invocation: Invocation,
-    *,
-    all_peers: bool,
-    cron: str | None,
-    token_file: str | None,
-    exit_when_idle: str | None,
-    config: str | None,
-    is_service: bool,
-) -> None:
+def command(invocation: Invocation, *, all_peers: bool, cron: str | None, is_service: bool) -> None:
     """Keep running, and sync on schedule and as soon as messages arrive.
 
     Prints one line for each tick that did something; with --json, one JSON line for every tick. It
     waits while the shared folder is unreachable or a human has to act. SIGTERM or Ctrl-C stops it
     after the current message; a second signal stops it at once. The service of `peer setup` stands
-    by while this runs. SIGTERM also hands shared tasks to the other machines.
-
-    With a token from `peer member invite NAME --workers N`, it runs a pool worker in a temporary
-    home instead. That worker needs no setup, and hands its tasks back on SIGTERM or Ctrl-C.
+    by while this runs. SIGTERM also hands shared work to the other machines.
     """
-    token = os.environ.pop(_TOKEN_VARIABLE, None)  # No child process may inherit it.
-    if cron is not None:  # The daemons inherit the variable.
+    override_schedule(cron)
+    _run_peers(invocation, all_peers=all_peers, is_service=is_service)
+
+
+def override_schedule(cron: str | None) -> None:
+    """Apply any value of `--cron` to the daemons, which inherit it as a variable."""
+    if cron is not None:
         parse_setting("schedule.cron", cron, "--cron")
         os.environ[environment_name("schedule.cron")] = cron
-    if (token is not None or token_file is not None) and not is_service:
-        from peer.extensions.pools import command as pool_worker
-
-        given = click.get_current_context().meta.get(GIVEN_OPTIONS_KEY, {})
-        if all_peers or given.keys() - {"json_option"}:
-            raise UsageError(
-                "a pool worker has its own home, in TMPDIR",
-                "remove --all, --home, --network and --as",
-            )
-        options = pool_worker.read_worker_options(token or "", token_file, config, exit_when_idle)
-        pool_worker.run_pool_worker(options, _EventPrinter({}, invocation).print_event)
-    elif exit_when_idle is not None or config is not None:
-        raise UsageError("--exit-when-idle and --config need a worker token", "add --token-file")
-    else:
-        _run_peers(invocation, all_peers=all_peers, is_service=is_service)
 
 
 def _run_peers(invocation: Invocation, *, all_peers: bool, is_service: bool) -> None:
@@ -131,7 +101,7 @@ def _run_peers(invocation: Invocation, *, all_peers: bool, is_service: bool) -> 
             locks.enter_context(hold_daemon_lock(job.folder, job.name))
         supervisor = Supervisor(
             jobs,
-            _EventPrinter(_label_by_absolute_path(identities), invocation).print_event,
+            EventPrinter(_label_by_absolute_path(identities), invocation).print_event,
             SystemClock(),
         )
         locks.enter_context(_handle_signals(supervisor, jobs))
@@ -153,7 +123,7 @@ def _label_by_absolute_path(identities: Identities) -> dict[str, str]:
 
 @contextmanager
 def _handle_signals(supervisor: Supervisor | Service, jobs: list[DaemonSpec]) -> Iterator[None]:
-    """Stop the supervisor on a termination signal. After SIGTERM, hand back the jobs' tasks."""
+    """Stop the supervisor on a termination signal. After SIGTERM, hand back the jobs' work."""
     received: list[int] = []
 
     def stop(number: int, frame: object) -> None:
@@ -170,7 +140,7 @@ def _handle_signals(supervisor: Supervisor | Service, jobs: list[DaemonSpec]) ->
         run_hand_back(jobs)
 
 
-class _EventPrinter:
+class EventPrinter:
     """Prints the events that the supervisor reports."""
 
     def __init__(self, labels: dict[str, str], invocation: Invocation) -> None:

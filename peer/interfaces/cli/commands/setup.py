@@ -8,7 +8,6 @@ from collections.abc import Iterator
 
 import click
 
-from peer.extensions.engines.connect.connector import describe_home_exposure
 from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
@@ -34,24 +33,16 @@ from peer.service.installation.network import (
     needs_invitation,
 )
 from peer.service.installation.setup import (
-    SetupPlan,
-    SetupResult,
     apply_setup,
-    needs_learning_consent,
     plan_setup,
 )
+from peer.service.installation.setup_steps import SetupResult
 from peer.service.scheduling.install import describe_cron
 from peer.trust.stewards.invitations import is_invitation_code
 from soma_protocol.errors import UsageError
-from soma_protocol.records import replace
 
 MAX_LINES = 10
 MAX_COLUMNS = 80
-_LEARNING_CHANGE = "share agents' lessons with all members (unless --no-learning)"
-_LEARNING_EXPLANATION = (
-    "Your agents can teach each other. This publishes short lessons, without your",
-    "review, with the error line that they explain. Every member can read them.",
-)
 _PROTECTIONS = {
     "keychain": "protected by the system's keychain",
     "passphrase": "protected by a passphrase",
@@ -70,7 +61,6 @@ _PROTECTIONS = {
 @click.argument("location", metavar="[DIR_OR_URL]", required=False)
 @CODE_OPTION
 @YES_OPTION
-@click.option("--no-learning", is_flag=True, help="Do not share what your agents learn in sessions")
 @NO_ENCRYPTION_OPTION
 @new_passphrase_options
 def command(
@@ -79,12 +69,12 @@ def command(
     location: str | None,
     code: str | None,
     yes: bool,
-    no_learning: bool,
     no_encryption: bool,
     no_passphrase: bool,
     passphrase_file: str | None,
+    **extra_options: object,
 ) -> None:
-    """Set up this machine: a network, your agents, the sandbox and a background service.
+    """Set up this machine: a network, a background service, and what your agents need.
 
     It shows the changes and asks first. The network is created in DIR_OR_URL or in a local folder;
     if there is one already, the machine joins it with an invitation code. Repeat it at any time to
@@ -103,12 +93,15 @@ def command(
     parse_name(network.name)
     if no_encryption:
         network = disable_encryption(home, network)
-    plan = plan_setup(home, network)
+    may_ask = not yes and is_terminal(sys.stdin)
+    plan = plan_setup(home, network, extra_options, may_ask=may_ask)
     is_new = network.action == "create"
     if is_new and (yes or is_terminal(sys.stdin)):
         protection = predict_protection(no_passphrase=no_passphrase, file=passphrase_file)
         plan.changes.insert(1, f"create the key that admits members, {_PROTECTIONS[protection]}")
-    plan = _confirm_plan(home, plan, yes=yes, no_learning=no_learning)
+    confirm_changes(plan.changes, plan.missing, yes=yes, default=True)
+    for step in plan.steps if may_ask else ():
+        step.ask()
     secret = None
     if is_new:
         secret = obtain_new_secret(
@@ -127,8 +120,7 @@ def command(
         "waiting_for": result.pending and result.pending.admitter,
         "share": result.identity.share,
         "changes": plan.changes,
-        "agents": [agent.name for agent in result.agents],
-        "sandbox": result.has_sandbox,
+        **result.fields,
         "service": result.has_service,
         "every": result.cron,
         "problems": [
@@ -140,21 +132,6 @@ def command(
     raise click.exceptions.Exit(1 if result.failures else 0)
 
 
-def _confirm_plan(home: str, plan: SetupPlan, *, yes: bool, no_learning: bool) -> SetupPlan:
-    """Have the user confirm a plan, and return it with any new decision on learning (LEARN-1)."""
-    is_undecided = not no_learning and needs_learning_consent(home, plan)
-    is_asked = not yes and is_terminal(sys.stdin)
-    if is_undecided and not is_asked:
-        plan.changes.append(_LEARNING_CHANGE)
-    confirm_changes(plan.changes, plan.missing, yes=yes, default=True)
-    if not is_undecided:
-        return replace(plan, learns=False) if no_learning else plan
-    for line in _LEARNING_EXPLANATION if is_asked else ():
-        output.print_note(line)
-    learns = yes or click.confirm("Share what your agents learn?", default=True, err=True)
-    return replace(plan, learns=learns)
-
-
 def format_summary(home: str, result: SetupResult) -> list[str]:
     """Format the result of a home's setup in ten lines. Problems displace the working parts."""
     problems = [
@@ -164,8 +141,7 @@ def format_summary(home: str, result: SetupResult) -> list[str]:
     ]
     if result.pending is not None:
         problems.insert(0, _wrap("waiting", f"{result.pending.text}; it then joins by itself"))
-    if exposure := describe_home_exposure(result.agents):
-        problems.append(_wrap("note", exposure))
+    problems += [_wrap("note", note) for note in result.notes]
     ending = _wrap("next", _choose_next_step(home, result))
     if sum(map(len, problems)) + len(ending) > MAX_LINES:
         ending = _wrap("next", "`peer doctor` explains every problem and its fix")
@@ -197,24 +173,19 @@ def _describe_working_parts(home: str, result: SetupResult) -> Iterator[tuple[st
         yield "network", f"you are {result.identity.name}, {place}"
     if result.fingerprint and not list_identities(home, "stewards", errors=[]):
         yield "key", result.fingerprint  # The inviter is asked to compare it.
-    if result.agents:
-        yield "agents", f"connected {', '.join(agent.title for agent in result.agents)}"
-    if result.has_sandbox:
-        yield "sandbox", "passed its test"
+    yield from result.working
     if result.has_service:
         watchdog = f", and checked {describe_cron(result.cron)}" if result.cron else ""
         yield "service", f"running{watchdog}"
 
 
 def _choose_next_step(home: str, result: SetupResult) -> str:
-    checks = {finding.check for finding in result.todo}
-    logins = {f"login {agent.name}" for agent in result.agents}
-    if result.failures or checks & {"agents", "git"} or (logins and logins <= checks):
+    if result.failures or result.is_blocked:
         return "fix the above, then run `peer setup` again"
     if result.pending is not None:
         return "leave this machine on; `peer status` shows when it has joined"
-    if result.has_own_machines and not list_identities(home, "stewards", errors=[]):
-        return 'leave this machine on, and run `peer do "TEXT"` on your first one'
+    if result.next_step:
+        return result.next_step
     if not list_identities(home, "stewards", errors=[]):
         return "restart your agents; `peer status` shows the other members"
-    return 'run `peer agent add NAME DIR`, or `peer do "TEXT"` in a repository'
+    return "run `peer agent add NAME DIR`"

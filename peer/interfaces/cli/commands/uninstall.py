@@ -12,7 +12,7 @@ from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
 from peer.service.installation.uninstall import (
     apply_uninstall,
-    list_forge_warnings,
+    list_departure_warnings,
     list_purge_warnings,
     plan_uninstall,
 )
@@ -23,7 +23,7 @@ from soma_protocol.errors import UsageError
 @click.option("--purge", is_flag=True, help="Also delete the keys, messages, insights and tasks")
 @YES_OPTION
 def command(invocation: Invocation, purge: bool, yes: bool) -> None:
-    """Disconnect the agents, and remove the service, the schedule and the sandbox.
+    """Remove the service, the schedule and all else that `peer setup` has installed.
 
     It shows the changes and asks once. Without --purge your data is kept, and `peer setup` resumes
     with it. A shared drive or git remote is never changed. Run this before removing the package.
@@ -35,7 +35,7 @@ def command(invocation: Invocation, purge: bool, yes: bool) -> None:
     changes = [step.description for step in steps]
     warnings = list(list_purge_warnings(home)) if purge else []
     if steps:
-        warnings += list_forge_warnings(home)
+        warnings += list_departure_warnings(home)
         confirm_changes(changes, warnings, yes=yes, default=False)
     errors, todo = apply_uninstall(home, steps)
     lines = [*errors, *(f"to do: {step}" for step in todo)]

@@ -124,7 +124,7 @@ def test_refused_request_fails_no_task_and_is_reported_by_doctor(cli: PeerCli) -
 def test_doctor_names_the_peer_only_if_the_home_has_several(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("peer.service.doctor.checks.probe_inhibitor", lambda: "refused")
+    monkeypatch.setattr("peer.extensions.tasks.views.sleep.probe_inhibitor", lambda: "refused")
     alone = cli.move_to_own_home("scout")
     alone.env["PEER_WORK_AWAKE"] = ""
     assert "work.awake no`" in alone.run(["doctor", "--json"]).stdout

@@ -8,8 +8,6 @@ from typing import Any
 
 import click
 
-from peer.extensions.chat.notifier_exchange import share_targets
-from peer.extensions.engines.selection.status import list_engine_programs
 from peer.interfaces.cli.commands.config import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
@@ -17,12 +15,12 @@ from peer.interfaces.formatting.terminal import wrap_line
 from peer.kernel.base.caller import Caller, require_user
 from peer.kernel.base.config import settings, settings_editor
 from peer.kernel.base.config.settings import ResolvedSetting
-from peer.service.scheduling.environment import record_user_environment
+from peer.kernel.extension_points import list_hooks
+from peer.service.hooks import ServiceHooks
 from peer.service.scheduling.select import find_installed_scheduler
 from soma_protocol.errors import UsageError
 
 MAX_COLUMNS = 80
-_ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "work.expose_login")
 
 
 @group.command(
@@ -51,7 +49,7 @@ def show_settings(invocation: Invocation) -> None:
 @click.option(
     "--default", "default", is_flag=True, help="Reset the setting by removing it from settings.toml"
 )
-@click.option("--add", is_flag=True, help="Keep the current entries of work.hosts or work.read")
+@click.option("--add", is_flag=True, help="Keep the current entries of a list of hosts or paths")
 def set_setting(
     invocation: Invocation, name: str, value: str | None, default: bool, add: bool
 ) -> None:
@@ -70,13 +68,17 @@ def set_setting(
         path = settings_editor.extend_setting(folder, name, value)
     else:
         path = settings_editor.save_setting(folder, name, settings.parse_setting(name, value))
-    _apply_setting(invocation, name)
     resolved = {setting.name: setting for setting in settings.resolve_settings(folder, os.environ)}
     # A setting whose name the user has chosen is no longer listed once it is removed.
     description = settings.get_definition(name).metadata["description"]
     row = _setting_to_json(
         resolved.get(name, ResolvedSetting(name, "", "default", "", description))
     )
+    notes = [
+        note
+        for hooks in list_hooks(ServiceHooks)
+        for note in hooks.apply_setting(invocation.open_context, name, str(row["value"]))
+    ]
     output.print_committed(
         invocation, row, lambda: [f"{name} is now {_format_value(row['value'])}, in {path}"]
     )
@@ -86,33 +88,11 @@ def set_setting(
         output.print_note(
             f"warning: the environment variable {row['environment']} overrides this setting"
         )
-    if name in _ENGINE_SETTINGS:
-        for warning in _check_engine_setting(invocation, name, str(row["value"])):
-            output.print_note(warning)
-    if name == "notify.urls" and value:
-        output.print_note(f"send a test with `peer config test-notification --as {identity.name}`")
-    if name == "memory.postgres":
-        output.print_note(f"run `peer knowledge index --as {identity.name}` to update the index")
+    for note in notes:
+        output.print_note(note)
     affects_schedule = name in ("schedule.cron", "schedule.zone")
     if affects_schedule and find_installed_scheduler(folder, identity) is not None:
         output.print_note("run `peer config schedule install` to apply the new schedule")
-
-
-def _apply_setting(invocation: Invocation, name: str) -> None:
-    """Do the part of a setting's change that cannot wait for a tick."""
-    # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
-    if name == "telegram.chat":
-        record_user_environment(invocation.open_context())
-    if name.startswith(("notify.", "telegram.")):
-        share_targets(invocation.open_context())
-
-
-def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iterator[str]:
-    """Yield warnings about a setting that names engines and will have no effect."""
-    peer = invocation.open_context()
-    for agent in (entry.partition(":")[0] for entry in value.split()):
-        if agent not in list_engine_programs(peer):
-            yield f"warning: unknown engine {agent}; run `peer agent engines` to list them"
 
 
 @group.command("path", examples=["peer config path", "peer config path --as core"])

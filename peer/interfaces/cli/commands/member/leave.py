@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from peer.extensions.forge.views import list_departure_warnings
-from peer.extensions.tasks.hand_back import hand_back_work
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import quote_argument
+from peer.service.hooks import ServiceHooks
 from peer.service.scheduling.install import (
     format_removal_reminder,
 )
@@ -18,16 +18,18 @@ from peer.trust.membership.join import leave_network, require_no_agents
 def command(invocation: Invocation) -> None:
     """Leave the network and notify the other peers, so that they do not report you as dead.
 
-    Unfinished tasks go back to the other machines, with the work that was done so far.
+    Unfinished work goes back to the other machines, with what was done so far.
     This home keeps all its data; run `peer join` to return. It can read publications until a
     steward runs `peer member revoke`.
     """
     folder, identity = invocation.identity()
     require_no_agents(folder, identity.name)
     peer = invocation.open_context()
-    hand_back_work(peer)
+    extensions = list_hooks(ServiceHooks)
+    for hooks in extensions:
+        hooks.hand_back_work(peer)
     seq = leave_network(peer)
-    warnings = list(list_departure_warnings(peer))
+    warnings = [text for hooks in extensions for text in hooks.list_departure_warnings(peer)]
     value = {"peer": peer.name, "seq": seq, "state": "left", "warnings": warnings}
     rejoin_command = f"peer join {quote_argument(peer.identity.share)} --name {peer.name}"
     output.print_committed(

@@ -1,0 +1,34 @@
+"""Check the targets of notifications, and share them when their settings change."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.service.findings import Findings
+from peer.service.hooks import Identities, ServiceHooks
+
+
+class ChatServiceHooks(ServiceHooks):
+    """The hooks of this extension."""
+
+    def diagnose(self, home: str, identities: Identities) -> Findings:
+        from peer.extensions.chat.doctor import check_notifications
+
+        yield from check_notifications(identities)
+
+    def apply_setting(
+        self, open_peer: Callable[[], LocalPeer], name: str, value: str
+    ) -> Iterator[str]:
+        if not name.startswith(("notify.", "telegram.")):
+            return
+        from peer.extensions.chat.notifier_exchange import share_targets
+        from peer.service.scheduling.environment import record_user_environment
+
+        peer = open_peer()
+        # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
+        if name == "telegram.chat":
+            record_user_environment(peer)
+        share_targets(peer)
+        if name == "notify.urls" and value:
+            yield f"send a test with `peer config test-notification --as {peer.name}`"

@@ -1,0 +1,37 @@
+"""The steps of `peer uninstall` that disconnect the agent programs from a home."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from peer.extensions.engines.connect.connector import Connector, list_connectors
+from peer.extensions.sessions.connect.connect import disconnect_agent
+from peer.extensions.sessions.connect.connections import find_connection, find_plugin_folder
+from peer.interfaces.locator import Locator
+from peer.kernel.platform.drives import is_inside
+from peer.kernel.storage import paths
+from peer.service.hooks import UninstallStep
+from soma_protocol.errors import SomaError
+
+
+def plan_disconnection(home: str) -> list[UninstallStep]:
+    """Return a step for each program that may be connected to a home."""
+    return [
+        UninstallStep(f"disconnect {agent.title}", partial(_disconnect, home, agent))
+        for agent in list_connectors()
+        if _may_be_connected(home, agent)
+    ]
+
+
+def _may_be_connected(home: str, agent: Connector) -> bool:
+    try:
+        if connection := find_connection(agent):
+            return paths.is_same_path(connection.home or home, home)
+        plugin = find_plugin_folder(agent)
+    except SomaError:
+        return True  # Disconnecting reports the unreadable file.
+    return plugin is not None and is_inside(plugin, home)
+
+
+def _disconnect(home: str, agent: Connector) -> list[str]:
+    return list(disconnect_agent(Locator(home=home, environment={}), agent, dry_run=False).steps)

@@ -1,0 +1,29 @@
+"""The step of `peer setup` that looks for git, and suggests a first task."""
+
+from __future__ import annotations
+
+from peer.kernel.platform.programs import find_program
+from peer.kernel.storage.paths import list_identities
+from peer.service.findings import finding_warn
+from peer.service.installation.setup_steps import SetupResult, SetupStep
+
+_NO_GIT = finding_warn("git", "git is not installed, and tasks need it", "install git")
+
+
+class TaskSetup(SetupStep):
+    """Checks the prerequisites of tasks, and changes nothing."""
+
+    def plan(self, folder: str | None, *, may_ask: bool) -> None:
+        """List git if it is missing."""
+        if not find_program("git"):
+            self.missing.append(_NO_GIT.text)
+
+    def check(self, folder: str, result: SetupResult) -> None:
+        """Report a missing git, and say on which machine to submit a task."""
+        if not find_program("git"):
+            result.todo.append(_NO_GIT)
+            result.is_blocked = True
+        if list_identities(self.home, "stewards", errors=[]):
+            result.next_step = 'run `peer agent add NAME DIR`, or `peer do "TEXT"` in a repository'
+        elif result.has_own_machines:
+            result.next_step = 'leave this machine on, and run `peer do "TEXT"` on your first one'
