@@ -12,6 +12,7 @@ class Extension(Manifest):
     hooks = {
         "KnowledgeHooks": "knowledge_hooks:MemoryKnowledgeHooks",
         "ServiceHooks": "service_hooks:MemoryServiceHooks",
+        "StorageHooks": "storage_hooks:MemoryStorageHooks",
     }
     commands = {
         "knowledge export": "commands.files:export_files",

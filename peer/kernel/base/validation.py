@@ -66,10 +66,6 @@ def convert_to_topic(name: str) -> str:
     return topic.strip("._/-")[: limits.word_chars_max]
 
 
-def _is_single_line(text: str) -> bool:
-    return not re.search(r"[\x00-\x1f\x7f-\x9f]", text)
-
-
 def validate_goal_ids(goals: Iterable[str]) -> tuple[str, ...]:
     """Return goal ids without duplicates, or raise UsageError if they are malformed or too many.
 

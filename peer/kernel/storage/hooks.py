@@ -21,6 +21,9 @@ class StorageHooks:
     def erase_item(self, db: Database, item_id: str) -> None:
         """Delete every copy of the content of an item that its author has erased."""
 
+    def delete_node(self, db: Database, row_id: int, published_id: str | None) -> None:
+        """Delete what was derived from a knowledge node. Its id is given if it was published."""
+
     def record_reads(self, db: Database, row_ids: Sequence[int], now_ms: int) -> None:
         """Record that messages are about to be marked as read. Some may be read already."""
 

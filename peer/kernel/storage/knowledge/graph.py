@@ -16,9 +16,10 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import field
 from typing import NamedTuple
 
-from peer.extensions.memory.storage import vectors
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage.database import Database, Store, make_placeholders, split_batches
+from peer.kernel.storage.hooks import StorageHooks
 from peer.kernel.storage.knowledge.index import remove_from_index
 from peer.kernel.storage.lasting_sql import LASTING_NODE_SQL
 from soma_protocol import canonical
@@ -745,11 +746,11 @@ class KnowledgeStore(Store):
     def _delete_nodes(self, row_ids: Sequence[int]) -> None:
         for node in self.get_by_row_ids(row_ids).values():
             remove_from_index(self._db, node.row_id, node.data)
-            vectors.delete_vector(self._db, node.row_id, node.id if node.is_public else None)
+            for hooks in list_hooks(StorageHooks):
+                hooks.delete_node(self._db, node.row_id, node.id if node.is_public else None)
             _remove_support(self._db, node, self.get_outgoing_links(node.row_id))
         for table, column in (
             ("node_topic", "node_row_id"),
-            ("node_trigger", "node_row_id"),
             ("edge", "source"),
             ("node", "row_id"),
         ):
