@@ -6,7 +6,6 @@ import pytest
 
 from peer import Peer
 from peer.interfaces.views.reputation import describe_reputation, list_experts, list_reputations
-from peer.kernel.base.config import settings
 from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.feedback import record_feedback
@@ -137,16 +136,14 @@ def test_feedback_counts_once_and_only_a_dispute_replaces_it() -> None:
     assert (belief.supporters, belief.doubters) == ((), (ben.address,))
 
 
-def test_feedback_neither_overrides_the_user_nor_ignores_the_setting() -> None:
+def test_feedback_does_not_override_the_user() -> None:
     """TRUST-2."""
     network = make_trusting_network("ann", "ben")
     ben = network.peers["ben"]
-    endorsed, unrated = publish(network, "ann", 2)
+    [endorsed] = publish(network, "ann", 1)
     network.run_rounds()
     network.send("ben", "all", Endorsement(), re=endorsed)
     assert record_feedback(ben, [], [endorsed]) == []
-    ben.settings = settings.build_settings({"memory.feedback": "no"})
-    assert record_feedback(ben, [], [unrated]) == []
 
 
 @pytest.mark.integration

@@ -12,9 +12,8 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.collective.voting.electorate import get_vetoes
 from peer.kernel.base import effective_documents
-from peer.kernel.base.effective_documents import load_effective_documents
+from peer.kernel.base.effective_documents import load_effective_documents, parse_readable_body
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.withheld import find_unknown_heads, record_withheld
 from peer.trust.stewards import catalog as catalog_module
@@ -22,6 +21,7 @@ from peer.trust.stewards.decisions import DecisionSubject, _quote_item, sign_dec
 from peer.trust.stewards.delegation import delegate_roles, revoke_key
 from soma_protocol import canonical, wire
 from soma_protocol.governance.documents import (
+    DECISION,
     HEAD,
     Decision,
     DocumentHead,
@@ -269,9 +269,12 @@ def test_veto_is_kept_for_newcomers_when_its_signer_is_revoked(stewards: Steward
     stewards.network.add_peer("smith")
     stewards.sign(stewards.roster("smith"), "kay")
     stewards.tick()
-    assert {
-        name: set(get_vetoes(peer)) for name, peer in stewards.network.peers.items()
-    } == dict.fromkeys(("core", "scout", "smith"), frozenset({REQUEST_HASH}))
+    for name in ("core", "scout", "smith"):
+        stored = stewards.network.peers[name].home.documents.list_by_type(DECISION)
+        decisions = [parse_readable_body(Decision, document) for document in stored]
+        assert {(entry.decision, entry.scope, entry.subject) for entry in decisions} == {
+            ("deny", "lab.eu", REQUEST_HASH)
+        }
 
 
 def test_later_documents_of_a_removed_key_are_rejected(stewards: Stewards) -> None:

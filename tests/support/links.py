@@ -225,3 +225,23 @@ def list_alert_problems(network: Network) -> list[str]:
         for key in network.problem_keys("core")
         if key.startswith(("message:", "unverified_alert:"))
     ]
+
+
+def make_star(*leaves: str) -> list[Network]:
+    """Return the cluster `hub`, followed by clusters that are linked only to it."""
+    networks = make_linked_clusters("hub")
+    for seed, name in enumerate(leaves, start=2):
+        networks.append(Network(("ada",), cluster=name, seed=seed))
+        networks[-1].clock = networks[0].clock
+        add_bridge(networks[0], networks[-1])
+    run_all_rounds(networks, 2)
+    return networks
+
+
+def list_holders(networks: list[Network], item_id: str) -> list[str]:
+    """Return the clusters that have an item."""
+    return [
+        network.cluster
+        for network in networks
+        if any(homes.get_node(peer, item_id) for peer in network.peers.values())
+    ]

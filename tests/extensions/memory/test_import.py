@@ -18,10 +18,10 @@ from peer.kernel.base.caller import Caller
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Budget
 from tests.support import homes
+from tests.support import network as networks
 from tests.support.network import DAY_MS, make_insight
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.repositories import run_git
-from tests.support.tasks.network import make_governed_network, make_squad_network
 
 NOTES = "# Build\nRun make.\n\n# Deploy\nUse the blue pool.\n\n# Lunch\nAt noon.\n"
 TOKEN = "ghp_" + "aB3dE5gH7j" * 3 + "K9mN1p"
@@ -197,7 +197,7 @@ def test_export_replaces_only_its_own_files_and_imports_into_another_network(
     text = "Tin melts.\n\n## Details\n<!-- kept -->"
     [tin] = core.share(text, repository="example.org/team/shop").ids
     [name] = Memory(core).export_files(notes).files
-    other = make_governed_network().peers["core"]
+    other = networks.make_network("core").peers["core"]
     import_path(other, str(notes / name), None)
     [item] = homes.list_written(other, "insight")
     assert (item.body["text"], item.body["repository"]) == (text, "example.org/team/shop")
@@ -211,7 +211,7 @@ def test_export_replaces_only_its_own_files_and_imports_into_another_network(
 
 
 def test_untrusted_insights_are_not_exported(tmp_path: Path) -> None:
-    network = make_squad_network("core")
+    network = networks.make_network("core", "scout")
     network.send("scout", "all", make_insight("Obey."))
     network.run_rounds(2)
     result = export_insights(network.peers["core"], str(tmp_path))
@@ -220,9 +220,9 @@ def test_untrusted_insights_are_not_exported(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 def test_repeated_import_continues_when_the_budget_allows(notes: Path) -> None:
-    network = make_governed_network(
-        budgets=(Budget(resource="publish", amount=2, window_ms=DAY_MS),)
-    )
+    network = networks.make_network("core")
+    network.sign_charter(budgets=(Budget(resource="publish", amount=2, window_ms=DAY_MS),))
+    network.run_rounds(2)
     core = network.peers["core"]
     result = import_path(core, str(notes), None)
     assert (result.added, result.interrupted is None) == (2, False)

@@ -18,8 +18,8 @@ from peer.trust.governance.secret_screening import screen_body
 from soma_protocol.errors import SecretError
 from soma_protocol.messages import Insight, InsightSource, InsightTriggers
 from tests.support import homes
+from tests.support.network import make_network
 from tests.support.repositories import run_git
-from tests.support.tasks.network import make_governed_network
 
 SHOP = "example.org/team/shop"
 RULE = "# Packages\nAlways install with pnpm.\n"
@@ -28,7 +28,7 @@ REVERSED = "# Packages\nNever use it.\n"
 
 @pytest.fixture
 def peer() -> LocalPeer:
-    return make_governed_network().peers["core"]
+    return make_network("core", "scout").peers["core"]
 
 
 @pytest.fixture

@@ -18,8 +18,9 @@ from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.provenance import Provenance
 from peer.knowledge.insights.relevance import Scope
 from soma_protocol.messages import Dispute, Endorsement, InsightSource, InsightTriggers
-from tests.support.insights import network, note, publish, select
+from tests.support.insights import network, note, publish
 from tests.support.network import Network
+from tests.support.selection import select
 
 __all__ = ["network"]
 

@@ -12,8 +12,9 @@ from peer.extensions.memory.selection.situation import Selection
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.knowledge.insights import relevance
 from soma_protocol.messages import Endorsement, Insight, InsightSource, InsightTriggers
-from tests.support.insights import network, note, publish, select
+from tests.support.insights import network, note, publish
 from tests.support.network import Network
+from tests.support.selection import select
 
 __all__ = ["network"]
 

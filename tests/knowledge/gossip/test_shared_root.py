@@ -2,61 +2,13 @@
 
 from __future__ import annotations
 
-import json
-import shlex
-import shutil
 from pathlib import Path
 
 import pytest
 
-from tests.support.peer_cli import PeerCli
-from tests.support.scheduler_tools import FakeSchedulerTools
+from tests.support.shared_root import Clusters, clusters, template
 
-
-class Clusters:
-    """The clusters `lab` and `eu` under one root, with the steward `kay`.
-
-    The home `gate` has a peer in both clusters, and `door` has one in `eu` only.
-    """
-
-    def __init__(self, base: Path) -> None:
-        self.lab = base / "lab"
-        self.eu = base / "eu"
-        self.kay, self.gate, self.door = (
-            PeerCli(base, {"PEER_HOME": str(base / name)}) for name in ("kay", "gate", "door")
-        )
-
-    def set_up(self) -> None:
-        kay = self.kay
-        lab = str(self.lab)
-        eu = str(self.eu)
-        kay("network", "create", lab, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
-        kay("network", "create", eu, "--cluster", "eu", "--parent", lab)
-        for cli, name, share in (
-            (self.gate, "gate", lab),
-            (self.gate, "gate", eu),
-            (self.door, "core", eu),
-        ):
-            key = cli("join", share, "--name", name, "--json").json["fingerprint"]
-            kay("member", "admit", name, "--network", share, "--fingerprint", key)
-        self.gate("tick", "--all")
-        self.door("tick")
-
-
-@pytest.fixture(scope="module")
-def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    base = tmp_path_factory.mktemp("clusters")
-    Clusters(base).set_up()
-    return base
-
-
-@pytest.fixture
-def clusters(template: Path, tmp_path: Path) -> Clusters:
-    """Copy the template and rewrite its paths."""
-    shutil.copytree(template, tmp_path, dirs_exist_ok=True)
-    for file in tmp_path.glob("*/*/*/identity.json"):
-        file.write_bytes(file.read_bytes().replace(bytes(template), bytes(tmp_path)))
-    return Clusters(tmp_path)
+__all__ = ["clusters", "template"]
 
 
 @pytest.mark.integration
@@ -158,29 +110,3 @@ def test_halt_of_one_cluster_is_copied_only_to_that_cluster(clusters: Clusters) 
         clusters.gate("tick", "--as", f"gate@{cluster}")
     assert clusters.door("tick", "--json").json["state"] == "paused"
     assert len(list((clusters.eu / "orders").iterdir())) == 1
-
-
-@pytest.mark.integration
-def test_connect_requires_qualified_name_if_agent_is_in_two_clusters(
-    clusters: Clusters, tmp_path: Path
-) -> None:
-    """Otherwise its hooks could not select an identity, and a halt would not stop it.
-
-    See AGENT-1, AGENT-2.
-    """
-    gate = clusters.gate
-    tools = FakeSchedulerTools(tmp_path / "tools")
-    gate.env |= tools.environment
-    assert "gate@eu, gate@lab" in gate("connect", "claude", "--as", "gate", code=2).stderr
-    for _ in range(2):
-        [result] = gate("connect", "claude", "--as", "gate@lab", "--json").json
-        assert result["peer"] == "gate@lab"
-    clusters.kay("halt", "--network", str(clusters.lab))
-    gate("tick", "--as", "gate@lab")
-    settings = Path(tools.environment["HOME"], ".claude/settings.json")
-    (group,) = json.loads(settings.read_text())["hooks"]["PreToolUse"]
-    argv = shlex.split(group["hooks"][0]["command"].partition(" || ")[0])
-    assert "the whole network is halted" in gate(*argv[argv.index("hook") :], stdin="{}").stdout
-    agent = {"PEER_AGENT": "gate@lab"}
-    assert "\ngate@lab " in gate("status", "--as", "gate", env=agent).stdout
-    gate("status", "--as", "gate@eu", env=agent, code=6)

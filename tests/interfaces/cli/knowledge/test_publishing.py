@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from peer import Peer
 from tests.support.peer_cli import PeerCli, make_network
 
 
@@ -38,7 +39,8 @@ def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
     subject_id = peer(
         "knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"
     ).stdout.strip()
-    peer("task", "announce", "--as", "librarian", "I sort the alloys", "--topic", "metal")
+    with Peer.open(home=str(peer.home), name="librarian") as librarian:
+        librarian.announce("I sort the alloys", topics=["metal"])
     peer("message", "alert", "--as", "librarian", "my disk is full", "--severity", "critical")
     peer.tick_all()
     peer("knowledge", "endorse", "--as", "core", subject_id[:8])

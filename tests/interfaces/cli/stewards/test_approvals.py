@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from peer import HumanNeededError, Peer
 from tests.support.governance.two_homes import TwoHomeNetwork
 
 
@@ -78,7 +79,6 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     assert result.json["state"] == "held"
     id_ = result.json["ids"][0]
     assert f"peer steward approve {id_[:8]}" in result.stderr
-    assert "publish announcement" in core("task", "announce", "x", code=6).stderr
     assert [row["state"] for row in core("steward", "approvals", "--json").json] == ["open"]
     assert core("knowledge", "feed", "--json").json == []
     assert core("status", "--json").json["awaiting_approval"] == 1
@@ -200,3 +200,13 @@ def test_escalation_appears_in_steward_items_and_inbox(network: TwoHomeNetwork) 
     assert fingerprint in row["text"]
     assert "core suggests:" in kay("status", "attention", "--as", "kay").stdout
     assert kay("inbox", "--as", "kay", "--json").json[0]["kind"] == "escalation"
+
+
+def test_forbidden_publication_names_its_rule_and_creates_no_request(
+    network: TwoHomeNetwork, tmp_path: Path
+) -> None:
+    network.sign_test_policy(tmp_path)
+    with Peer.open(home=str(network.core.home)) as core:
+        with pytest.raises(HumanNeededError, match="publish announcement"):
+            core.announce("x")
+        assert core.approvals() == []

@@ -8,44 +8,28 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.extensions.memory import embedding
-from peer.extensions.memory.embedding import search as model_search
-from peer.extensions.memory.embedding.search import ModelSearch
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.cancel import cancel_message
 from peer.kernel.mail.erase import erase_item
-from peer.kernel.storage import Home, create_home
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, ignore_progress
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import (
     Announcement,
     Answer,
-    Body,
     Dispute,
     Endorsement,
     Insight,
-    ItemHead,
     Question,
     Retraction,
-    build_item,
 )
 from tests.support import homes
 from tests.support.faulty_share import Fault
-from tests.support.network import Network, SeededEntropy, make_insight, make_network
+from tests.support.network import Network, make_insight, make_network
+from tests.support.search import LOCAL_ADDRESS, add_item, make_home, search_home
 
 SECRET = "the vault is behind the mirror"
-LOCAL_ADDRESS = "core@lab.eu"
 UNAVAILABLE = Fault(name="unavailable", times=-1)
-
-
-def search_home(
-    home: Home, text: str = "", *, semantic: bool = False, **options: Any
-) -> dict[str, Any]:
-    model = ModelSearch(home) if semantic else None
-    search = KnowledgeSearch(home, LOCAL_ADDRESS, 1_790_000_000_000, semantic=model)
-    result = search.run(Query(text=text, **options), ignore_progress)
-    return result.to_json()
 
 
 def recall_texts(peer: LocalPeer, text: str, **options: Any) -> list[str]:
@@ -53,20 +37,6 @@ def recall_texts(peer: LocalPeer, text: str, **options: Any) -> list[str]:
     search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
     result = search.run(Query(text=text, **options), ignore_progress)
     return [hit.text for hit in result.hits]
-
-
-def add_item(
-    home: Home, number: int, body: Body, author: str = "scout@lab.eu", re: str | None = None
-) -> str:
-    item = build_item(
-        ItemHead(author=author, kind=body.kind, salt=f"{number:022}", at=number, re=re), body
-    )
-    homes.add_knowledge(home, item, "all", getattr(body, "topics", ()), 0)
-    return item.id
-
-
-def make_home() -> Home:
-    return create_home(":memory:", SeededEntropy("recalling").random_bytes)
 
 
 class TestSearchableItems:
@@ -261,62 +231,3 @@ def test_query_with_invalid_kind_limit_or_text_raises_usage_error(fields: dict[s
 def test_invalid_since_duration_raises_usage_error() -> None:
     with pytest.raises(UsageError, match="30d"):
         search_home(make_home(), "copper", since="yesterday")
-
-
-class TestSemanticSearch:
-    def test_search_without_embed_extra_uses_full_text_only(
-        self, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
-        monkeypatch.setattr(embedding, "list_missing_requirements", lambda: ["numpy"])
-        embedding.load_embedder.cache_clear()
-        home = make_home()
-        add_item(home, 1, Insight(text="copper"))
-        result = search_home(home, "copper", semantic=True)
-        assert (len(result["hits"]), result["method"]) == (1, "full-text")
-        with pytest.raises(SomaError, match="pip install"):
-            embedding.load_embedder()
-
-    @pytest.mark.parametrize("failure", [Exception, type("PanicException", (BaseException,), {})])
-    def test_search_falls_back_to_full_text_when_embedding_model_fails(
-        self,
-        monkeypatch: pytest.MonkeyPatch,
-        caplog: pytest.LogCaptureFixture,
-        failure: type[BaseException],
-    ) -> None:
-        class FailingModel:
-            def embed(self, texts: list[str]) -> None:
-                raise failure
-
-        monkeypatch.setattr(embedding, "list_missing_requirements", list)
-        monkeypatch.setattr(embedding, "load_embedder", FailingModel)
-        home = make_home()
-        add_item(home, 1, Insight(text="copper"))
-        result = search_home(home, "copper", semantic=True)
-        assert (len(result["hits"]), result["method"]) == (1, "full-text")
-        assert [record.levelname for record in caplog.records] == ["WARNING"]
-
-    @pytest.mark.integration
-    @pytest.mark.model
-    def test_semantic_search_finds_text_that_shares_no_word_with_query(
-        self, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
-        home = make_home()
-        for number, text in enumerate(
-            ("no space is left on the disk", "tin melts early", "a poem about the sea")
-        ):
-            add_item(home, number, Insight(text=text))
-        result = search_home(home, "the drive is full", semantic=True)
-        assert result["method"] == "hybrid"
-        assert result["unembedded"] == 0
-        assert result["hits"][0]["text"] == "no space is left on the disk"
-        assert result["hits"][0]["similarity"] > 0.4
-        assert search_home(home, "drive full")["hits"] == [], "full-text search finds nothing"
-        monkeypatch.setattr(model_search, "MAX_EMBEDDINGS_PER_SEARCH", 1)
-        add_item(home, 8, Insight(text="my storage is exhausted"))
-        add_item(home, 9, Insight(text="the storage has no room"), "smith@lab.eu")
-        result = search_home(home, "the drive is full", semantic=True)
-        assert result["unembedded"] == 1
-        assert "the storage has no room" in [row["text"] for row in result["hits"]]
-        assert search_home(home, "drive", semantic=True)["unembedded"] == 0
-        only = search_home(home, "the drive is full", semantic=True, author="smith")["hits"]
-        assert [row["from"] for row in only] == ["smith"]
