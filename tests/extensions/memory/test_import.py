@@ -220,7 +220,7 @@ def test_untrusted_insights_are_not_exported(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 def test_repeated_import_continues_when_the_budget_allows(notes: Path) -> None:
-    network = networks.make_network("core")
+    network = networks.make_network("core", "scout")
     network.sign_charter(budgets=(Budget(resource="publish", amount=2, window_ms=DAY_MS),))
     network.run_rounds(2)
     core = network.peers["core"]
