@@ -3,7 +3,7 @@
 - `asking` publishes a question, after looking for its answer in the asker's own home.
 - `lookup` finds the one insight that answers a question.
 - `history` derives a question's state from the stored items, and compares questions.
-- `routing` chooses the peer whose agent should research a question.
+- `routing` chooses the peer whose agent should research a question, by its `track_record`.
 
 `peer.agents.turns` runs the agent, and `peer.kernel.tick.questions` follows up in every
 tick.

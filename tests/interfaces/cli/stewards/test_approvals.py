@@ -206,7 +206,7 @@ def test_forbidden_publication_names_its_rule_and_creates_no_request(
     network: TwoHomeNetwork, tmp_path: Path
 ) -> None:
     network.sign_test_policy(tmp_path)
-    with Peer.open(home=str(network.core.home)) as core:
+    with Peer.open(home=str(tmp_path / "cores")) as core:
         with pytest.raises(HumanNeededError, match="publish announcement"):
             core.announce("x")
         assert core.approvals() == []
