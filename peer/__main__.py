@@ -8,7 +8,6 @@ objects.
 from __future__ import annotations
 
 import gc
-import os
 import sys
 
 gc.set_threshold(50_000, 20, 100)
@@ -16,18 +15,8 @@ gc.set_threshold(50_000, 20, 100)
 
 def main() -> int:
     """Run the command in `sys.argv` and return its exit code."""
-    if sys.argv[1:2] == ["hook"]:
-        from peer.extensions.sessions.hooks.fast_hook import PROMPT_EVENTS, can_skip_hook
-
-        if can_skip_hook(sys.argv[1:]):
-            return 0
-        if len(sys.argv) > 2 and sys.argv[2] in PROMPT_EVENTS:
-            gc.disable()
-            from peer.extensions.sessions.hooks.prompt_hook import answer_prompt_hook
-
-            if answer_prompt_hook(sys.argv[1:]):
-                os._exit(0)  # All is committed and flushed, and a shutdown is slow.
-            gc.enable()
+    if _try_fast_command(sys.argv[1:]):
+        return 0
     if sys.argv[1:2] in (["status"], ["task"], ["tick"]):
         gc.set_threshold(150_000)  # Their imports alone would trigger a collection of 15 ms.
     from peer.interfaces.cli import main
@@ -39,6 +28,18 @@ def main() -> int:
         return main()
     finally:
         gc.freeze()  # Skips the final garbage collection, which would take 4 ms.
+
+
+def _try_fast_command(argv: list[str]) -> bool:
+    """Call a command's entry in `Manifest.fast_commands`, and return whether it did the work."""
+    if not argv or argv[0].startswith("-"):
+        return False
+    from peer.kernel.manifest import import_manifests
+
+    for manifest in import_manifests():
+        if reference := manifest.fast_commands.get(argv[0]):
+            return bool(manifest.load(reference)(argv))
+    return False
 
 
 if __name__ == "__main__":

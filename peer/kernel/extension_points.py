@@ -10,15 +10,14 @@ extensions that require it.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator, Sequence
+from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
-from peer.kernel.manifest import Manifest, import_member
+from peer.kernel.manifest import Manifest, import_manifests
 from soma_protocol.errors import HomeError
 
 T = TypeVar("T")
-_PACKAGES = ("peer.extensions", "peer_extensions")
 _manifests: list[Manifest] = []
 _hooks: dict[type, list[Any]] = {}
 
@@ -84,20 +83,8 @@ def list_manifests() -> Sequence[Manifest]:
         HomeError: An extension requires one that is not installed.
     """
     if not _manifests:
-        _manifests[:] = _sort_by_requirements(list(_import_manifests()))
+        _manifests[:] = _sort_by_requirements(sorted(import_manifests(), key=attrgetter("package")))
     return _manifests
-
-
-def _import_manifests() -> Iterator[Manifest]:
-    for parent in _PACKAGES:
-        try:
-            directories = import_member(f"{parent}:__path__")
-        except ModuleNotFoundError:
-            continue
-        for directory in directories:
-            for name in sorted(os.listdir(directory)):
-                if os.path.isfile(os.path.join(directory, name, "__init__.py")):
-                    yield import_member(f"{parent}.{name}:Extension")(f"{parent}.{name}")
 
 
 def _sort_by_requirements(remaining: list[Manifest]) -> list[Manifest]:

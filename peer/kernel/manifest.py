@@ -13,7 +13,7 @@ import sys
 
 TYPE_CHECKING = False  # Avoids the cost of importing `typing`.
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
     from typing import Any
 
 
@@ -42,6 +42,9 @@ class Manifest:
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
     command_summaries: Mapping[str, str] = {}  # For `peer help`, which hides the other commands.
     command_traits: Mapping[str, Sequence[str]] = {}  # See `list_commands_with`.
+    fast_commands: Mapping[str, str] = {}  # Tried before a command is parsed; see `peer.__main__`.
+    tools: Mapping[str, str] = {}  # By the kind of MCP server, a function that fills a `Toolbox`.
+    servers: Mapping[str, str] = {}  # By its kind, a function that runs an MCP server on stdio.
     options: Mapping[str, str] = {}  # `ExtraOptions` for the commands of others, by their words.
     vetoes: Mapping[str, str] = {}  # By noun, a lookup of the items that a steward may deny.
 
@@ -56,6 +59,23 @@ class Manifest:
     def get_path(self, file: str) -> str:
         """Return the path of a file in this extension's directory."""
         return os.path.join(sys.modules[self.package].__path__[0], file)
+
+
+def import_manifests() -> Iterator[Manifest]:
+    """Import the installed manifests one by one, in no defined order.
+
+    This is for the paths that cannot afford `peer.kernel.extension_points`.
+    """
+    for parent in ("peer.extensions", "peer_extensions"):
+        try:
+            directories = import_member(f"{parent}:__path__")
+        except ModuleNotFoundError:
+            continue
+        for directory in directories:
+            # In this order, the search for the most frequent fast command ends soonest.
+            for name in sorted(os.listdir(directory), reverse=True):
+                if os.path.isfile(os.path.join(directory, name, "__init__.py")):
+                    yield import_member(f"{parent}.{name}:Extension")(f"{parent}.{name}")
 
 
 def import_member(reference: str) -> Any:

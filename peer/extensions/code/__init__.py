@@ -24,3 +24,4 @@ class Extension(Manifest):
         "ServiceHooks": "service_hooks:CodeServiceHooks",
     }
     jobs = {"retention": "jobs:RETENTION"}
+    tools = {"session": "tools:add_tools"}

@@ -17,3 +17,4 @@ class Extension(Manifest):
     command_traits = {"agent": ("agent engines",), "user_flag": ("agent engines --retry",)}
     jobs = {"retention": "jobs:RETENTION"}
     setup_steps = {"sandbox": "setup_step:EngineSetup"}
+    tools = {"turn": "gateway.tools:add_tools", "task": "gateway.tools:add_tools"}

@@ -11,6 +11,9 @@ class Extension(Manifest):
     command_summaries = {"handoff": "Continue a session elsewhere, and take it back"}
     command_traits = {"agent": ("handoff start",)}
     hooks = {
+        "SessionHooks": "session_hooks:HandoffSessionHooks",
         "MergeHooks": "merge_hooks:HandoffMergeHooks",
         "TaskHooks": "task_hooks:HandoffTaskHooks",
     }
+    tree_queries = {"handoffs": "queries:OPEN_HANDOFFS"}
+    tools = {"session": "tools:add_tools"}

@@ -28,6 +28,7 @@ from peer.extensions.tasks.progress.machines import reports_sandbox
 from peer.extensions.tasks.repository.uncommitted import capture_uncommitted, describe_snapshot
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
@@ -141,7 +142,7 @@ def submit_handoff(peer: LocalPeer, handoff: PreparedHandoff) -> SubmittedTasks:
         require_trusted_recipient(peer, task.options.on)
         _refuse_second_handoff(peer, handoff.source, task.key)
         if session and session.id:
-            peer.home[AgentSessionStore].add_task(task.id, session.id, 0)
+            peer.home[SessionTaskStore].add_task(task.id, session.id, 0)
             peer.home[AgentSessionStore].dismiss_alert(session.id)
 
     submitted = submit_tasks(peer, handoff.request, in_transaction=link_session)

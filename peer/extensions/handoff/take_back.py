@@ -38,6 +38,7 @@ from peer.extensions.tasks.repository.locations import find_current_worktree, lo
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TakenWork
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command, submit_command
 from peer.extensions.tasks.task_paths import get_task_dir
@@ -361,7 +362,7 @@ def _record_return(peer: LocalPeer, plan: ReturnPlan) -> None:
         if task.origin.taken_back != taken:
             peer.home[TaskStore].update(task.row_id, origin=replace(task.origin, taken_back=taken))
             if (source := task.origin.source_session) and sessions.get(source.id):
-                sessions.add_task(task.id, source.id, 0)
+                peer.home[SessionTaskStore].add_task(task.id, source.id, 0)
         is_complete = is_settled(task) and task.latest_commit == taken.commit
         is_complete = is_complete and task.pending_action != "cancel"
         if is_complete and task.state != "done" and is_allowed(task, "cancelled"):

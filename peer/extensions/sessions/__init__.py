@@ -14,6 +14,7 @@ class Extension(Manifest):
         "MailHooks": "mail_hooks:SessionMailHooks",
         "DeliveryHooks": "delivery_hooks:SessionDeliveryHooks",
         "ServiceHooks": "service_hooks:SessionServiceHooks",
+        "KnowledgeHooks": "knowledge_hooks:SessionKnowledgeHooks",
     }
     commands = {
         "agent sessions": "commands.sessions:command",
@@ -33,3 +34,6 @@ class Extension(Manifest):
     heartbeat_sections = {"sessions": "runtime.announcements:SessionsSection"}
     setup_steps = {"connections": "setup_step:SessionSetup"}
     options = {"setup": "setup_step:options"}
+    fast_commands = {"hook": "hooks.fast_hook:try_fast_hook"}
+    tools = {"session": "tools.server:add_tools"}
+    servers = {"session": "tools.stdio:serve_session"}

@@ -78,21 +78,6 @@ CREATE TABLE IF NOT EXISTS agent_inbox (
     is_from_turn INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;
 
--- The tasks that sessions submitted. `seen_cause`: the end of the task that the session was shown.
-CREATE TABLE IF NOT EXISTS agent_task (
-    task_id    TEXT PRIMARY KEY,
-    session_id INTEGER NOT NULL,
-    wake_depth INTEGER NOT NULL,
-    seen_cause TEXT
-) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS agent_task_session ON agent_task (session_id);
-
--- The tasks that sessions took to do themselves; see `peer.extensions.tasks.dispatch.claims`.
-CREATE TABLE IF NOT EXISTS agent_claim (
-    task_id    TEXT PRIMARY KEY,
-    session_id INTEGER NOT NULL
-) WITHOUT ROWID;
-
 -- Wake-ups and continued turns. `state`: `pending`, `confirmed` once a turn began, or `failed`.
 -- `age_ms`: the home's age, on which the rate limits are measured.
 CREATE TABLE IF NOT EXISTS agent_wake (
@@ -108,7 +93,7 @@ CREATE INDEX IF NOT EXISTS agent_wake_age ON agent_wake (age_ms);
 CREATE INDEX IF NOT EXISTS agent_wake_pending ON agent_wake (session_id) WHERE state = 'pending';
 
 -- The latest decision about each cause of a wake-up: either the wake-up that it is part of, or the
--- reason why it was `withheld`. `cause` is an item id, or `FinishedTask.cause` for a task.
+-- reason why it was `withheld`. `cause` is an item id, or `Update.cause`.
 -- `reported`: the reason has been shown in the agent program.
 CREATE TABLE IF NOT EXISTS agent_wake_cause (
     cause      TEXT NOT NULL,

@@ -11,6 +11,7 @@ from peer.extensions.sessions.runtime.registry import (
     list_live_sessions,
     list_unrecorded_deaths,
 )
+from peer.extensions.sessions.session_hooks import SessionHooks
 from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.extensions.tasks.lifecycle.evidence import (
     qualify_state,
@@ -18,6 +19,7 @@ from peer.extensions.tasks.lifecycle.evidence import (
 from peer.extensions.tasks.policy.notifiers import is_own_machine
 from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.results import (
     is_unmerged,
@@ -28,6 +30,7 @@ from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
+from peer.kernel.extension_points import list_hooks
 from soma_protocol import DAY_MS
 from soma_protocol.records import replace
 
@@ -48,7 +51,7 @@ def list_stuck_session_items(peer: LocalPeer) -> Iterator[ActionItem]:
     for session in {session.id: session for session in stuck}.values():
         address = f"{peer.name}/{session.name}"
         text = f"the {session.program} session {address} {_STUCK_TEXTS[session.stuck]}"
-        remedy = _advise(session.stuck, peer.name, _format_handoff(peer, session))
+        remedy = _advise(session.stuck, peer.name, _format_continuation(peer, session))
         is_due = session.alert_at is not None and session.alert_at <= peer.clock.wall_ms()
         item = make_action_item(peer, "stuck_session", address, text, remedy, session.stuck_at or 0)
         yield item if is_due else replace(item, severity="warn")
@@ -57,31 +60,37 @@ def list_stuck_session_items(peer: LocalPeer) -> Iterator[ActionItem]:
             continue
         if is_own_machine(peer, peer.full_address(other.peer)):
             text = f"the {other.program} session {other.address} {_STUCK_TEXTS[other.state]}"
-            handoff = f"`peer handoff --session {other.name}`" if other.repository else ""
-            remedy = _advise(other.state, other.peer, handoff)
+            command = _suggest_continuation(other.name) if other.repository else ""
+            remedy = _advise(other.state, other.peer, command)
             item = make_action_item(
                 peer, "stuck_session", other.address, text, remedy, other.stuck_at, "warn"
             )
             yield replace(item, sender=other.peer)
 
 
-def _format_handoff(peer: LocalPeer, session: AgentSession) -> str:
-    """Return the command that hands a local session off, or "" outside a repository."""
+def _format_continuation(peer: LocalPeer, session: AgentSession) -> str:
+    """Return the command that continues a local session, or "" outside a repository."""
     if not session.repository:
         return ""
     namesake = peer.home[AgentSessionStore].find_by_name(session.name)
     if namesake is not None and namesake.id != session.id:
-        return f"`peer handoff` in {session.root}"
-    return f"`peer handoff --session {session.name}`"
+        command = _suggest_continuation(None)
+        return command and f"{command} in {session.root}"
+    return _suggest_continuation(session.name)
 
 
-def _advise(reason: str, machine: str, handoff: str) -> str:
+def _suggest_continuation(name: str | None) -> str:
+    commands = (hooks.suggest_continuation(name) for hooks in list_hooks(SessionHooks))
+    return next((f"`{command}`" for command in commands if command), "")
+
+
+def _advise(reason: str, machine: str, command: str) -> str:
     advice = {
         "waiting": "answer in its terminal",
         "limited": "continue it once the limit resets",
         "dead": "resume it in its program",
     }[reason]
-    return f"on {machine}, {advice}" + (f", or run {handoff}" if handoff else "")
+    return f"on {machine}, {advice}" + (f", or run {command}" if command else "")
 
 
 def list_session_tasks(peer: LocalPeer) -> list[tuple[Task, str]]:
@@ -94,12 +103,12 @@ def list_session_tasks(peer: LocalPeer) -> list[tuple[Task, str]]:
     store = peer.home[AgentSessionStore]
     claims = {
         task_id: session_id
-        for task_id, session_id in store.list_claims().items()
+        for task_id, session_id in peer.home[SessionTaskStore].list_claims().items()
         if session_id == peer.caller.session_id
         and _is_held(peer, peer.home[TaskStore].get(task_id))
     }
     # A claimed task is listed first, under the session that claimed it.
-    submitter_ids = claims | store.list_submitter_ids() | claims
+    submitter_ids = claims | peer.home[SessionTaskStore].list_submitter_ids() | claims
     if peer.caller.session_id is None or not submitter_ids:
         return []
     root = _find_caller_root(peer)
@@ -112,7 +121,7 @@ def list_session_tasks(peer: LocalPeer) -> list[tuple[Task, str]]:
         elif session.root == root:
             is_open = successor and successor.id == session.id
             labels[session.id] = f", from the session {session.name}" if is_open else ""
-    unseen_ids = {task.id for task in store.list_finished_tasks()}
+    unseen_ids = {task.id for task in peer.home[SessionTaskStore].list_finished_tasks()}
     current, ended = [], []
     for task_id, session_id in submitter_ids.items():
         if session_id not in labels:

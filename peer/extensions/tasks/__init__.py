@@ -55,6 +55,7 @@ class Extension(Manifest):
         "urgent": ("work",),
     }
     hooks = {
+        "SessionHooks": "session_hooks:TaskSessionHooks",
         "DeliveryHooks": "delivery_hooks:TaskDeliveryHooks",
         "KnowledgeHooks": "knowledge_hooks:TaskKnowledgeHooks",
         "ServiceHooks": "service_hooks:TaskServiceHooks",
@@ -74,3 +75,7 @@ class Extension(Manifest):
         "work": "heartbeat.sections:WorkSection",
     }
     setup_steps = {"git": "setup_step:TaskSetup"}
+    tools = {
+        "session": "tools.team_tools:add_tools",
+        "task": "tools.task_tools:add_tools",
+    }

@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.result_hooks import ResultHooks
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import (
@@ -21,6 +20,7 @@ from peer.extensions.tasks.storage.options import (
     TaskOptions,
     TaskOrigin,
 )
+from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.task_hooks import TaskHooks
@@ -347,7 +347,7 @@ class Tasks:
 
     def _mark_seen(self, task: Task) -> Task:
         """Return a task, and record that the calling session needs no notice if it has ended."""
-        from peer.extensions.sessions.runtime.inbox import mark_tasks_seen
+        from peer.extensions.tasks.storage.session_tasks import mark_tasks_seen
 
         if self.peer.caller.session_id and task.state in SETTLED_STATES:
             mark_tasks_seen(self.peer.local, self.peer.caller.session_id, [task.id])
@@ -567,7 +567,7 @@ class Tasks:
 
     def release_orphaned_tasks(self) -> None:
         """Release the tasks of agent sessions that have ended now, instead of in the next tick."""
-        if not self.peer.home[AgentSessionStore].list_claims():
+        if not self.peer.home[SessionTaskStore].list_claims():
             return  # Skips a slow import.
         from peer.extensions.tasks.dispatch import assign, claims
 

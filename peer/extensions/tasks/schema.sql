@@ -330,3 +330,18 @@ CREATE TABLE IF NOT EXISTS transfer_error (
     reason     TEXT NOT NULL,
     is_fixable INTEGER NOT NULL
 ) WITHOUT ROWID;
+
+-- The tasks that sessions submitted. `seen_cause`: the end of the task that the session was shown.
+CREATE TABLE IF NOT EXISTS agent_task (
+    task_id    TEXT PRIMARY KEY,
+    session_id INTEGER NOT NULL,
+    wake_depth INTEGER NOT NULL,
+    seen_cause TEXT
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS agent_task_session ON agent_task (session_id);
+
+-- The tasks that sessions took to do themselves; see `peer.extensions.tasks.dispatch.claims`.
+CREATE TABLE IF NOT EXISTS agent_claim (
+    task_id    TEXT PRIMARY KEY,
+    session_id INTEGER NOT NULL
+) WITHOUT ROWID;

@@ -15,9 +15,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.extensions.sessions.hooks.current_session import find_session_by_handle
-from peer.extensions.sessions.runtime.waking import confirm_wakes
-from peer.extensions.sessions.tools.middleware import CALLING_SESSION
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
@@ -79,6 +76,7 @@ class ToolRunner:
 
     Attributes:
         precondition: Called before each handler. It raises `SomaError` to refuse the call.
+        on_open: Called with the peer before each use. It may change the peer's `caller`.
         calling_task: The task whose agent calls the tools, if any.
     """
 
@@ -91,6 +89,7 @@ class ToolRunner:
         self._context = click.get_current_context()
         self._thread_state = threading.local()
         self.precondition: Callable[[], None] = lambda: None
+        self.on_open: Callable[[Peer], None] = lambda peer: None
         self.calling_task: CallingTask | None = None
 
     async def run_handler(self, handler: ToolHandler) -> str:
@@ -166,14 +165,8 @@ class ToolRunner:
             self._thread_state.peer = Peer(folder, identity)
             self._thread_state.files = files
         peer: Peer = self._thread_state.peer
-        session_id = self._get_session_id()
-        # A subagent may have a server of its own, which acts for the session that it names.
-        if session_id == UNREGISTERED and (calling_session := CALLING_SESSION.get()):
-            session = find_session_by_handle(peer.home, *calling_session)
-            session_id = UNREGISTERED if session is None else session.id
-        peer.caller = Caller(session_id, task=self.calling_task)
-        if session_id != UNREGISTERED:
-            confirm_wakes(peer.local, session_id)  # A tool call shows that a turn has begun.
+        peer.caller = Caller(self._get_session_id(), task=self.calling_task)
+        self.on_open(peer)
         return peer
 
     def make_tool(self, handler: ToolHandler) -> Tool:

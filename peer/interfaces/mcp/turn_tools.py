@@ -14,35 +14,15 @@ from peer.agents.turns.briefing import decode_briefing
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.api.turn import Turn
 from peer.interfaces.formatting.output import ID_CHARS
-from peer.interfaces.locator import Locator
-from peer.interfaces.mcp.runner import ToolHandler, ToolRunner
 from peer.kernel.base.caller import TURN_VARIABLE
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.kernel.base.validation import parse_duration_ms
 
 if TYPE_CHECKING:
-    from mcp.server.mcpserver.tools import Tool
+    pass
 
 _MAX_HIT_CHARS = 2_000
-
-
-def build_turn_tools(locator: Locator) -> list[Tool]:
-    """Return the tools for the turn that PEER_TURN names."""
-    handlers: list[ToolHandler] = [
-        send_message,
-        reply,
-        share_insight,
-        recall,
-        rate_insight,
-        raise_alert,
-        announce_work,
-        propose,
-        vote,
-        add_task,
-        finish,
-    ]
-    return list(map(ToolRunner(locator).make_tool, handlers))
 
 
 def _open_turn(peer: Peer) -> Turn:
@@ -164,3 +144,18 @@ def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
     delay_ms = parse_duration_ms(follow_up, "follow_up") if follow_up else None
     _open_turn(peer).finish(summary, None if delay_ms is None else timedelta(milliseconds=delay_ms))
     yield "Recorded. End your turn now, with your answer if you still owe one."
+
+
+HANDLERS = (
+    send_message,
+    reply,
+    share_insight,
+    recall,
+    rate_insight,
+    raise_alert,
+    announce_work,
+    propose,
+    vote,
+    add_task,
+    finish,
+)

@@ -19,7 +19,7 @@ from peer.extensions.engines.sandbox import probe
 from peer.extensions.handoff import destination, prepare
 from peer.extensions.handoff.api import Handoffs
 from peer.extensions.handoff.prompt import MAX_EXCERPT_BYTES, format_excerpt
-from peer.extensions.handoff.session_warning import describe_handoff
+from peer.extensions.handoff.session_hooks import HandoffSessionHooks
 from peer.extensions.handoff.source import select_source
 from peer.extensions.handoff.take_back import apply_return, plan_return, request_stop
 from peer.extensions.sessions.hooks import fast_hook
@@ -356,9 +356,9 @@ def test_hooks_warn_only_while_the_work_is_away(
     assert not is_warned("UserPromptSubmit")
 
     task = desk.hand_off()
-    assert describe_handoff(desk.peer, desk.root)
+    assert HandoffSessionHooks().warn_about_trees(desk.peer, [desk.root])
     homes.update_task(desk.peer, task, state="failed")
-    assert not describe_handoff(desk.peer, desk.root)
+    assert not HandoffSessionHooks().warn_about_trees(desk.peer, [desk.root])
 
 
 @pytest.mark.integration

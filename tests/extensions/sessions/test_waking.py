@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.sessions.runtime.inbox import (
-    mark_shown,
-    mark_tasks_seen,
-    record_submitted_task,
-)
+from peer.extensions.sessions.runtime.inbox import mark_shown
 from peer.extensions.sessions.runtime.waking import (
     END_OF_TURN,
     claim_wake,
@@ -19,6 +15,7 @@ from peer.extensions.sessions.runtime.waking import (
 )
 from peer.extensions.sessions.runtime.withheld import take_user_notice
 from peer.extensions.sessions.settings import SESSIONS
+from peer.extensions.tasks.storage.session_tasks import mark_tasks_seen, record_submitted_task
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.interfaces.views.briefing import build_briefing
 from peer.kernel.base.config.settings import load_settings

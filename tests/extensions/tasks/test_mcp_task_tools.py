@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.sessions.runtime.inbox import record_submitted_task
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.session_tasks import record_submitted_task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.engines.base.transcript import read_transcript
-from peer.extensions.sessions.runtime.inbox import record_submitted_task
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.session_tasks import record_submitted_task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.tasks import summarize_task

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Unpack
 
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.storage import statistics as task_statistics
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.options import (
@@ -24,6 +23,7 @@ from peer.extensions.tasks.storage.rows import (
     TaskNote,
     encode_column,
 )
+from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
@@ -357,6 +357,6 @@ def mark_finished_tasks_seen(owner: HomeOwner) -> int:
     """Record that sessions were shown the ends of their tasks, and count the new ones."""
     home = _get_home(owner)
     with home.transaction():
-        finished = home[AgentSessionStore].list_finished_tasks()
-        home[AgentSessionStore].mark_tasks_seen(finished)
+        finished = home[SessionTaskStore].list_finished_tasks()
+        home[SessionTaskStore].mark_tasks_seen(finished)
     return len(finished)

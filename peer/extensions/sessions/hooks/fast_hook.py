@@ -8,6 +8,7 @@ signed since the last tick, the full `peer hook` command decides.
 
 from __future__ import annotations
 
+import gc
 import io
 import os
 import sqlite3
@@ -16,6 +17,7 @@ import sys
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
 from peer.extensions.sessions.hooks.home_guard import touches_home
 from peer.extensions.sessions.runtime import AFTER_TOOL_EVENTS, EDIT_WINDOW_MS, LOCK_PREFIX
+from peer.kernel.manifest import import_manifests
 from peer.kernel.platform.terminal import is_terminal
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
@@ -66,13 +68,6 @@ SELECT 1 FROM (
 ) WHERE edited_at >= {_NOW_MS} - {EDIT_WINDOW_MS}
     AND (?2 = '' OR repository = ?2 COLLATE NOCASE OR (root_commit = ?3 AND ?3 <> ''))
 """
-# This only skips the handoffs that have ended. For the rest, `Task.is_handed_off` decides.
-_HANDOFF_QUERY = """
-SELECT 1 FROM task WHERE submitter = '' AND json_extract(origin, '$.is_handoff')
-    AND json_extract(options, '$.repo') = ? AND json_extract(code, '$.merged') IS NOT 1
-    AND (state NOT IN ('cancelled', 'failed')
-        OR reason_code = 'taking_back' AND json_extract(origin, '$.taken_back') IS NULL)
-"""
 _LEARNING_QUERY = f"SELECT {_NOW_MS} FROM key_value WHERE name = 'is_learning' AND value"
 _FAILURE_QUERY = """
 SELECT group_concat(commands) FROM lesson_cue WHERE conversation = ? AND state = 'failed'
@@ -81,6 +76,20 @@ _TRIGGER_INDEX_QUERY = """
 SELECT EXISTS (SELECT 1 FROM node_trigger), EXISTS (SELECT 1 FROM node WHERE kind = 'insight'
     AND row_id > coalesce((SELECT value FROM key_value WHERE name = 'triggers_indexed_row'), 0))
 """
+
+
+def try_fast_hook(argv: Sequence[str]) -> bool:
+    """Answer a call of `peer hook` without the command line, or return False if that is needed."""
+    if can_skip_hook(argv):
+        return True
+    if len(argv) > 1 and argv[1] in PROMPT_EVENTS:
+        gc.disable()
+        from peer.extensions.sessions.hooks.prompt_hook import answer_prompt_hook
+
+        if answer_prompt_hook(argv):
+            os._exit(0)  # All is committed and flushed, and a shutdown is slow.
+        gc.enable()
+    return False
 
 
 def can_skip_hook(argv: Sequence[str]) -> bool:
@@ -263,8 +272,11 @@ def _handle_call(
     files = list_edited_files(fields.get("tool_name"), arguments, fields.get("cwd"))
     if not files:
         return True
-    if any(database.execute(_HANDOFF_QUERY, (root,)).fetchone() for root, _ in files):
-        return False
+    # An extension's `tree_queries` find the working trees that its `SessionHooks` may warn about.
+    for manifest in import_manifests():
+        for query in map(manifest.load, getattr(manifest, "tree_queries", {}).values()):
+            if any(database.execute(query, (root,)).fetchone() for root, _ in files):
+                return False
     if session_id:
         edits = _record_edits(database, session_id, files)
         return edits is not None and not _may_collide(database, folder, session_id, edits)

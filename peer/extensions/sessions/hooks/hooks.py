@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any
 
 from peer.extensions.engines.base.waker import HookPayload, Waker, select_hook_waker
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
-from peer.extensions.handoff.session_warning import check_handoffs, describe_handoff
 from peer.extensions.memory.learning import REQUEST_PREFIX
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
@@ -38,6 +37,7 @@ from peer.extensions.sessions.runtime import registry, waking
 from peer.extensions.sessions.runtime.inbox import mark_shown_as_read
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.extensions.sessions.runtime.withheld import take_user_notice
+from peer.extensions.sessions.session_hooks import SessionHooks
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSession,
@@ -50,6 +50,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.kernel.base.version import PEER_COMMAND
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.process_trees import (
     start_background_process,
 )
@@ -295,8 +296,9 @@ def _handle_prompt(call: HookCall) -> HookResponse:
         )
     notice = waking.build_inbox_notice(peer, call.session_id) or ""
     # A session may continue by itself after a usage limit, and edit files through the shell.
-    handoff = describe_handoff(peer, call.session.root) if call.session else ""
-    output = _build_context_output(call, handoff, briefing, notice, insights)
+    roots = [call.session.root] if call.session else []
+    warnings = [hooks.warn_about_trees(peer, roots) for hooks in list_hooks(SessionHooks)]
+    output = _build_context_output(call, *warnings, briefing, notice, insights)
     return HookResponse(_add_user_notice(call, output))
 
 
@@ -434,9 +436,12 @@ def _check_edits(call: HookCall) -> str:
         conversation = ascii((payload.get("session_id"), payload.get("agent_id")))
         with _best_effort(call.peer, "check for edit collisions"):
             files = list_edited_files(payload.get("tool_name"), arguments, payload.get("cwd"))
-            collisions = check_edits(call.peer.local, call.session_id, conversation, files)
-            handoff = check_handoffs(call.peer.local, conversation, dict(files))
-            return "\n\n".join(filter(None, [collisions, handoff]))
+            warnings = [check_edits(call.peer.local, call.session_id, conversation, files)]
+            warnings += (
+                hooks.warn_about_trees(call.peer.local, dict(files), conversation)
+                for hooks in list_hooks(SessionHooks)
+            )
+            return "\n\n".join(filter(None, warnings))
     return ""
 
 

@@ -7,8 +7,8 @@ agent program.
 - `registry` records the sessions of a home and detects their end.
 - `addresses` resolves the names of sessions in a message's recipients.
 - `routing` assigns each unread message to one live session.
-- `inbox` lists the messages and finished tasks of one session.
-- `waking` decides whether those start or continue a turn.
+- `inbox` lists the messages of one session.
+- `waking` decides whether those, or updates about its work, start or continue a turn.
 - `withheld` tells the user why they did not, and `prediction` tells a sender.
 - `announcements` puts sessions into heartbeats, and stores those of other peers.
 - `presence` lists the live sessions of the whole cluster.

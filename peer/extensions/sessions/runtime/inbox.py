@@ -1,4 +1,4 @@
-"""List the unread messages and the finished tasks that wait for one session.
+"""List the unread messages that wait for one session.
 
 Every function takes a session id, which may be `UNREGISTERED`. Such an agent sees only the messages
 that no session has, so it never consumes those of a live session. Nor does it see those for the
@@ -11,13 +11,12 @@ that text.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterable
+from collections.abc import Collection, Iterable
 
 from peer.extensions.sessions.runtime.registry import find_successor, list_live_sessions
 from peer.extensions.sessions.runtime.routing import is_for_user, route_messages
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSessionStore,
-    FinishedTask,
     RoutedMessage,
 )
 from peer.kernel.base.agent_config import is_agent_home
@@ -154,25 +153,3 @@ def mark_shown_as_read(peer: LocalPeer, session_id: int) -> None:
     if row_ids:
         with peer.home.db.atomic(durable=True):
             peer.home.messages.mark_read(row_ids, peer.clock.wall_ms())
-
-
-def record_submitted_task(peer: LocalPeer, task_id: str) -> None:
-    """Have the calling session, if there is one, woken when a task ends."""
-    session = peer.home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED)
-    if session is not None:
-        with peer.home.db.atomic(durable=True):
-            peer.home[AgentSessionStore].add_task(task_id, session.id, session.wake_depth)
-
-
-def list_finished_tasks(home: Home, session_id: int) -> list[FinishedTask]:
-    """Return the tasks of a session, or of its predecessors, whose end it has not been shown."""
-    tasks = home[AgentSessionStore].list_finished_tasks()
-    return [task for task in tasks if task.session_id == session_id]
-
-
-def mark_tasks_seen(peer: LocalPeer, session_id: int, task_ids: Container[str]) -> None:
-    """Record that a session was shown the end of tasks. Unfinished or foreign ones are ignored."""
-    tasks = [task for task in list_finished_tasks(peer.home, session_id) if task.id in task_ids]
-    if tasks:
-        with peer.home.db.atomic():
-            peer.home[AgentSessionStore].mark_tasks_seen(tasks)

@@ -17,6 +17,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, TypedDict, Unpack
 
 from peer.extensions.sessions.runtime import EDIT_WINDOW_MS, LOCK_PREFIX
+from peer.extensions.sessions.session_hooks import SessionHooks
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSession,
     AgentSessionStore,
@@ -26,7 +27,9 @@ from peer.extensions.sessions.storage.agent_sessions import (
 from peer.extensions.sessions.storage.presence import PresenceStore
 from peer.extensions.sessions.storage.wakes import WakeStore
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
+from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.repository import find_repository, find_root_commit, to_wire_name
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.locks import is_locked, try_lock
 from peer.kernel.storage import Home
 from peer.kernel.storage.paths import make_write_error, open_private
@@ -39,7 +42,7 @@ SESSION_TIMEOUT_MS = 3 * REFRESH_INTERVAL_MS
 if TYPE_CHECKING:
     from peer.kernel.base.local_peer import LocalPeer
 
-MAX_ENDED_SESSIONS = 200  # Older ones are kept only while a message or task refers to them.
+MAX_ENDED_SESSIONS = 200  # Older ones are kept only while something refers to them.
 ALERT_DELAY_MS = 2 * 60_000  # A user who is present reacts to a stuck session within this time.
 _ACTIVITY_RESOLUTION_MS = 5_000  # Limits the writes of a session that calls many tools.
 
@@ -307,8 +310,13 @@ def prune_sessions(peer: LocalPeer) -> None:
     """Delete old sessions, wake-ups and stray lock files. Must be called inside a transaction."""
     home = peer.home
     locks_in_use = {session.lock for session in end_dead_sessions(peer)}
-    home[AgentSessionStore].prune(MAX_ENDED_SESSIONS)
-    home[WakeStore].prune(peer.age_ms - DAY_MS)
+    causes, session_ids = set[str](), set[int]()
+    for hooks in list_hooks(SessionHooks):
+        kept_causes, kept_ids = hooks.prune(home)
+        causes.update(kept_causes)
+        session_ids.update(kept_ids)
+    home[AgentSessionStore].prune(MAX_ENDED_SESSIONS, session_ids)
+    home[WakeStore].prune(peer.age_ms - DAY_MS, causes)
     now_ms = peer.clock.wall_ms()
     for session in home[AgentSessionStore].list_stuck():
         if session.ended_at is not None and now_ms - session.ended_at >= DAY_MS:
@@ -320,3 +328,14 @@ def prune_sessions(peer: LocalPeer) -> None:
         for name in os.listdir(peer.folder):
             if name.startswith(LOCK_PREFIX) and name not in locks_in_use:
                 os.remove(os.path.join(peer.folder, name))
+
+
+def is_woken(peer: LocalPeer) -> bool:
+    """Return whether a wake-up, and not the user, started the calling session's turn."""
+    session = get_calling_session(peer)
+    return session is not None and session.wake_depth > 0
+
+
+def get_calling_session(peer: LocalPeer) -> AgentSession | None:
+    """Return the registered session that is calling, or None."""
+    return peer.home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED)

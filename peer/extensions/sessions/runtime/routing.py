@@ -13,7 +13,7 @@ message to its own peer is for the user, and so is a turn's message that answers
 A message that no agent may see (`peer.trust.governance.message_trust`) stays with the user.
 
 Assignments are made in a transaction and last until the session ends. Its unread messages are then
-routed again, and the results of its tasks go to its successor.
+routed again, and its updates go to its successor.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from peer.extensions.sessions.runtime.registry import (
     find_successor,
     list_live_sessions,
 )
+from peer.extensions.sessions.session_hooks import SessionHooks, list_updates
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSession,
     AgentSessionStore,
@@ -35,6 +36,7 @@ from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import TURN_PROGRAM
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.access import STEWARD_KINDS, find_readable_ids
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage import Home
@@ -55,9 +57,10 @@ def route_messages(peer: LocalPeer) -> None:
     if not any(_plan_assignments(peer, end_dead_sessions(peer))):
         return
     with home.transaction(durable=False):
-        messages, tasks = _plan_assignments(peer, list_live_sessions(home))
+        messages, updates = _plan_assignments(peer, list_live_sessions(home))
         home[AgentSessionStore].assign_messages(messages, peer.clock.wall_ms())
-        home[AgentSessionStore].assign_tasks(tasks)
+        for hooks in list_hooks(SessionHooks):
+            hooks.reassign_updates(home, updates)
 
 
 def _index_new_messages(peer: LocalPeer) -> None:
@@ -84,7 +87,7 @@ def _index_new_messages(peer: LocalPeer) -> None:
 def _plan_assignments(
     peer: LocalPeer, live_sessions: Sequence[AgentSession]
 ) -> tuple[dict[str, int | None], dict[str, int]]:
-    """Return the new session of each message, and of each finished task, that needs one."""
+    """Return the new session of each message, and of each update, that needs one."""
     live_ids = {session.id for session in live_sessions}
     messages: dict[str, int | None] = {}
     home = peer.home
@@ -100,13 +103,13 @@ def _plan_assignments(
         session_id = session.id if session else None
         if session_id != message.session_id:
             messages[message.id] = session_id
-    tasks = {}
-    for task in home[AgentSessionStore].list_finished_tasks():
-        if task.session_id not in live_ids:
-            submitter = home[AgentSessionStore].get(task.session_id)
-            if submitter and (successor := find_successor(submitter, live_sessions)):
-                tasks[task.id] = successor.id
-    return messages, tasks
+    updates = {}
+    for update in list_updates(home):
+        if update.session_id not in live_ids:
+            owner = home[AgentSessionStore].get(update.session_id)
+            if owner and (successor := find_successor(owner, live_sessions)):
+                updates[update.id] = successor.id
+    return messages, updates
 
 
 def is_for_user(message: RoutedMessage) -> bool:

@@ -1,4 +1,4 @@
-"""Decide whether unread messages and finished tasks start or continue a turn (SESS-7 to SESS-10).
+"""Decide whether unread messages and updates start or continue a turn (SESS-7 to SESS-10).
 
 The runtime of a session goes through these steps:
 
@@ -6,9 +6,9 @@ The runtime of a session goes through these steps:
 2. The runtime hands the wake-up's notice to the agent program. The notice holds only counts.
 3. `confirm_wakes` records that a turn began, or `fail_wake` frees the causes for another attempt.
 
-A cause is a direct message from a trusted peer, or the end of a
-task that the session submitted. Each wakes a session at most once. Messages that are sent in the
-resulting turn are one level deeper than its deepest cause, which ends every loop between agents.
+A cause is a direct message from a trusted peer, or an `Update` about work that the session has
+started. Each wakes a session at most once. Messages that are sent in the resulting turn are one
+level deeper than its deepest cause, which ends every loop between agents.
 
 A cause that exceeds a limit waits for the user's next prompt. A cause that is withheld for any
 other reason is considered again, because a halt, a setting or a squad can change.
@@ -17,12 +17,12 @@ other reason is considered again, because a halt, a setting or a squad can chang
 from __future__ import annotations
 
 import re
+from collections import Counter
 from typing import NamedTuple
 
 from peer.extensions.sessions.runtime.inbox import (
     is_for_calling_agent,
     list_assigned_messages,
-    list_finished_tasks,
     list_unread_messages,
 )
 from peer.extensions.sessions.runtime.routing import route_messages
@@ -31,6 +31,7 @@ from peer.extensions.sessions.runtime.withheld import (
     find_obstacle,
     update_wake_problems,
 )
+from peer.extensions.sessions.session_hooks import list_updates
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage import wakes
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore, RoutedMessage
@@ -154,12 +155,12 @@ def _list_causes(
         return cause not in used_causes
 
     plan = _Plan({}, {})
-    for task in list_finished_tasks(home, session_id):
-        if is_undecided(task.cause):
-            # A task that ends again may have been answered or retried in the turn that it caused.
-            is_repeated = any(cause.startswith(f"{task.id}:") for cause in used_causes)
+    for update in list_updates(home, session_id):
+        if is_undecided(update.cause):
+            # Work that ends again may have been answered or retried in the turn that it caused.
+            is_repeated = any(cause.startswith(f"{update.id}:") for cause in used_causes)
             session = home[AgentSessionStore].get(session_id) if is_repeated else None
-            plan.depths[task.cause] = max(task.wake_depth, session.wake_depth if session else 0)
+            plan.depths[update.cause] = max(update.wake_depth, session.wake_depth if session else 0)
     messages = [
         message
         for message in list_assigned_messages(home, session_id)
@@ -250,15 +251,13 @@ def record_user_prompt(peer: LocalPeer, session_id: int) -> None:
 
 
 def build_inbox_notice(peer: LocalPeer, session_id: int) -> str | None:
-    """Return the fixed notice that counts a session's unread messages and finished tasks.
+    """Return the fixed notice that counts a session's unread messages and updates.
 
     Returns:
         A line such as "peer: 1 unread message; call read_inbox", or None if nothing waits.
     """
-    counts = {
-        "unread message": len(list_unread_messages(peer, session_id)),
-        "task update": len(list_finished_tasks(peer.home, session_id)),
-    }
+    counts = Counter({"unread message": len(list_unread_messages(peer, session_id))})
+    counts.update(update.noun for update in list_updates(peer.home, session_id))
     parts = [format_count(count, noun) for noun, count in counts.items() if count]
     return f"peer: {' and '.join(parts)}; call read_inbox" if parts else None
 

@@ -1,13 +1,14 @@
-"""Tell the user why messages and finished tasks did not wake a session (SESS-10).
+"""Tell the user why messages and updates did not wake a session (SESS-10).
 
 Reasons that the user can act on appear in `peer status` for as long as a withheld message is unread
-or a withheld task is unseen, and once in the agent program.
+or a withheld update is unseen, and once in the agent program.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from peer.extensions.sessions.session_hooks import list_updates
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.storage.wakes import WakeStore
@@ -101,7 +102,7 @@ def _list_current_decisions(home: Home) -> list[WakeDecision]:
         return []
     store = home[AgentSessionStore]
     waiting = {(message.id, message.session_id or 0) for message in store.list_unread()}
-    waiting |= {(task.cause, task.session_id) for task in store.list_finished_tasks()}
+    waiting |= {(update.cause, update.session_id) for update in list_updates(home)}
     session_ids = {0, *(session.id for session in store.list_open())}
     return [
         entry

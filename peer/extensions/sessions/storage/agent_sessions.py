@@ -1,4 +1,4 @@
-"""Store the sessions of agent programs, and the messages and tasks that belong to them.
+"""Store the sessions of agent programs, and the messages that belong to them.
 
 `peer.extensions.sessions.runtime` gives these tables their meaning. Times are wall-clock
 milliseconds.
@@ -129,35 +129,12 @@ class Assignment(NamedTuple):
     session_name: str
 
 
-class FinishedTask(NamedTuple):
-    """A task that has ended or awaits review, which its submitting session has not been shown.
-
-    Attributes:
-        id: The task's id.
-        cause: Identifies this end of the task, which can end again after a review or a retry.
-        session_id: The session that submitted it, or that session's successor.
-        wake_depth: The wake depth of the turn in which it was submitted.
-    """
-
-    id: str
-    cause: str
-    session_id: int
-    wake_depth: int
-
-
-# `FinishedTask.cause` for a row of the table `task`.
-TASK_CAUSE_SQL = (
-    "task.id || ':' || task.attempt"
-    # A handoff is shown when it is taken back, and not again when that cancels its question.
-    " || CASE WHEN json_extract(task.origin, '$.is_handoff') THEN ''"
-    " WHEN task.state IN ('review', 'needs_input') THEN ':' || task.state ELSE '' END"
-)
 _SELECT_SESSIONS = f"SELECT id, {', '.join(AgentSession._fields[1:])} FROM agent_session"
 _UNREAD = f"{IN_INBOX_SQL} AND item.read_at IS NULL"
 
 
 class AgentSessionStore(Store):
-    """Sessions and the routing of their messages and tasks. Writes require a transaction."""
+    """Sessions and the routing of their messages. Writes require a transaction."""
 
     def add(self, columns: Mapping[str, object]) -> int:
         """Store a session with the given fields of `AgentSession`, and return its id."""
@@ -355,97 +332,15 @@ class AgentSessionStore(Store):
             [(session_id, item_id) for item_id in item_ids],
         )
 
-    # Tasks.
-
-    def add_task(self, task_id: str, session_id: int, wake_depth: int) -> None:
-        """Record that a session submitted a task in a turn with the given wake depth."""
-        self._db.write(
-            "INSERT OR REPLACE INTO agent_task VALUES (?, ?, ?, NULL)",
-            task_id,
-            session_id,
-            wake_depth,
-        )
-
-    def list_handoff_ids(self, root: str) -> list[str]:
-        """Return the ids of a working tree's handoffs, in any state."""
-        rows = self._db.read_cached(
-            "SELECT id FROM task WHERE submitter = '' AND json_extract(origin, '$.is_handoff')"
-            " AND json_extract(options, '$.repo') = ?",
-            root,
-        )
-        return [task_id for (task_id,) in rows]
-
-    def list_finished_tasks(self) -> list[FinishedTask]:
-        """Return the finished tasks that their sessions have not been shown, oldest first."""
-        rows = self._db.read_cached(
-            f"SELECT task.id, {TASK_CAUSE_SQL}, agent_task.session_id, agent_task.wake_depth"
-            " FROM agent_task CROSS JOIN task ON task.id = agent_task.task_id"
-            # A session that was woken earlier would continue without the handoff's files.
-            " WHERE iif(json_extract(task.origin, '$.is_handoff'),"
-            " json_extract(task.origin, '$.taken_back') IS NOT NULL"
-            " OR json_extract(task.code, '$.merged'),"
-            " task.state IN ('done', 'failed', 'cancelled', 'review', 'needs_input'))"
-            f" AND seen_cause IS NOT {TASK_CAUSE_SQL} ORDER BY task.since_ms, task.row_id"
-        )
-        return [FinishedTask(*row) for row in rows]
-
-    def assign_tasks(self, session_ids: Mapping[str, int]) -> None:
-        """Choose the session that is told about the end of each task, given by its id."""
-        self._db.write_many(
-            "UPDATE agent_task SET session_id = ? WHERE task_id = ?",
-            [(session_id, task_id) for task_id, session_id in session_ids.items()],
-        )
-
-    def mark_tasks_seen(self, tasks: Iterable[FinishedTask]) -> None:
-        """Record that sessions were shown the end of their tasks."""
-        self._db.write_many(
-            "UPDATE agent_task SET seen_cause = ? WHERE task_id = ?",
-            [(task.cause, task.id) for task in tasks],
-        )
-
-    def get_submitter_id(self, task_id: str) -> int | None:
-        """Return the session that is told about the end of a task, or None."""
-        row = self._db.read_one("SELECT session_id FROM agent_task WHERE task_id = ?", task_id)
-        return None if row is None else int(row[0])
-
-    def list_submitter_ids(self) -> dict[str, int]:
-        """Return the session of every task that one submitted, by task id, newest task first."""
-        rows = self._db.read(
-            "SELECT task.id, agent_task.session_id FROM agent_task"
-            " CROSS JOIN task ON task.id = agent_task.task_id ORDER BY task.row_id DESC"
-        )
-        return {row[0]: row[1] for row in rows}
-
-    def get_task_depth(self, task_id: str) -> int:
-        """Return the wake depth of the turn in which a session submitted a task, or else 0."""
-        row = self._db.read_one("SELECT wake_depth FROM agent_task WHERE task_id = ?", task_id)
-        return 0 if row is None else int(row[0])
-
-    def list_claims(self) -> dict[str, int]:
-        """Return the session that took each task, by task id. A task may have ended since."""
-        rows = self._db.read_cached(
-            "SELECT task_id, session_id FROM agent_claim WHERE task_id IN (SELECT id FROM task)"
-        )
-        return {row[0]: row[1] for row in rows}
-
-    def put_claim(self, task_id: str, session_id: int) -> None:
-        """Record that a session took a task, replacing an earlier claim on it."""
-        self._db.write("INSERT OR REPLACE INTO agent_claim VALUES (?, ?)", task_id, session_id)
-
-    def delete_claim(self, task_id: str) -> None:
-        """Delete the claim on a task, if there is one."""
-        self._db.write("DELETE FROM agent_claim WHERE task_id = ?", task_id)
-
-    def prune(self, max_ended: int) -> None:
-        """Delete the rows about deleted items and tasks, and old sessions that nothing refers to.
+    def prune(self, max_ended: int, kept_ids: Iterable[int] = ()) -> None:
+        """Delete the rows about deleted items, and old sessions that nothing refers to.
 
         Args:
             max_ended: The number of most recently ended sessions to keep in any case.
+            kept_ids: The sessions to which other extensions refer.
         """
         for table in ("agent_sent", "agent_inbox"):
             self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")
-        for table in ("agent_task", "agent_claim"):
-            self._db.write(f"DELETE FROM {table} WHERE task_id NOT IN (SELECT id FROM task)")
         self._db.write(
             "DELETE FROM agent_session WHERE ended_at IS NOT NULL"
             " AND id NOT IN (SELECT id FROM agent_session WHERE ended_at IS NOT NULL"
@@ -453,7 +348,6 @@ class AgentSessionStore(Store):
             " AND id NOT IN (SELECT session_id FROM agent_sent)"
             " AND id NOT IN (SELECT session_id FROM agent_inbox WHERE session_id IS NOT NULL)"
             " AND id NOT IN (SELECT reserved_for FROM agent_inbox WHERE reserved_for IS NOT NULL)"
-            " AND id NOT IN (SELECT session_id FROM agent_task)"
-            " AND id NOT IN (SELECT session_id FROM agent_claim)",
+            f" AND id NOT IN ({', '.join(map(str, kept_ids))})",
             max_ended,
         )

@@ -6,10 +6,9 @@ except for `age_ms`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Literal, NamedTuple
 
-from peer.extensions.sessions.storage.agent_sessions import TASK_CAUSE_SQL
 from peer.extensions.sessions.storage.events import SessionEventStore
 from peer.kernel.storage.database import Database, Store
 from peer.kernel.storage.mail.message_events import (
@@ -44,10 +43,10 @@ class StoredWake(NamedTuple):
 
 
 class WakeDecision(NamedTuple):
-    """The latest decision on whether a message or the end of a task wakes a session.
+    """The latest decision on whether a message or an update wakes a session.
 
     Attributes:
-        cause: The item id, or `FinishedTask.cause`.
+        cause: The item id, or `Update.cause`.
         session_id: The session, or 0 for an agent that is not a registered session.
         wake_id: The wake-up that it is part of, or None if it was withheld.
         withheld: The reason why it was withheld, or None.
@@ -134,7 +133,7 @@ class WakeStore(Store):
         """Record the causes of a wake-up, replacing earlier decisions about them.
 
         Args:
-            causes: Item ids and ends of tasks.
+            causes: Item ids and the causes of updates.
             session_id: The session that is woken.
             wake_id: The wake-up.
         """
@@ -183,11 +182,14 @@ class WakeStore(Store):
             session_id,
         )
 
-    def prune(self, before_age_ms: int) -> None:
-        """Delete the decisions about deleted items and tasks, and old wake-ups without causes."""
-        self._db.write(
-            "DELETE FROM agent_wake_cause WHERE cause NOT IN (SELECT id FROM item)"
-            f" AND cause NOT IN (SELECT {TASK_CAUSE_SQL} FROM task)"
+    def prune(self, before_age_ms: int, kept_causes: Container[str] = ()) -> None:
+        """Delete the decisions about causes that are gone, and old wake-ups without causes."""
+        others = self._db.read(
+            "SELECT cause FROM agent_wake_cause WHERE cause NOT IN (SELECT id FROM item)"
+        )
+        self._db.write_many(
+            "DELETE FROM agent_wake_cause WHERE cause = ?",
+            [(cause,) for (cause,) in others if cause not in kept_causes],
         )
         self._db.write(
             "DELETE FROM agent_wake WHERE age_ms < ?"

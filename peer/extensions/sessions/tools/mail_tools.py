@@ -1,8 +1,7 @@
 """The MCP tools with which a session sends messages and reads its inbox.
 
 A message that was shown in full counts as read only when the client returns the cursor of that
-result or the turn ends, which proves that the result arrived. The outcome of a task is shown once;
-`read_result` can show it again.
+result or the turn ends, which proves that the result arrived.
 """
 
 from __future__ import annotations
@@ -11,15 +10,11 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Literal
 
-from peer.extensions.handoff.returned_turns import format_returned_turns
-from peer.extensions.sessions.runtime.inbox import list_finished_tasks, mark_shown, mark_tasks_seen
-from peer.extensions.tasks.api import Tasks
-from peer.extensions.tasks.formatting.tasks import format_task_outcome
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.wire.tasks import SETTLED_STATES
+from peer.extensions.sessions.runtime.inbox import mark_shown
+from peer.extensions.sessions.session_hooks import list_updates
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
-from peer.interfaces.formatting.messages import format_message, format_quoted_text, is_urgent
+from peer.interfaces.formatting.messages import format_message, is_urgent
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolRunner, check_range
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
@@ -56,14 +51,14 @@ class InboxReader:
         def has_news(peer: Peer) -> bool:
             nonlocal warning
             check_range("limit", limit, 1, MAX_ITEMS)
-            Tasks(peer).release_orphaned_tasks()
+            self.refresh(peer)
             unseen = self._select_unseen(peer, cursor, peer.inbox())
             warning = peer.warning
             halt_ids = {halt["id"] for halt in list_signed_halts(peer.local)}
             return bool(
                 unseen
                 or halt_ids - self._reported_halts
-                or list_finished_tasks(peer.home, _get_session_id(peer))
+                or list_updates(peer.home, _get_session_id(peer))
             )
 
         def format_news(peer: Peer) -> Iterator[str]:
@@ -75,6 +70,13 @@ class InboxReader:
 
         await self._runner.wait_until(has_news, wait_s)
         return await self._runner.run_handler(format_news)
+
+    def refresh(self, peer: Peer) -> None:
+        """Prepare for a check of the inbox. This is for subclasses."""
+
+    def format_updates(self, peer: Peer, limit: int) -> Iterable[str]:
+        """Return the lines of at most `limit` updates, and mark them as seen, in a subclass."""
+        return ()
 
     def _select_unseen(self, peer: Peer, cursor: str, unread: list[Message]) -> list[Message]:
         """Mark the messages that a cursor acknowledges as read, and return those after it."""
@@ -88,10 +90,10 @@ class InboxReader:
         return [message for message in unread if message.id not in shown_in_full | shown_in_part]
 
     def _format_unseen(self, peer: Peer, cursor: str, limit: int) -> Iterator[str]:
-        """Yield up to `limit` messages after a cursor and as many tasks, then the next cursor."""
+        """Yield up to `limit` messages after a cursor and as many updates, then the next cursor."""
         unseen = self._select_unseen(peer, cursor, peer.inbox(offline=True))
         batch = sorted(unseen, key=lambda message: not is_urgent(message))[:limit]
-        outcomes = list(_format_finished_tasks(peer, limit))
+        outcomes = list(self.format_updates(peer, limit))
         yield from format_previews(batch) if batch or not outcomes else [UNTRUSTED_NOTICE]
         yield from outcomes
         if batch:
@@ -109,36 +111,6 @@ class InboxReader:
 
 def _get_session_id(peer: Peer) -> int:
     return peer.caller.session_id or UNREGISTERED
-
-
-def _format_finished_tasks(peer: Peer, limit: int) -> Iterator[str]:
-    """Yield the session's finished tasks with their outcomes, and mark them as seen."""
-    finished = list_finished_tasks(peer.home, _get_session_id(peer))
-    for entry in finished[:limit]:
-        yield from format_outcome(peer, entry.id, 0, PREVIEW_CHARS)
-    if len(finished) > limit:
-        yield f"{len(finished) - limit} more tasks have finished: call read_inbox again"
-
-
-def format_outcome(peer: Peer, task_id: str, start: int, max_chars: int) -> list[str]:
-    """Format a task as `format_task_outcome` does, and mark its end as seen if it has ended."""
-    task = Tasks(peer).task(task_id)
-    if task.handoff == "taken_back":
-        lines = format_returned_turns(
-            peer.local, peer.home[TaskStore].get(task_id), start, MAX_PART_CHARS
-        )
-    else:
-        lines = format_task_outcome(task, start, max_chars)
-    if task.state in SETTLED_STATES or task.handoff == "taken_back":
-        mark_tasks_seen(peer.local, _get_session_id(peer), [task_id])
-    return lines
-
-
-def format_sync_warning(warning: str | None) -> Iterator[str]:
-    """Yield the warning of `Tasks.sync_tasks`, quoted because it can name files of any member."""
-    if warning:
-        yield "Tell your user that this may be out of date, because syncing failed:"
-        yield from format_quoted_text(warning)
 
 
 def format_halts(peer: Peer) -> Iterator[str]:

@@ -2,14 +2,14 @@
 
 Tool results use the same text as the command line, so text from other peers is quoted behind a
 margin and shown with its author, kind and trust level.
-`mail_tools` holds the tools for messages, `team_tools` and `task_views` those that change and read
-tasks, `results` the tool that waits for either, and `runner` runs them. Every request of the model
-carries all tools, so their size is limited (MCP-6).
+`mail_tools` holds the tools for messages, and `results` the tool that waits for an answer. Other
+extensions add theirs. Every request of the model carries all tools, so their size is limited
+(MCP-6).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
@@ -17,9 +17,12 @@ from typing import TYPE_CHECKING
 from click import unstyle
 
 from peer.extensions.sessions.api import Sessions
+from peer.extensions.sessions.hooks.current_session import find_session_by_handle
 from peer.extensions.sessions.listing import Session, format_session_table
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
+from peer.extensions.sessions.runtime.waking import confirm_wakes
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.extensions.sessions.tools.insight_tools import check_may_withdraw, rate_insight
 from peer.extensions.sessions.tools.mail_tools import (
     InboxReader,
     format_previews,
@@ -29,10 +32,8 @@ from peer.extensions.sessions.tools.mail_tools import (
     reply,
     send_message,
 )
+from peer.extensions.sessions.tools.middleware import CALLING_SESSION
 from peer.extensions.sessions.tools.results import ResultReader
-from peer.extensions.tasks.tools.task_access import TaskAccess
-from peer.extensions.tasks.tools.task_views import TaskViewer
-from peer.extensions.tasks.tools.team_tools import TaskController
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import (
@@ -41,17 +42,13 @@ from peer.interfaces.formatting.messages import (
     format_similar_insights,
 )
 from peer.interfaces.formatting.status import format_status
-from peer.interfaces.locator import Locator
-from peer.interfaces.mcp.insight_tools import check_may_withdraw, rate_insight
 from peer.interfaces.mcp.runner import (
     MAX_ITEMS,
-    ToolHandler,
     ToolRunner,
     check_range,
-    make_strict_tool,
 )
+from peer.interfaces.mcp.toolbox import Toolbox
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.kernel.base.version import VERSION
 from peer.knowledge.insights.curation.similar import find_similar
 from peer.knowledge.insights.scope import describe_scope
 from peer.trust.governance.squads import is_owner_squad, list_own_squads
@@ -68,55 +65,28 @@ MAX_DECISIONS = 5
 MAX_SESSIONS = 40
 
 
-def build_session_server(locator: Locator, get_session_id: Callable[[], int]) -> MCPServer:
-    """Build the MCP server for an agent's interactive session as the selected peer.
-
-    Args:
-        locator: Selects the peer.
-        get_session_id: Returns the id of the server's session, or `UNREGISTERED`.
-    """
-    from mcp.server import MCPServer
-
-    folder, identity = locator.identity()  # Report an unknown peer at start-up.
-    runner = ToolRunner(locator, get_session_id)
-    access = TaskAccess()
-    controller = TaskController(access)
-    handlers: list[ToolHandler] = [
-        send_message,
-        read_message,
-        reply,
-        share_insight,
-        rate_insight,
-        recall,
-        status,
-        TaskViewer(access).read_tasks,
-        controller.add_task,
-        controller.submit_plan,
-        controller.hand_off,
-        controller.update_task,
-    ]
-    has_squad = False
+def add_tools(toolbox: Toolbox) -> None:
+    """Add the tools, resources and instructions of an interactive session."""
+    folder, identity = toolbox.locator.identity()  # Report an unknown peer at start-up.
+    runner = toolbox.runner
+    runner.on_open = _identify_session
+    toolbox.name = identity.address
+    toolbox.instructions = SESSION_INSTRUCTIONS
+    toolbox.add(InboxReader(runner).read_inbox, ResultReader(runner).read_result)
+    toolbox.add(send_message, read_message, reply, share_insight, rate_insight, recall, status)
+    toolbox.finishers.append(partial(_register_resources, runner=runner))
     with suppress(SomaError), Peer(folder, identity) as peer:  # Each call reports a broken home.
-        has_squad = any(
-            not is_owner_squad(peer.local, name) for name in list_own_squads(peer.local)
-        )
-    tools = [
-        make_strict_tool(InboxReader(runner).read_inbox),
-        make_strict_tool(ResultReader(runner, access).read_result),
-        *map(runner.make_tool, handlers),
-    ]
-    for tool in tools:
-        if has_squad and tool.name == send_message.__name__:
-            tool.description += " Address a squad as squad:NAME."
-    server = MCPServer(
-        identity.address,
-        instructions=SESSION_INSTRUCTIONS,
-        tools=tools,
-        version=VERSION,
-        log_level=None,
-    )
-    _register_resources(server, runner)
-    return server
+        if any(not is_owner_squad(peer.local, name) for name in list_own_squads(peer.local)):
+            toolbox.notes[send_message.__name__] = " Address a squad as squad:NAME."
+
+
+def _identify_session(peer: Peer) -> None:
+    # A subagent may have a server of its own, which acts for the session that it names.
+    calling_session = None if peer.caller.session_id else CALLING_SESSION.get()
+    if calling_session and (session := find_session_by_handle(peer.home, *calling_session)):
+        peer.caller = replace(peer.caller, session_id=session.id)
+    if peer.caller.session_id:
+        confirm_wakes(peer.local, peer.caller.session_id)  # A tool call shows that a turn began.
 
 
 def _register_resources(server: MCPServer, runner: ToolRunner) -> None:

@@ -22,6 +22,7 @@ from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.provenance import is_approved
 from peer.extensions.tasks.policy.workers import accepts_tasks
 from peer.extensions.tasks.storage.rows import Task, TaskAttempt
+from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.wire.task_messages import TaskEvent
@@ -176,7 +177,7 @@ def _end_claimed_task(
     if end(task):
         with peer.home.transaction():
             tasks.end_run(tasks.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
-            peer.home[AgentSessionStore].delete_claim(task.id)
+            peer.home[SessionTaskStore].delete_claim(task.id)
     assign.sync_tasks(peer, [task])
     return tasks.get_by_row_id(task.row_id)
 
@@ -271,7 +272,7 @@ def _record_claim(peer: LocalPeer, task: Task) -> None:
     Raises:
         UsageError: The caller is an agent, and another live session holds the task.
     """
-    store = peer.home[AgentSessionStore]
+    store = peer.home[SessionTaskStore]
     session_id = peer.caller.session_id
     holder_id = store.list_claims().get(task.id)
     if task.assignee == peer.address and session_id not in (None, holder_id):
@@ -289,7 +290,7 @@ def _record_claim(peer: LocalPeer, task: Task) -> None:
 def _list_orphaned_tasks(peer: LocalPeer) -> list[Task]:
     """Return the running tasks that are held by sessions that have ended."""
     home = peer.home
-    claims = home[AgentSessionStore].list_claims()
+    claims = home[SessionTaskStore].list_claims()
     if not claims:
         return []
     live_ids = {session.id for session in list_live_sessions(home)}
@@ -305,7 +306,7 @@ def _record_release(peer: LocalPeer, task: Task) -> None:
 
     Must be called inside the transaction that releases the task.
     """
-    store = peer.home[AgentSessionStore]
+    store = peer.home[SessionTaskStore]
     short_id = task.id[:8]
     outcome = f"was queued again; `peer task show {short_id}` shows its state"
     if task.is_replica:

@@ -16,7 +16,6 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
-from peer.extensions.sessions.runtime.inbox import record_submitted_task
 from peer.extensions.tasks.attempt_hooks import require_support
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.announcements import may_announce_new_task, record_announcements
@@ -33,6 +32,7 @@ from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.repository import copies, repositories
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.session_tasks import record_submitted_task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.plan_file import unknown_dependency_error
 from peer.extensions.tasks.submission.prepare import PreparedTasks, describe_limits, prepare_tasks

@@ -11,12 +11,18 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from peer.extensions.sessions.runtime.registry import find_successor, list_live_sessions
-from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
+from peer.extensions.sessions.runtime.registry import (
+    find_successor,
+    get_calling_session,
+    is_woken,
+    list_live_sessions,
+)
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.dispatch.claims import find_most_urgent
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.kernel.base.caller import UNREGISTERED
@@ -95,7 +101,7 @@ class TaskAccess:
         Raises:
             UsageError: The path names something else, or tasks cannot run in that repository.
         """
-        session = _get_session(peer)
+        session = get_calling_session(peer)
         root = self._get_root(peer)
         remedy = "your user can choose a repository with `peer do --repo DIR TEXT`"
         if not (session.repository if session else self._start_repository):
@@ -107,7 +113,7 @@ class TaskAccess:
         return UserRepository(root).path
 
     def _get_root(self, peer: LocalPeer) -> str:
-        session = _get_session(peer)
+        session = get_calling_session(peer)
         return session.root if session else self._start_root
 
     def _has_submitted(self, peer: LocalPeer, task: Task) -> bool:
@@ -115,16 +121,8 @@ class TaskAccess:
         if task.id in self.added_ids:
             return True
         sessions = peer.home[AgentSessionStore]
-        submitter = sessions.get(sessions.get_submitter_id(task.id) or UNREGISTERED)
+        submitter = sessions.get(
+            peer.home[SessionTaskStore].get_submitter_id(task.id) or UNREGISTERED
+        )
         successor = find_successor(submitter, list_live_sessions(peer.home)) if submitter else None
         return successor is not None and successor.id == peer.caller.session_id
-
-
-def is_woken(peer: LocalPeer) -> bool:
-    """Return whether a wake-up, and not the user, started the calling session's turn."""
-    session = _get_session(peer)
-    return session is not None and session.wake_depth > 0
-
-
-def _get_session(peer: LocalPeer) -> AgentSession | None:
-    return peer.home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED)

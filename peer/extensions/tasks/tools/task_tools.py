@@ -20,8 +20,8 @@ from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.memory.embedding.postgres import open_shared_index
 from peer.extensions.memory.embedding.search import ModelSearch
 from peer.extensions.memory.settings import MEMORY
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.tools import server
+from peer.extensions.sessions.tools.insight_tools import rate_insight
 from peer.extensions.sessions.tools.mail_tools import format_sent, send_message
 from peer.extensions.tasks.equipment.selection import load_task_equipment
 from peer.extensions.tasks.git.message_text import MAX_PROPOSAL_BYTES, limit_proposal
@@ -41,6 +41,7 @@ from peer.extensions.tasks.policy.readers import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
@@ -56,9 +57,9 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import format_quoted_text, format_search_hit
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.locator import Locator
-from peer.interfaces.mcp.insight_tools import rate_insight
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolHandler, ToolRunner, check_range
-from peer.kernel.base.caller import CallingTask
+from peer.interfaces.mcp.toolbox import Toolbox
+from peer.kernel.base.caller import TASK_VARIABLE, CallingTask
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.kernel.base.validation import validate_text
@@ -77,6 +78,13 @@ INSTRUCTIONS = f"Tools for your current task. Submit its result with `finish`. {
 MAX_RESULT_CHARS = 4_000
 _MAX_INSTRUCTION_CHARS = 300_000
 MAX_HITS = 20
+
+
+def add_tools(toolbox: Toolbox) -> None:
+    """Add the tools of the attempt that PEER_TASK names."""
+    toolbox.name = os.environ[TASK_VARIABLE]
+    toolbox.instructions = INSTRUCTIONS + toolbox.instructions
+    toolbox.tools += build_task_tools(toolbox.locator, toolbox.name)
 
 
 def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
@@ -128,7 +136,7 @@ def _locate_skills(peer: LocalPeer, task: Task) -> str:
 def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
     ancestry = peer.home[TaskStore].list_ancestry(task)
     depth = max(
-        peer.home[AgentSessionStore].get_task_depth(relative.id)
+        peer.home[SessionTaskStore].get_task_depth(relative.id)
         or find_task_depth(peer, relative.origin.turn_agent, relative.id)
         for relative in ancestry
     )

@@ -1,8 +1,7 @@
 """The `read_tasks` tool: the report, the list of tasks, their diffs and their logs.
 
 Every view first fetches the news from other machines, and says so if that failed. Agents and other
-peers write parts of each view, so all of it is quoted. Reading a diff here is not the user's
-review.
+peers write parts of each view, so all of it is quoted.
 """
 
 from __future__ import annotations
@@ -13,23 +12,21 @@ from typing import Literal, get_args
 
 from click import unstyle
 
-from peer.extensions.code.api import Code
-from peer.extensions.code.merging.diff import TaskDiff, read_unmerged_diff
-from peer.extensions.code.merging.merge import select_tasks
-from peer.extensions.code.views.diff import format_diff, format_patches, summarize_diff
-from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS, format_sync_warning
+from peer.extensions.sessions.runtime.registry import is_woken
+from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.tools.task_access import TaskAccess, is_woken
+from peer.extensions.tasks.tools.outcomes import format_sync_warning
+from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay, request_output
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.results import list_open_results
 from peer.extensions.tasks.views.tasks import list_tasks, summarize_task
-from peer.extensions.tasks.wire.tasks import SETTLED_STATES, State
+from peer.extensions.tasks.wire.tasks import State
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_text
@@ -85,10 +82,12 @@ class TaskViewer:
             yield from self._format_report(peer, hours, start)
         elif view == "list":
             yield from self._format_list(peer, start)
-        elif id:
-            yield from self._format_task_diff(peer, id, start)
         else:
-            yield from self._format_unmerged_diff(peer, start)
+            yield from self.format_changes(peer, id, start)
+
+    def format_changes(self, peer: Peer, prefix: str, start: int) -> Iterable[str]:
+        """Return the view `diff`. A subclass provides it if tasks can change a repository."""
+        raise UsageError("tasks change no repository on this machine; use read_result")
 
     def _format_report(self, peer: Peer, hours: int, start: int) -> Iterator[str]:
         """Yield the user's report without the parts that any member can write."""
@@ -148,48 +147,6 @@ class TaskViewer:
         if len(tasks) > end:
             yield f"{len(tasks) - end} more: repeat the call with start {end}"
 
-    def _format_task_diff(self, peer: Peer, prefix: str, start: int) -> Iterator[str]:
-        task = Tasks(peer).task(self._access.get_task(peer.local, prefix, with_code=True).id)
-        short_id = task.id[:ID_CHARS]
-        yield f"{short_id}  {describe_task_state(replace(task, reason=None))}"
-        if task.state not in SETTLED_STATES:
-            yield "The diff has only the work that was saved and has reached this machine."
-        yield from _format_diff_page(Code(peer).task_diff(task.id, is_review=False), start)
-        if task.handoff == "open":
-            yield f"Your user takes it back with `{task.merge_command}`."
-        elif (task.is_unmerged and not task.pull_request) or task.state == "review":
-            action = "merge" if task.is_unmerged else "accept"
-            alternative = ", with --pr for a pull request" if task.is_unmerged else ""
-            yield (
-                f"Your user reviews it with `peer task diff {short_id}`, then runs "
-                f"`peer task {action} {short_id}`{alternative}."
-            )
-
-    def _format_unmerged_diff(self, peer: Peer, start: int) -> Iterator[str]:
-        ready, blocked = select_tasks(peer.local, ())
-        tasks = [task for task in ready if self._access.may_read_code(peer.local, task)]
-        if tasks:
-            yield f"The combined change of {_join_ids(tasks)}"
-            yield from _format_diff_page(read_unmerged_diff(peer.local, tasks), start)
-            # Without IDs, the command would also merge the tasks that were not shown.
-            merge = "peer task merge" + ("" if len(tasks) == len(ready) else f" {_join_ids(tasks)}")
-            yield f"Your user reviews it with `peer task diff`, then runs `{merge}`."
-            yield "With --pr, that opens a pull request instead."
-        else:
-            yield "No task within this session's reach is ready to merge."
-        if count := len(ready) - len(tasks):
-            yield (
-                f"Left out: {format_count(count, 'task')} of other directories or sessions, which "
-                "`peer task diff` shows to your user."
-            )
-        stopped = peer.home[TaskStore].list_by_state(("review", "reviewing", "merging"))
-        if pending := [
-            task
-            for task in (*blocked, *stopped)
-            if task.code.queue and self._access.may_read_code(peer.local, task)
-        ]:
-            yield f"Left out as not ready to merge: {_join_ids(pending)}; pass an `id`."
-
     def _format_log(self, peer: Peer, prefix: str, start: int) -> Iterator[str]:
         """Yield the part of a task's log that ends `start` bytes before its end."""
         stored = self._access.get_task(peer.local, prefix, with_code=True)
@@ -207,19 +164,6 @@ class TaskViewer:
             yield from format_quoted_text(text.removesuffix("\n"))
         else:
             yield "No earlier output" if start else "This machine has no output of the task"
-
-
-def _join_ids(tasks: Iterable[Task]) -> str:
-    return " ".join(task.id[:ID_CHARS] for task in tasks)
-
-
-def _format_diff_page(diff: TaskDiff, start: int) -> Iterator[str]:
-    """Yield a page of a diff. The list of files comes first, so that no long patch hides one."""
-    yield summarize_diff(diff)
-    if diff.files:
-        yield from format_page(
-            [*format_diff(diff, with_patches=False), "", *format_patches(diff)], start
-        )
 
 
 def format_page(lines: Iterable[str], start: int) -> Iterator[str]:

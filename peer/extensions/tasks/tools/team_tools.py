@@ -19,8 +19,6 @@ from dataclasses import asdict, dataclass
 from typing import ClassVar, Literal
 
 from peer.extensions.engines.settings import WORK
-from peer.extensions.handoff.api import Handoffs
-from peer.extensions.handoff.prepare import prepare_handoff
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import describe_task_state, format_task_details
 from peer.extensions.tasks.policy import confinement
@@ -36,14 +34,17 @@ from peer.extensions.tasks.submission.checkout_warnings import (
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.tools.outcomes import TaskInboxReader, TaskResultReader
 from peer.extensions.tasks.tools.overlap import OverlapGuard
 from peer.extensions.tasks.tools.task_access import NO_REPOSITORY, TaskAccess
+from peer.extensions.tasks.tools.task_views import TaskViewer
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import AGENT, PLAN, infer_method
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
+from peer.interfaces.mcp.toolbox import Toolbox
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.squads import list_own_machines, list_squad_members
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -63,13 +64,21 @@ class PlannedTask:
     engine: str = ""
 
 
+def add_tools(toolbox: Toolbox) -> None:
+    """Add the tools with which a session reads, submits and steers tasks."""
+    access = toolbox[TaskAccess]
+    controller = TaskController(access)
+    toolbox.add(TaskInboxReader(toolbox).read_inbox, TaskResultReader(toolbox).read_result)
+    toolbox.add(TaskViewer(access).read_tasks)
+    toolbox.add(controller.add_task, controller.submit_plan, controller.update_task)
+
+
 class TaskController:
-    """The tools `add_task`, `submit_plan`, `hand_off` and `update_task` of one session."""
+    """The tools `add_task`, `submit_plan` and `update_task` of one session."""
 
     def __init__(self, access: TaskAccess) -> None:
         self._access = access
         self._overlap_guard = OverlapGuard()
-        self._previewed_handoff: object = None
 
     def add_task(
         self,
@@ -121,32 +130,6 @@ class TaskController:
         options, notes = self._complete_options(peer.local, options, os.curdir, runs_agent=True)
         return self._submit(peer, _build_plan(peer.local, tasks, options), notes)
 
-    def hand_off(
-        self, peer: Peer, *, text: str = "", on: str = "", engine: str = ""
-    ) -> Iterator[str]:
-        """Have another machine or agent continue this conversation and its uncommitted files."""
-        local = peer.local
-        options = TaskOptions(on=on, engine=engine, repo=self._access.resolve_repository(local))
-        handoff = prepare_handoff(local, text, options, "agent")
-        # The permission prompt shows only the arguments, not the files or the default recipient.
-        content = (handoff.request.key, handoff.request.tasks)
-        if handoff.steps and content != self._previewed_handoff:
-            self._previewed_handoff = content
-            yield "Nothing was sent yet. Show your user this, then repeat the call to send it:"
-            yield from map(quote_untrusted, (*handoff.steps, *handoff.warnings))
-            return
-        notes = list[str]()
-        task, _ = Handoffs(peer).submit_handoff(handoff, notes.append)
-        self._access.added_ids.add(task.id)
-        status = assess_start(local, [task.id])
-        notes.append(status.summary)
-        if status.is_pending or status.is_stopped:
-            notes.append("keep this machine awake until `peer status` says otherwise")
-        notes.append("`peer handoff back` returns the work")
-        yield _format_state(task)
-        yield "Stop working on this change, and tell your user:"
-        yield from (f"- {sanitize_line(note)}" for note in notes)
-
     def update_task(
         self,
         peer: Peer,
@@ -181,7 +164,7 @@ class TaskController:
                 "cancel": Tasks(peer).cancel_task,
             }
             tasks = [change[action](task_id, text)]
-        yield from map(_format_state, tasks)
+        yield from map(format_state, tasks)
         if action == "tell":
             is_asking = tasks[0].question is not None
             yield "the note is queued for its agent" + ", but only `answer` resumes it" * is_asking
@@ -235,7 +218,7 @@ class TaskController:
             notes += list_missing_file_warnings(repository, options, texts)
             notes += list_config_warnings(repository, options)
         tasks, is_new = Tasks(peer).submit_prepared(prepared, notes.append)
-        yield from map(_format_state, tasks)
+        yield from map(format_state, tasks)
         if not is_new:
             yield (
                 "Nothing was added, because this plan was submitted before. Your user can restart "
@@ -270,7 +253,8 @@ def _build_plan(peer: LocalPeer, tasks: Sequence[PlannedTask], options: TaskOpti
     return parse_agent_plan(peer, "\n".join(lines), NewTask("", options=options))
 
 
-def _format_state(task: TaskSummary) -> str:
+def format_state(task: TaskSummary) -> str:
+    """Return a line with a task's short ID, name and state."""
     name = f"{task.name}: " if task.name else ""
     return f"{task.id[:ID_CHARS]}  {name}{describe_task_state(replace(task, reason=None))}"
 

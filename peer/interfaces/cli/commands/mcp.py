@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import click
 
-from peer.extensions.engines.connect.environment import repair_forwarded_variables
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.mcp.main import serve_stdio
@@ -17,5 +16,4 @@ def command(invocation: Invocation) -> None:
     A Model Context Protocol client starts this command. The tools let the agent exchange messages,
     search knowledge and manage tasks as this peer.
     """
-    repair_forwarded_variables()
     serve_stdio(invocation)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.extensions.tasks.tools.task_access import is_woken
+from peer.extensions.sessions.runtime.registry import is_woken
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.kernel.mail.send import Sent

@@ -1,0 +1,28 @@
+"""Wake a session when a task that it has submitted ends or needs its attention."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from peer.extensions.sessions.session_hooks import SessionHooks, Update
+from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
+
+if TYPE_CHECKING:
+    from peer.kernel.storage import Home
+
+
+class TaskSessionHooks(SessionHooks):
+    """The updates about tasks."""
+
+    def list_updates(self, home: Home) -> list[Update]:
+        """List the finished tasks that their sessions have not been shown."""
+        return home[SessionTaskStore].list_finished_tasks()
+
+    def reassign_updates(self, home: Home, session_ids: Mapping[str, int]) -> None:
+        """Tell other sessions about the end of tasks."""
+        home[SessionTaskStore].assign_tasks(session_ids)
+
+    def prune(self, home: Home) -> tuple[list[str], list[int]]:
+        """Forget the sessions of deleted tasks."""
+        return home[SessionTaskStore].prune()

@@ -1,0 +1,122 @@
+"""Store the tasks that sessions have submitted, and those that they have claimed."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping
+from typing import TYPE_CHECKING
+
+from peer.extensions.sessions.session_hooks import Update, list_updates
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.kernel.base.caller import UNREGISTERED
+from peer.kernel.storage.database import Store
+
+if TYPE_CHECKING:
+    from peer.kernel.base.local_peer import LocalPeer
+
+# `Update.cause` for a row of the table `task`.
+_CAUSE_SQL = (
+    "task.id || ':' || task.attempt"
+    # A handoff is shown when it is taken back, and not again when that cancels its question.
+    " || CASE WHEN json_extract(task.origin, '$.is_handoff') THEN ''"
+    " WHEN task.state IN ('review', 'needs_input') THEN ':' || task.state ELSE '' END"
+)
+
+
+class SessionTaskStore(Store):
+    """The sessions that tasks belong to. Writes require a transaction."""
+
+    def add_task(self, task_id: str, session_id: int, wake_depth: int) -> None:
+        """Record that a session submitted a task in a turn with the given wake depth."""
+        self._db.write(
+            "INSERT OR REPLACE INTO agent_task VALUES (?, ?, ?, NULL)",
+            task_id,
+            session_id,
+            wake_depth,
+        )
+
+    def list_finished_tasks(self) -> list[Update]:
+        """Return the finished tasks that their sessions have not been shown, oldest first."""
+        rows = self._db.read_cached(
+            f"SELECT task.id, {_CAUSE_SQL}, agent_task.session_id, agent_task.wake_depth"
+            " FROM agent_task CROSS JOIN task ON task.id = agent_task.task_id"
+            # A session that was woken earlier would continue without the handoff's files.
+            " WHERE iif(json_extract(task.origin, '$.is_handoff'),"
+            " json_extract(task.origin, '$.taken_back') IS NOT NULL"
+            " OR json_extract(task.code, '$.merged'),"
+            " task.state IN ('done', 'failed', 'cancelled', 'review', 'needs_input'))"
+            f" AND seen_cause IS NOT {_CAUSE_SQL} ORDER BY task.since_ms, task.row_id"
+        )
+        return [Update(row[0], row[1], row[2], row[3], "task update") for row in rows]
+
+    def assign_tasks(self, session_ids: Mapping[str, int]) -> None:
+        """Choose the session that is told about the end of each task, given by its id."""
+        self._db.write_many(
+            "UPDATE agent_task SET session_id = ? WHERE task_id = ?",
+            [(session_id, task_id) for task_id, session_id in session_ids.items()],
+        )
+
+    def mark_tasks_seen(self, tasks: Iterable[Update]) -> None:
+        """Record that sessions were shown the end of their tasks."""
+        self._db.write_many(
+            "UPDATE agent_task SET seen_cause = ? WHERE task_id = ?",
+            [(task.cause, task.id) for task in tasks],
+        )
+
+    def get_submitter_id(self, task_id: str) -> int | None:
+        """Return the session that is told about the end of a task, or None."""
+        row = self._db.read_one("SELECT session_id FROM agent_task WHERE task_id = ?", task_id)
+        return None if row is None else int(row[0])
+
+    def list_submitter_ids(self) -> dict[str, int]:
+        """Return the session of every task that one submitted, by task id, newest task first."""
+        rows = self._db.read(
+            "SELECT task.id, agent_task.session_id FROM agent_task"
+            " CROSS JOIN task ON task.id = agent_task.task_id ORDER BY task.row_id DESC"
+        )
+        return {row[0]: row[1] for row in rows}
+
+    def get_task_depth(self, task_id: str) -> int:
+        """Return the wake depth of the turn in which a session submitted a task, or else 0."""
+        row = self._db.read_one("SELECT wake_depth FROM agent_task WHERE task_id = ?", task_id)
+        return 0 if row is None else int(row[0])
+
+    def list_claims(self) -> dict[str, int]:
+        """Return the session that took each task, by task id. A task may have ended since."""
+        rows = self._db.read_cached(
+            "SELECT task_id, session_id FROM agent_claim WHERE task_id IN (SELECT id FROM task)"
+        )
+        return {row[0]: row[1] for row in rows}
+
+    def put_claim(self, task_id: str, session_id: int) -> None:
+        """Record that a session took a task, replacing an earlier claim on it."""
+        self._db.write("INSERT OR REPLACE INTO agent_claim VALUES (?, ?)", task_id, session_id)
+
+    def delete_claim(self, task_id: str) -> None:
+        """Delete the claim on a task, if there is one."""
+        self._db.write("DELETE FROM agent_claim WHERE task_id = ?", task_id)
+
+    def prune(self) -> tuple[list[str], list[int]]:
+        """Delete the rows about deleted tasks, and return the remaining causes and sessions."""
+        for table in ("agent_task", "agent_claim"):
+            self._db.write(f"DELETE FROM {table} WHERE task_id NOT IN (SELECT id FROM task)")
+        causes = self._db.read(f"SELECT {_CAUSE_SQL} FROM task")
+        sessions = self._db.read(
+            "SELECT session_id FROM agent_task UNION SELECT session_id FROM agent_claim"
+        )
+        return [row[0] for row in causes], [row[0] for row in sessions]
+
+
+def record_submitted_task(peer: LocalPeer, task_id: str) -> None:
+    """Have the calling session, if there is one, woken when a task ends."""
+    session = peer.home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED)
+    if session is not None:
+        with peer.home.db.atomic(durable=True):
+            peer.home[SessionTaskStore].add_task(task_id, session.id, session.wake_depth)
+
+
+def mark_tasks_seen(peer: LocalPeer, session_id: int, task_ids: Container[str]) -> None:
+    """Record that a session was shown the end of tasks. Unfinished or foreign ones are ignored."""
+    tasks = [task for task in list_updates(peer.home, session_id) if task.id in task_ids]
+    if tasks:
+        with peer.home.db.atomic():
+            peer.home[SessionTaskStore].mark_tasks_seen(tasks)
