@@ -29,6 +29,7 @@ class Manifest:
     tables = ""  # A file of `CREATE ... IF NOT EXISTS` statements for the home's database.
     settings: Mapping[str, str] = {}  # A `Section` for each header in `settings.toml`.
     secrets: Mapping[str, str] = {}  # Functions that name a variable or file to hide from agents.
+    runners: Mapping[str, str] = {}  # Functions that take a turn, by the kind of runner.
     hooks: Mapping[str, str] = {}  # Subclasses of hook classes, by the name of the base class.
     item_kinds: Mapping[str, str] = {}  # The record class of each kind's body.
     jobs: Mapping[str, str] = {}  # A sequence of `Job` for each stage of a tick.

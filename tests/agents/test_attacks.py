@@ -13,6 +13,7 @@ from peer.agents.turns.limits import build_agent_status
 from peer.agents.turns.result import TurnResult
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.tools import task_tools
+from peer.extensions.tasks.turns.tasks import add_task
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.mail.send import send_items
 from soma_protocol import DAY_MS, HOUR_MS
@@ -159,7 +160,9 @@ def test_clock_that_is_set_back_delays_no_retry_and_no_follow_up(make_team) -> N
 
 def test_messages_of_a_task_continue_the_chain_of_its_turn(make_team) -> None:
     """CAUSE-4."""
-    team = make_team(planner=lambda turn: turn.add_task("Write to planner.", method="noop"))
+    team = make_team(
+        planner=lambda turn: add_task(turn.peer.local, "Write to planner.", method="noop").id
+    )
     team.api().send("planner", "Start.")
     team.run()
     [task] = homes.list_tasks(team[OWNER], *OPEN_STATES)

@@ -24,14 +24,14 @@ def rest(turn: Turn) -> None:
 
 def propose_each_message(turn: Turn) -> None:
     for message in turn.messages:
-        turn.propose(*message.text.split(" ", 1))
+        Votes(turn.peer).propose(*message.text.split(" ", 1))
 
 
 def make_voter(yes: bool) -> Callable[[Turn], None]:
     def vote(turn: Turn) -> None:
-        for proposal in turn.briefing.votes:
+        for proposal in turn.briefing.sections["votes"]:
             if proposal["needs_vote"]:
-                turn.vote(proposal["id"], yes)
+                Votes(turn.peer).vote(proposal["id"], yes)
 
     return vote
 
@@ -45,7 +45,7 @@ def wake(team: Team, name: str) -> list[tuple[str, str]]:
     """Start a turn, and return the value and the state of each vote in its briefing."""
     team.api().send(name, "Hello.")
     team.run()
-    return [(row["value"], row["state"]) for row in team.briefings[name][-1].votes]
+    return [(row["value"], row["state"]) for row in team.briefings[name][-1].sections["votes"]]
 
 
 def test_teammate_sees_unannounced_work_but_not_the_text_of_its_messages(make_team) -> None:
@@ -100,7 +100,8 @@ def test_digest_has_the_mentors_trustworthy_insights_until_a_turn_succeeds(make_
         ids.extend(turn.share(text) for text in ("Logs rotate.", "Disks fill.", "Pigs fly."))
 
     def fail_once(turn: Turn) -> None:
-        assert turn.briefing.recent_turns
+        if not turn.briefing.recent_turns:
+            raise RuntimeError("the first turn fails")
 
     team = make_team(senior=share, newcomer=fail_once)
     team.api().share("The owner likes tea.")
@@ -110,7 +111,7 @@ def test_digest_has_the_mentors_trustworthy_insights_until_a_turn_succeeds(make_
     team.run()
     for _ in range(3):
         wake(team, "newcomer")
-    failed, first, later = (briefing.digest for briefing in team.briefings["newcomer"])
+    failed, first, later = (briefing.sections["digest"] for briefing in team.briefings["newcomer"])
     assert failed == first
     assert first["mentor"] == "senior"
     assert {row["id"] for row in first["insights"]} == set(ids[:2])
@@ -141,7 +142,7 @@ def test_undecided_vote_lapses_after_a_day(make_team) -> None:
     team = make_team(lead=propose_each_message, silent=rest)
     start_vote(team)
     team.run(step_ms=DAY_MS)
-    [proposal] = team.briefings["lead"][-1].votes
+    [proposal] = team.briefings["lead"][-1].sections["votes"]
     assert proposal["state"] == "lapsed"
     with pytest.raises(SomaError, match="deadline"):
         Votes(team.api("silent")).vote(proposal["id"], yes=True)

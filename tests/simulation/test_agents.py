@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from peer import AgentGroup, Cluster, Fault, OwnerMessage, Scenario, Turn, UsageError, simulate
+from peer import AgentGroup, Cluster, Fault, OwnerMessage, Scenario, Turn, simulate
 from peer.simulation.agents import network
 
 pytestmark = pytest.mark.integration
@@ -169,8 +169,6 @@ def test_run_hides_the_callers_home_and_session_and_restores_the_process(
 
     def inspect(turn: Turn) -> str:
         turn.search("anything")
-        with pytest.raises(UsageError):
-            turn.add_task("Clean up.")
         return f"{turn.messages[0].authority} {os.environ['PEER_HOME']}"
 
     scenario = Scenario(agents=[AgentGroup("a", inspect)], messages=[OwnerMessage("a", "Where?")])

@@ -8,23 +8,27 @@ for the scheduler. Nor does the repetition of a failed turn.
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 
 from peer.agents.runner.command import run_command
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns import launcher
+from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.result import TurnResult
 from peer.kernel.base import lock
 from peer.kernel.base.caller import TURN_PROGRAM, Caller
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.shared_folder import start_watchdog
+from peer.kernel.extension_points import ExtensionPoint, list_hooks
 from peer.kernel.storage.paths import read_identity
 from peer.service.scheduling.environment import use_user_environment
 from peer.trust.governance.home_peers import open_host
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 
+_RUNNERS = ExtensionPoint[Callable[[RunningTurn], TurnResult]]("runners")
 _LOCK_ATTEMPTS = 100  # Other commands hold the lock briefly to test it.
 _LOCK_RETRY_MS = 20
 _MAX_RETRY_WAIT_MS = 15_000
@@ -41,10 +45,8 @@ def main(folder: str, turn_id: int) -> None:
                         _end_turn(peer, turn_id, _run_turn(RunningTurn(peer, host, turn_id)))
                     break
             sleep_ms(_LOCK_RETRY_MS)
-        if peer.home.turns.has_task_causes():
-            from peer.extensions.tasks.dispatch.launcher import start_worker
-
-            start_worker(host)  # A worker that the turn had started would have ended with it.
+        for hooks in list_hooks(TurnHooks):
+            hooks.follow_turn(peer, host)
         from peer.service.ticks.agents import tick_agent, tick_unattended_agents
 
         host.raw_share = peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
@@ -70,9 +72,12 @@ def _run_turn(turn: RunningTurn) -> TurnResult:
         with use_user_environment(turn.host, ""):
             if not turn.config.engines:
                 return run_command(turn)
-            from peer.extensions.engines.turns.engine import run_engines
-
-            return run_engines(turn)
+            if run_engines := _RUNNERS.load("engine"):
+                return run_engines(turn)
+            raise UsageError(
+                "it has an engine, but no installed extension runs engines",
+                f"install one, or use `peer agent add {turn.peer.name}` with --run or --python",
+            )
     except (OSError, SomaError) as error:
         return TurnResult(error=f"cannot start: {error}", is_unavailable=True)
 

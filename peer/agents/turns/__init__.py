@@ -8,8 +8,9 @@ model takes part in these decisions, which the modules make in this order:
     limits      The pauses and daily limits that keep a turn from starting.
     briefing    The data and the text that a turn is given.
     lifecycle   The beginning and the end of a turn, with the rules for failures and answers.
-    tasks       The tasks that a turn adds, with their guards. `task_records` reads them back.
     launcher    The start of the process that runs it, which is `peer.agents.runner`.
+
+Extensions take part through `hooks`.
 
 A cause is handled only in the transaction that records its turn's success, so a kill at any point
 repeats the turn. An agent has at most one running turn.

@@ -9,12 +9,12 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Sequence
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from peer.agents.turns import causes
 from peer.agents.turns.directory import read_checklist
+from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
-from peer.extensions.memory.settings import MEMORY
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp, one_line
@@ -26,16 +26,15 @@ from peer.trust.governance.trusted_peers import is_owner
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, RuleError, ShareError, UsageError
 from soma_protocol.page import ALL
-from soma_protocol.records import record
+from soma_protocol.records import field_names, record
 
 T = TypeVar("T")
-MAX_ENTRIES = 5  # For open questions, tasks, and the earlier messages of a thread.
+MAX_ENTRIES = 5  # For open questions, limited sections, and the earlier messages of a thread.
 MAX_RECENT_TURNS = 3
 _LINE_CHARS = 120
 _PARAGRAPH_CHARS = 400
 _THREAD_CHARS = 1_500
 _SCANNED_ITEMS = 200
-_VOTE_RANKS = {"open": 0, "vetoed": 1, "agreed": 2}
 _NO_FILES = "\n[Its attachments cannot be read. If you need them, ask the sender for them again.]"
 
 
@@ -88,20 +87,15 @@ class TurnBriefing(JsonModel):
         team: The trusted peers, each with `name`, `is_agent`, `role`, `state`, current `work`,
             `reputation` from 0 to 1, and `record`. That has its main topics, each with `topic`, its
             numbers of `insights` and `answers`, and how often they `helped` or were `wrong`.
-        digest: Until the agent's first successful turn, the name of its `mentor` and that
-            teammate's best `insights`, each with `id` and `text`. Otherwise None.
-        votes: The open proposals, the decisions that stand (state `agreed`) and the recently failed
-            proposals, each with `id`, `from`, `key`, `value`, `reason`, `state` and `needs_vote`.
         insights: The relevant and the new insights, each with `id`, `from` and `text`. One
             from a linked cluster also has `score`, its author's reputation from 0 to 1.
         recent_turns: The last turns, oldest first, each with `started_at`, `outcome`, `summary`,
             `received`, `sent` and `is_continued`, which is true if it has waited for this turn. A
             received note or alert has `id`, `from` and `text`. A sent item has `id`, `to`, `kind`,
             `text` and `replies`.
-        tasks: The agent's latest tasks, each with `id`, `state`, `text` and `result`. A
-            refused one has the state `refused`, an empty id, and the reason as its result.
         budget: The `dollars` and the `turns` that are left for today.
         omitted: The number of entries that did not fit, by the name of their list.
+        sections: The data that extensions add, by the name of each section.
     """
 
     agent: str
@@ -114,13 +108,17 @@ class TurnBriefing(JsonModel):
     goals: Sequence[Row]
     values: Sequence[str]
     team: Sequence[Row]
-    digest: Row | None
-    votes: Sequence[Row]
     insights: Sequence[Row]
     recent_turns: Sequence[Row]
-    tasks: Sequence[Row]
     budget: Row
     omitted: dict[str, int]
+    sections: dict[str, Any]
+
+    def to_json(self) -> Row:
+        """Return the content of `$PEER_TURN`, where each of the `sections` is a field."""
+        fields = JsonModel.to_json(self)
+        del fields["sections"]
+        return fields | self.sections
 
     def encode(self) -> bytes:
         """Return the briefing as JSON."""
@@ -132,13 +130,16 @@ def decode_briefing(data: bytes) -> TurnBriefing:
     fields = json.loads(data)
     for name in ("messages", "open_questions"):
         fields[name] = tuple(map(TurnMessage.from_row, fields[name]))
-    return TurnBriefing.from_row(fields)
+    sections = {
+        name: fields.pop(name) for name in sorted(fields.keys() - field_names(TurnBriefing))
+    }
+    return TurnBriefing.from_row(fields | {"sections": sections})
 
 
 def describe_cause(peer: LocalPeer, cause: Cause) -> Row:
     """Return a cause's `kind`, `id` and `text`. The text quotes no other peer."""
     text = cause.text.partition("\n")[0]
-    if cause.kind in causes.ITEM_KINDS and (message := causes.find_message(peer, cause.subject)):
+    if causes.is_item_cause(cause.kind) and (message := causes.find_message(peer, cause.subject)):
         text = f"{message.kind} {message.id[:8]} from {peer.short_name(message.author)}"
     return {"kind": cause.kind, "id": cause.subject, "text": text}
 
@@ -171,7 +172,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
     # The questions that this turn can continue come first.
     resumed_turns = {cause.parent_turn for cause in given}
     open_questions.sort(key=lambda cause: cause.parent_turn not in resumed_turns)
-    messages = _load_messages(peer, [cause for cause in given if cause.kind != "proposal"], inputs)
+    messages = _load_messages(peer, given, inputs)
     questions = _load_messages(
         peer, keep_first("open_questions", open_questions, MAX_ENTRIES), inputs
     )
@@ -181,6 +182,12 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
     subjects = subjects or [*checklist.splitlines(), *(goal.text for goal in policy.goals)]
     insights, omitted["insights"] = select_insights(peer, subjects)
     team, omitted["team"] = list_team(peer)
+    sections = {}
+    for section in list_sections():
+        data = section.build(peer, given)
+        if section.is_limited:
+            data = list(keep_first(section.name, data, max(MAX_ENTRIES, len(given))))
+        sections[section.name] = data
     return TurnBriefing(
         agent=peer.name,
         role=config.role,
@@ -192,16 +199,14 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         goals=[{"id": goal.id, "text": goal.text} for goal in policy.goals],
         values=policy.values,
         team=team,
-        digest=_build_digest(peer),
-        votes=_list_votes(peer),
         insights=insights,
         recent_turns=_list_recent_turns(peer, resumed_turns),
-        tasks=keep_first("tasks", _list_tasks(peer, given), max(MAX_ENTRIES, len(given))),
         budget={
             "dollars": compute_remaining_budget(peer) / 1e6,
             "turns": count_remaining_turns(peer),
         },
         omitted={name: count for name, count in omitted.items() if count},
+        sections=sections,
     )
 
 
@@ -216,7 +221,8 @@ def _load_messages(
     stored = [
         message
         for cause in given
-        if cause.kind in causes.ITEM_KINDS and (message := causes.find_message(peer, cause.subject))
+        if cause.kind in ("message", "alert")
+        and (message := causes.find_message(peer, cause.subject))
     ]
     shown_ids = {message.id for message in stored}
     messages = []
@@ -255,7 +261,7 @@ def _keep_trusted(peer: LocalPeer, messages: Sequence[StoredMessage]) -> list[St
         # An automatic message of the agent's own may be a stranger's question that it referred.
         if message.id in trusted_ids or (message.is_local and not message.auto)
         if message.has_content
-        if message.kind in ("note", "question", "answer", "alert")
+        if message.kind in causes.MESSAGE_KINDS
     ]
 
 
@@ -283,43 +289,6 @@ def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[st
         raise OSError(str(error)) from error
     except (NotFoundError, RuleError, ShareError):  # Waiting for it would block all other mail.
         return None
-
-
-def _build_digest(peer: LocalPeer) -> Row | None:
-    is_new = all(turn.outcome != "done" for turn in peer.home.turns.list_turns(_SCANNED_ITEMS))
-    if not is_new or peer.settings[MEMORY].inject != "yes":
-        return None
-    from peer.extensions.collective.mentor import build_digest
-
-    return build_digest(peer)
-
-
-def _list_votes(peer: LocalPeer) -> list[Row]:
-    """Return the team's proposals: the open, the vetoed, the agreed and then the failed ones."""
-    from peer.extensions.collective.voting.proposals import is_shown_to_agents, list_proposals
-
-    proposals = [entry for entry in list_proposals(peer) if is_shown_to_agents(peer, entry)]
-    proposals.sort(key=lambda entry: _VOTE_RANKS.get(entry.state, len(_VOTE_RANKS)))
-    return [
-        {
-            "id": proposal.id,
-            "from": proposal.sender,
-            "key": proposal.key,
-            "value": proposal.value,
-            "reason": one_line(proposal.reason, _PARAGRAPH_CHARS),
-            "state": proposal.state,
-            "needs_vote": proposal.state == "open" and peer.name in proposal.missing,
-        }
-        for proposal in proposals
-    ]
-
-
-def _list_tasks(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
-    if not peer.home.turns.has_task_causes():
-        return []
-    from peer.extensions.tasks.turns.tasks import list_task_rows
-
-    return list_task_rows(peer, given)
 
 
 def _list_recent_turns(peer: LocalPeer, resumed_turns: set[int | None]) -> list[Row]:
@@ -353,7 +322,7 @@ def _list_received(peer: LocalPeer, turn: TurnRecord, max_chars: int) -> list[Ro
     messages = [
         message
         for cause in json.loads(turn.causes)
-        if cause["kind"] in causes.ITEM_KINDS
+        if causes.is_item_cause(cause["kind"])
         if (message := causes.find_message(peer, cause["id"]))
         if message.kind in ("note", "alert") and not message.auto
     ]

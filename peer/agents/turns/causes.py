@@ -11,15 +11,16 @@ from contextlib import suppress
 from hashlib import sha256
 
 from peer.agents.turns.directory import read_checklist
+from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.schedule import compute_next_turn_ms
-from peer.extensions.tasks.turns.task_records import list_ended_tasks
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage import state_keys, statistics
 from peer.kernel.storage.mail.messages import StoredMessage
-from peer.kernel.storage.turns import Cause, CauseKind
+from peer.kernel.storage.turns import Cause
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.message_trust import find_trusted_ids
 from peer.trust.governance.trusted_peers import is_trusted_name
@@ -31,7 +32,7 @@ MAX_CHAIN_TURNS = 10
 TEAM_ANSWER_TIMEOUT_MS = DAY_MS  # For a question to `all`, which has no recipient to watch.
 FYI_PRIORITY = 4  # A reply with this priority needs no answer, and so starts no turn.
 UNKNOWN = "UNKNOWN"  # The final text with which an agent passes on a question to the whole team.
-ITEM_KINDS = ("message", "alert", "proposal")  # The kinds of cause whose subject is an item.
+MESSAGE_KINDS = ("note", "question", "answer", "alert")
 _SCAN_BATCH = 500
 
 
@@ -41,13 +42,25 @@ def collect_causes(peer: LocalPeer) -> None:
     _collect_items(peer)
     _collect_charter_change(peer)
     _collect_schedule(peer)
-    for cause in list_ended_tasks(peer):
+    for cause in list_happened_causes(peer):
         activate_cause(peer, cause)
     for cause in peer.home.turns.list_causes("awaited"):
         if cause.kind == "silence" and (reason := _explain_silence(peer, cause)):
             activate_cause(peer, cause._replace(text=reason))
-        elif cause.kind == "result" and (result := _describe_result(peer, cause.subject)):
-            activate_cause(peer, cause._replace(text=result))
+
+
+def list_happened_causes(peer: LocalPeer) -> list[Cause]:
+    """Return the extensions' awaited causes that have now happened."""
+    return [cause for hooks in list_hooks(TurnHooks) for cause in hooks.list_happened_causes(peer)]
+
+
+def _collect_extra_kinds() -> dict[str, str]:
+    return dict(entry for hooks in list_hooks(TurnHooks) for entry in hooks.item_kinds.items())
+
+
+def is_item_cause(kind: str) -> bool:
+    """Return whether the subject of a kind of cause is an item."""
+    return kind in ("message", "alert", *_collect_extra_kinds())
 
 
 def _follow_clock(peer: LocalPeer) -> None:
@@ -130,7 +143,7 @@ def drop_stale_causes(peer: LocalPeer, causes: Iterable[Cause]) -> list[Cause]:
     """
     current = []
     for cause in causes:
-        if cause.kind in ITEM_KINDS and _is_stale(peer, find_message(peer, cause.subject)):
+        if is_item_cause(cause.kind) and _is_stale(peer, find_message(peer, cause.subject)):
             peer.home.turns.save_cause(cause._replace(state="handled"))
         else:
             current.append(cause)
@@ -140,13 +153,9 @@ def drop_stale_causes(peer: LocalPeer, causes: Iterable[Cause]) -> list[Cause]:
 def _is_stale(peer: LocalPeer, message: StoredMessage | None) -> bool:
     if message is None or not find_trusted_ids(peer, [message]):
         return True
-    if message.kind == "proposal":
-        from peer.extensions.collective.voting.proposals import list_proposals
-
-        return not any(
-            proposal.id == message.id and proposal.state == "open" and peer.name in proposal.missing
-            for proposal in list_proposals(peer)
-        )
+    for hooks in list_hooks(TurnHooks):
+        if message.kind in hooks.item_kinds:
+            return hooks.is_stale(peer, message)
     if message.kind == "question" and message.audience == ALL:
         from peer.knowledge.questions.history import is_assigned_here
 
@@ -161,21 +170,22 @@ def _collect_items(peer: LocalPeer) -> None:
     newest_row_id = statistics.get_last_item_row_id(home.db)
     if newest_row_id == cursor:
         return
-    row_ids = home.turns.list_item_row_ids(cursor)
+    extra_kinds = _collect_extra_kinds()
+    row_ids = home.turns.list_item_row_ids(cursor, [*MESSAGE_KINDS, *extra_kinds])
     for start in range(0, len(row_ids), _SCAN_BATCH):
         messages = home.messages.get_by_row_ids(row_ids[start : start + _SCAN_BATCH])
         trusted_ids = find_trusted_ids(peer, [entry for entry in messages if not entry.is_local])
         for message in messages:
             if message.is_local and message.kind == "question" and not message.auto:
                 _await_outcome(peer, "silence", message)
-            elif message.is_local and message.kind == "proposal":
-                _await_outcome(peer, "result", message)
+            elif message.is_local and message.kind in extra_kinds:
+                _await_outcome(peer, extra_kinds[message.kind], message)
             elif message.id in trusted_ids:
                 _collect_item(peer, message)
     home.state.put(state_keys.TURN_ITEM_CURSOR, newest_row_id)
 
 
-def _await_outcome(peer: LocalPeer, kind: CauseKind, message: StoredMessage) -> None:
+def _await_outcome(peer: LocalPeer, kind: str, message: StoredMessage) -> None:
     if turn := peer.home.turns.get_last_turn():
         cause = Cause(kind, message.id, "awaited", peer.clock.wall_ms())
         peer.home.turns.add_cause(cause._replace(depth=turn.depth, parent_turn=turn.id))
@@ -199,8 +209,8 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
             store.add_cause(cause)
         else:
             activate_cause(peer, cause)
-    elif message.kind == "proposal":
-        activate_cause(peer, cause._replace(kind="proposal"))
+    elif message.kind not in MESSAGE_KINDS:
+        activate_cause(peer, cause._replace(kind=message.kind))
     elif head.at < peer.home.state.get(state_keys.AGENT_ADDED_AT):
         return  # A new member receives everything that the others have ever published.
     elif message.kind == "alert":
@@ -286,19 +296,6 @@ def _restart_schedule(peer: LocalPeer, *, idle_turns: int) -> None:
             state_keys.IDLE_TURNS: idle_turns,
         }
     )
-
-
-def _describe_result(peer: LocalPeer, proposal_id: str) -> str:
-    """Return the result of the agent's own proposal, or "" while it is held or open."""
-    from peer.extensions.collective.voting.proposals import list_proposals
-
-    message = find_message(peer, proposal_id)
-    if message is None or message.state == "dropped":
-        return f"Your proposal {proposal_id[:8]} was not put to a vote, or has been erased."
-    for proposal in list_proposals(peer, include_closed=True):
-        if proposal.id == proposal_id and proposal.state != "open":
-            return f"The vote on your proposal {proposal_id[:8]} has ended: {proposal.state}."
-    return ""
 
 
 def _explain_silence(peer: LocalPeer, awaited: Cause) -> str:

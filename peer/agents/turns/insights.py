@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.extensions.memory.settings import MEMORY
+from peer.agents.turns.hooks import are_insights_shown
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
 from peer.kernel.storage import state_keys
@@ -40,7 +40,7 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row]
     newest_row_id = knowledge.get_newest_row_id()
     finder = _InsightFinder(peer)
     has_insights = knowledge.count(0, newest_row_id, "insight")
-    is_enabled = peer.settings[MEMORY].inject == "yes" and has_insights
+    is_enabled = are_insights_shown(peer) and has_insights
     nodes, further_count = finder.list_candidates(subjects) if is_enabled else ([], 0)
     rows = []
     free_bytes = MAX_INSIGHT_BYTES

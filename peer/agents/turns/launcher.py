@@ -12,18 +12,18 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-from contextlib import suppress
 
-from peer.agents.turns.causes import collect_causes
+from peer.agents.turns.causes import collect_causes, list_happened_causes
+from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import build_agent_status, find_obstacle
 from peer.agents.turns.result import TurnResult
-from peer.extensions.tasks.turns.task_records import list_ended_tasks
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import find_host_folder, list_agent_folders, load_agent_config
 from peer.kernel.base.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.version import python_command
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import make_private_folder, write_private
 from peer.kernel.storage.turns import TurnRecord
@@ -79,11 +79,11 @@ def is_idle(peer: LocalPeer) -> bool:
 
 
 def is_tick_needed(peer: LocalPeer) -> bool:
-    """Return whether time or the end of a task has given an agent's tick something to do."""
+    """Return whether time or an awaited event has given an agent's tick something to do."""
     if not get_authorization(peer).may_act:
         return False
     is_scheduled = 0 < peer.home.state.get(state_keys.NEXT_TURN_AT) <= peer.clock.wall_ms()
-    if is_scheduled or list_ended_tasks(peer):
+    if is_scheduled or list_happened_causes(peer):
         return True
     return find_dead_turn(peer) is not None or _is_turn_due(peer)
 
@@ -113,7 +113,6 @@ def end_dead_turn(peer: LocalPeer) -> None:
     if (turn := find_dead_turn(peer)) is None:
         return
     from peer.agents.turns.lifecycle import end_turn
-    from peer.extensions.engines.turns.protection import restore_directory
     from peer.kernel.base.child_process import kill_leftover_processes
 
     assert peer.folder is not None
@@ -123,8 +122,8 @@ def end_dead_turn(peer: LocalPeer) -> None:
             data_path = os.path.join(get_turn_folder(peer.folder, turn.id), DATA_FILE)
             for name in (data_path, data_path + TOOL_PROCESS_SUFFIX):
                 kill_leftover_processes(peer.folder, name, TURN_VARIABLE)
-            with suppress(OSError):  # The next turn of an engine tries again, and reports it.
-                restore_directory(peer.folder)
+            for hooks in list_hooks(TurnHooks):
+                hooks.clean_up(peer)
             end_turn(peer, turn.id, TurnResult(error=KILLED, is_killed=True))
 
 

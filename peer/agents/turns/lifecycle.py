@@ -4,7 +4,7 @@
   after `MAX_FAILURES` (CAUSE-3). A turn that is stopped, or whose runner is unavailable, uses up no
   retry.
 - The final text answers the only question of a turn, unless the turn has answered it or postponed
-  it by asking, adding a task or setting a follow-up. Several questions are repeated one at a time.
+  it by asking, awaiting an event or setting a follow-up. Several questions are repeated singly.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ def _select_causes(peer: LocalPeer) -> list[Cause]:
 
 
 def _find_cause_message(peer: LocalPeer, cause: Cause) -> StoredMessage | None:
-    return causes.find_message(peer, cause.subject) if cause.kind in causes.ITEM_KINDS else None
+    return causes.find_message(peer, cause.subject) if causes.is_item_cause(cause.kind) else None
 
 
 def get_running_turn(peer: LocalPeer) -> TurnRecord:
@@ -203,7 +203,7 @@ def _record_end(
 
 
 def _has_postponed(peer: LocalPeer, turn: TurnRecord) -> bool:
-    """Return whether a turn has asked a question, added a task or set a follow-up."""
+    """Return whether a turn has asked a question, awaits another event or has set a follow-up."""
     return any(
         cause.parent_turn == turn.id and cause.state != "open"
         for cause in peer.home.turns.list_causes()

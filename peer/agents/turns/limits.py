@@ -6,16 +6,17 @@ import os
 from collections.abc import Sequence
 from contextlib import suppress
 
-from peer.extensions.tasks.budgets import cluster
-from peer.extensions.tasks.turns.task_records import compute_task_cost
+from peer.agents.turns.hooks import TurnHooks
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_usd, one_line
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.turns import Cause
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import NotFoundError
+from soma_protocol.governance.documents import CLUSTER_RESOURCES
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import AgentStatus
 
@@ -23,34 +24,59 @@ PAUSED_BY_USER = "its user has paused it"
 
 
 def compute_daily_cost(peer: LocalPeer) -> int:
-    """Return the cost of the agent's turns and tasks in 24 hours, in millionths of a dollar."""
+    """Return the cost of the agent's turns and delegated work in 24 hours, in micro-USD."""
     since_ms = peer.clock.wall_ms() - DAY_MS
     turns = peer.home.turns.list_turns_since(since_ms)
-    return sum(turn.micro_usd for turn in turns) + compute_task_cost(peer, since_ms)
+    delegated = (hooks.compute_delegated_cost(peer, since_ms) for hooks in list_hooks(TurnHooks))
+    return sum(turn.micro_usd for turn in turns) + sum(delegated)
 
 
 def compute_remaining_budget(peer: LocalPeer) -> int:
     """Return how much the agent may still spend today, in millionths of a dollar."""
     remaining = load_agent_config(peer.home).budget_micro_usd - compute_daily_cost(peer)
-    shared = [*_list_charter_remainders(peer, "money"), *cluster.list_remaining_micro_usd(peer)]
+    shared = _list_charter_remainders(peer, "money")
+    for hooks in list_hooks(TurnHooks):
+        shared += hooks.list_remaining_budgets(peer)
     return max(min([remaining, *shared]), 0)
 
 
 def _list_charter_remainders(peer: LocalPeer, resource: str) -> list[int]:
-    """Return the unspent part of each of the charter's budgets of `tokens` or `money` per peer."""
-    now_ms = peer.clock.wall_ms()
-    return [
-        budget.amount - cluster.sum_own_usage(peer, now_ms - budget.window_ms)[resource == "money"]
-        for budget in get_authorization(peer).policy.get_budgets(resource)
+    """Return each of the charter's budgets of `tokens` or `money`, less the peer's own usage.
+
+    The cluster's budgets are included, so that they limit an agent even if no extension counts the
+    usage of the other members.
+    """
+    policy = get_authorization(peer).policy
+    budgets = [*policy.get_budgets(resource)]
+    budgets += [
+        budget
+        for budget in policy.list_cluster_budgets()
+        if CLUSTER_RESOURCES[budget.resource] == resource
     ]
+    return [budget.amount - _sum_usage(peer, resource, budget.window_ms) for budget in budgets]
+
+
+def _sum_usage(peer: LocalPeer, resource: str, window_ms: int) -> int:
+    now_ms = peer.clock.wall_ms()
+    since_ms = now_ms - window_ms
+    usage = [hooks.sum_usage(peer, since_ms) for hooks in list_hooks(TurnHooks)]
+    usage += [
+        (turn.tokens, turn.micro_usd)
+        for turn in peer.home.turns.list_turns_since(since_ms - DAY_MS)
+        if since_ms <= (turn.ended_at or turn.started_at) <= now_ms + DAY_MS
+    ]
+    return sum(entry[resource == "money"] for entry in usage)
 
 
 def _find_exhausted_charter_budget(peer: LocalPeer) -> str:
     """Return which of the charter's budgets is used up, or ""."""
+    for hooks in list_hooks(TurnHooks):
+        if reason := hooks.find_exhausted_budget(peer):
+            return reason
     for resource in ("money", "tokens"):
         if min(_list_charter_remainders(peer, resource), default=1) <= 0:
             return f"the charter's budget of {resource} is exhausted"
-    return cluster.find_exhausted_reason(peer)
+    return ""
 
 
 def count_remaining_turns(peer: LocalPeer) -> int:
@@ -95,8 +121,9 @@ def _describe_outage(peer: LocalPeer) -> str:
     return f"{reason}; it tries again by itself" if reason else ""
 
 
-def _is_open_task(cause: Cause) -> bool:
-    return (cause.kind, cause.state) == ("task", "awaited")
+def _describe_awaited_work(cause: Cause) -> str:
+    phrases = (hooks.awaited_work.get(cause.kind) for hooks in list_hooks(TurnHooks))
+    return next(filter(None, phrases), "") if cause.state == "awaited" else ""
 
 
 def _describe_work(peer: LocalPeer, causes: Sequence[Cause]) -> str:
@@ -105,8 +132,8 @@ def _describe_work(peer: LocalPeer, causes: Sequence[Cause]) -> str:
     phrases = []
     for cause in causes:
         is_running = turn is not None and cause.turn_id == turn.id
-        if _is_open_task(cause):
-            phrases.append("waiting for its task")
+        if phrase := _describe_awaited_work(cause):
+            phrases.append(phrase)
         elif cause.kind == "schedule" and is_running:
             phrases.append("doing its scheduled work")
         elif cause.kind == "message" and (is_running or cause.state == "open"):
@@ -136,7 +163,7 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
         state="paused" if reason else state,
         reason=one_line(reason, limits.line_chars_max) or None,
         work=one_line(_describe_work(peer, causes), limits.line_chars_max) or None,
-        task=next((cause.subject for cause in causes[::-1] if _is_open_task(cause)), None),
+        task=next((cause.subject for cause in causes[::-1] if _describe_awaited_work(cause)), None),
         last_turn_at=None if turn is None else turn.started_at,
         last_turn_cost=0 if turn is None else turn.micro_usd,
         daily_cost=compute_daily_cost(peer),

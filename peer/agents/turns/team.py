@@ -9,11 +9,13 @@ from __future__ import annotations
 import json
 from collections import Counter, defaultdict
 
-from peer.extensions.tasks.dispatch.team_work import list_active_work
+from peer.agents.turns.hooks import TurnHooks
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.insights.team_work import AnnouncedWork, list_announced_items
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization
@@ -51,7 +53,7 @@ def list_team(peer: LocalPeer) -> tuple[list[Row], int]:
     names.sort(key=lambda name: not (name in neighbours and neighbours[name].agent))
     beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
     scorer = ReputationScorer(peer.home, peer.address)
-    task_titles = {work.id: work.text for work in list_active_work(peer)}
+    titles = {work.id: work.text for work in list_team_work(peer)}
     rows = []
     for name in names[:MAX_TEAMMATES]:
         address = peer.full_address(name)
@@ -61,7 +63,7 @@ def list_team(peer: LocalPeer) -> tuple[list[Row], int]:
         is_alive = state in ("alive", "late")
         work = [node.text for node in beliefs.list_active_announcements(address)[:1]]
         if is_alive:
-            work += [task_titles.get(status.get("task", ""), ""), status.get("work", "")]
+            work += [titles.get(status.get("task", ""), ""), status.get("work", "")]
         role = "your owner" if is_owner(peer, name) else ""
         rows.append(
             {
@@ -75,6 +77,12 @@ def list_team(peer: LocalPeer) -> tuple[list[Row], int]:
             }
         )
     return rows, len(names) - len(rows)
+
+
+def list_team_work(peer: LocalPeer) -> list[AnnouncedWork]:
+    """Return the work that trusted peers have announced in any way."""
+    works = [work for hooks in list_hooks(TurnHooks) for work in hooks.list_team_work(peer)]
+    return [*works, *list_announced_items(peer)]
 
 
 def _build_record(

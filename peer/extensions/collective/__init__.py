@@ -9,6 +9,7 @@ class Extension(Manifest):
     tables = "schema.sql"
     item_kinds = {"proposal": "wire.voting:Proposal", "vote": "wire.voting:Vote"}
     hooks = {
+        "TurnHooks": "turn_hooks:CollectiveTurnHooks",
         "KnowledgeHooks": "knowledge_hooks:CollectiveKnowledgeHooks",
         "GossipHooks": "gossip_hooks:CollectiveGossipHooks",
         "StorageHooks": "storage_hooks:VoteStorageHooks",

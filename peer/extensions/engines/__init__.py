@@ -13,8 +13,13 @@ class Extension(Manifest):
         "engines": "settings:CUSTOM_ENGINES",
         "acp": "settings:ACP_AGENTS",
     }
-    hooks = {"ServiceHooks": "service_hooks:EngineServiceHooks"}
+    hooks = {
+        "TurnHooks": "turn_hooks:EngineTurnHooks",
+        "ServiceHooks": "service_hooks:EngineServiceHooks",
+    }
     command_traits = {"agent": ("agent engines",), "user_flag": ("agent engines --retry",)}
     jobs = {"retention": "jobs:RETENTION"}
     setup_steps = {"sandbox": "setup_step:EngineSetup"}
     tools = {"turn": "gateway.tools:add_tools", "task": "gateway.tools:add_tools"}
+    runners = {"engine": "turns.engine:run_engines"}
+    options = {"agent add": "turns.command_options:options"}

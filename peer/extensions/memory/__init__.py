@@ -13,6 +13,7 @@ class Extension(Manifest):
         "KnowledgeHooks": "knowledge_hooks:MemoryKnowledgeHooks",
         "ServiceHooks": "service_hooks:MemoryServiceHooks",
         "StorageHooks": "storage_hooks:MemoryStorageHooks",
+        "TurnHooks": "turn_hooks:MemoryTurnHooks",
     }
     commands = {
         "knowledge export": "commands.files:export_files",

@@ -57,6 +57,7 @@ class Extension(Manifest):
     hooks = {
         "SessionHooks": "session_hooks:TaskSessionHooks",
         "DeliveryHooks": "delivery_hooks:TaskDeliveryHooks",
+        "TurnHooks": "turn_hooks:TaskTurnHooks",
         "KnowledgeHooks": "knowledge_hooks:TaskKnowledgeHooks",
         "ServiceHooks": "service_hooks:TaskServiceHooks",
         "StorageHooks": "storage_hooks:TaskStorageHooks",
@@ -79,3 +80,4 @@ class Extension(Manifest):
         "session": "tools.team_tools:add_tools",
         "task": "tools.task_tools:add_tools",
     }
+    options = {"agent add": "turns.command_options:options"}

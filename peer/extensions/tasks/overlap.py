@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from peer.extensions.sessions.runtime.exchange import publish_presence
 from peer.extensions.tasks.dispatch.announcements import record_announcements
-from peer.extensions.tasks.dispatch.team_work import AnnouncedWork, find_overlapping_work
+from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.readers import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
@@ -21,6 +21,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import identify_repository
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.tick.receiving import fetch_presence
+from peer.knowledge.insights.team_work import AnnouncedWork
 from peer.knowledge.insights.visibility import is_external
 from peer.trust.governance.authorization import get_authorization
 

@@ -27,8 +27,7 @@ from peer.agents.turns.causes import FYI_PRIORITY
 from peer.agents.turns.launcher import TURN_LOCK
 from peer.agents.turns.prompt import fit_briefing, format_briefing
 from peer.agents.turns.result import TurnResult
-from peer.extensions.collective.api import Votes
-from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
+from peer.agents.turns.team import list_team_work
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base import lock
 from peer.kernel.base.caller import TURN_PROGRAM, UNREGISTERED, Caller
@@ -39,6 +38,7 @@ from peer.kernel.base.validation import validate_text
 from peer.kernel.mail.replies import send_reply
 from peer.kernel.storage.turns import TurnRecord
 from peer.knowledge.insights.feedback import send_feedback
+from peer.knowledge.insights.team_work import select_overlapping_work
 from peer.knowledge.reputation.scores import ReputationScorer
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -56,6 +56,7 @@ class Turn:
     A tool that fails raises a `SomaError` whose message suggests a fix. Every id may be shortened.
 
     Attributes:
+        peer: The agent's peer, with which the APIs of extensions act for this turn.
         agent: The agent's name.
         now: The time at which the turn began.
         messages: The new messages, oldest first.
@@ -65,7 +66,7 @@ class Turn:
     """
 
     def __init__(self, peer: Peer, briefing: TurnBriefing, prompt: str = "") -> None:
-        self._peer = peer
+        self.peer = peer
         self.agent = briefing.agent
         self.now = datetime.fromisoformat(briefing.now)
         self.messages = briefing.messages
@@ -75,14 +76,14 @@ class Turn:
 
     def send(self, to: str, text: str) -> str:
         """Send a note to the peer with a name, or to `all`, and return its id."""
-        return self._peer.send(to, text).ids[0]
+        return self.peer.send(to, text).ids[0]
 
     def ask(self, to: str, text: str) -> str:
         """Ask the peer with a name, or the likeliest expert with `all`; return the question's id.
 
         The answer starts a later turn. Its `re` is this id.
         """
-        sent = self._peer.ask(text) if to == "all" else self._peer.send(to, text, kind="question")
+        sent = self.peer.ask(text) if to == "all" else self.peer.send(to, text, kind="question")
         return sent.ids[0]
 
     def reply(self, message: TurnMessage | str, text: str, *, fyi: bool = False) -> str:
@@ -96,13 +97,13 @@ class Turn:
         """
         message_id = message if isinstance(message, str) else message.id
         priority = FYI_PRIORITY if fyi else 2
-        return send_reply(self._peer.local, message_id, validate_text(text), priority=priority).ids[
+        return send_reply(self.peer.local, message_id, validate_text(text), priority=priority).ids[
             0
         ]
 
     def share(self, text: str, *, topics: Iterable[str] = (), confidence: float = 0.5) -> str:
         """Publish an insight with a confidence from 0 to 1, and return its id."""
-        return self._peer.share(text, topics=topics, confidence=confidence, everywhere=True).ids[0]
+        return self.peer.share(text, topics=topics, confidence=confidence, everywhere=True).ids[0]
 
     def search(self, query: str) -> list[Row]:
         """Search the team's knowledge, and the summaries of the agent's own turns.
@@ -111,10 +112,10 @@ class Turn:
             Up to twenty hits, best first, with `id`, `kind`, `from`, `at` and `text`. The kind of a
             summary is `turn`. A hit from a linked cluster also has its author's `score`.
         """
-        scorer = ReputationScorer(self._peer.home, self._peer.address)
+        scorer = ReputationScorer(self.peer.home, self.peer.address)
         rows: list[Row] = [
             {"id": hit.id, "kind": hit.kind, "from": hit.sender, "at": hit.at, "text": hit.text}
-            for hit in self._peer.recall(query, limit=_MAX_HITS).hits
+            for hit in self.peer.recall(query, limit=_MAX_HITS).hits
         ]
         for row in rows:
             if "@" in row["from"]:
@@ -123,11 +124,11 @@ class Turn:
 
     def rate(self, insight_id: str, verdict: Literal["helped", "wrong"], reason: str = "") -> None:
         """Report that another peer's insight has helped, or give the reason why it is wrong."""
-        send_feedback(self._peer.local, insight_id, verdict, reason)
+        send_feedback(self.peer.local, insight_id, verdict, reason)
 
     def alert(self, text: str, severity: Severity = "critical") -> str:
         """Publish an alert, and return its id. A critical one starts a turn of each teammate."""
-        return self._peer.alert(text, severity=severity).ids[0]
+        return self.peer.alert(text, severity=severity).ids[0]
 
     def announce(self, text: str, *, goals: Iterable[str] = ()) -> list[Row]:
         """Announce the agent's current work to the team, with the goals that it serves.
@@ -135,67 +136,11 @@ class Turn:
         Returns:
             Up to three pieces of teammates' work that overlap it, with `id`, `from` and `text`.
         """
-        self._peer.announce(text, goals=goals)
+        self.peer.announce(text, goals=goals)
         return [
             {"id": work.id, "from": work.peer, "text": work.text}
-            for work in find_overlapping_work(self._peer.local, text)
+            for work in select_overlapping_work(text, list_team_work(self.peer.local))
         ]
-
-    def propose(self, key: str, value: str, reason: str = "") -> str:
-        """Put a decision to the team's vote, as its first yes, and return the proposal's id.
-
-        The result starts a later turn, and a decision is then in every agent's `briefing.votes`.
-
-        Args:
-            key: One word for the subject. A later decision on it replaces this one.
-            value: The decision, as one line.
-            reason: The justification for the voters.
-
-        Raises:
-            UsageError: The key names the goals or values, or no other agent can vote now.
-            SomaError: The same proposal is open, agreed or recently vetoed.
-        """
-        return Votes(self._peer).propose(key, value, reason=reason).ids[0]
-
-    def vote(self, proposal_id: str, yes: bool) -> None:
-        """Cast a final ballot on a proposal."""
-        Votes(self._peer).vote(proposal_id, yes)
-
-    def add_task(
-        self,
-        text: str,
-        *,
-        repository: str = "",
-        method: str = "",
-        goal: str = "",
-        budget: float = 0,
-        risky: bool = False,
-    ) -> str:
-        """Add a background task, and return its id. Its end starts a later turn.
-
-        Args:
-            text: The description. The task's agent sees nothing else of this turn.
-            repository: The path of a repository that `peer agent add --repo` has granted.
-            method: A skill, or `agent`, `echo`, `noop` or `sleep`. By default the text decides.
-            goal: The id of the goal that the task serves.
-            budget: Its limit in dollars. The default is half of what is available today.
-            risky: Whether a steward must approve it first.
-
-        Raises:
-            UsageError: The task is invalid, out of date or a duplicate, or a limit is reached.
-            HumanNeededError: Only the owner or a steward can allow it.
-        """
-        from peer.extensions.tasks.turns.tasks import add_task
-
-        return add_task(
-            self._peer.local,
-            text,
-            repository=repository,
-            method=method,
-            goal=goal,
-            budget=budget,
-            risky=risky,
-        ).id
 
     def finish(self, summary: str, follow_up: timedelta | None = None) -> None:
         """Set the turn's summary, and optionally the time from now until a further turn.
@@ -206,7 +151,7 @@ class Turn:
         if follow_up is not None and not timedelta() <= follow_up <= MAX_FOLLOW_UP:
             raise UsageError(f"a follow-up must be within the next {MAX_FOLLOW_UP.days} days")
         delay_ms = None if follow_up is None else follow_up // timedelta(milliseconds=1)
-        lifecycle.record_summary(self._peer.local, summary, delay_ms)
+        lifecycle.record_summary(self.peer.local, summary, delay_ms)
 
 
 TurnFunction = Callable[[Turn], str | None]

@@ -11,6 +11,8 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Literal
 
 from peer.agents.turns.briefing import decode_briefing
+from peer.extensions.collective.api import Votes
+from peer.extensions.tasks.turns import tasks
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.api.turn import Turn
 from peer.interfaces.formatting.output import ID_CHARS
@@ -115,9 +117,15 @@ def add_task(
     repository: its path. goal: the id of the goal it serves. method: a skill. budget: dollars.
     risky: true if it could do lasting harm, so that a person must approve it first.
     """
-    task_id = _open_turn(peer).add_task(
-        text, repository=repository, method=method, goal=goal, budget=budget, risky=risky
-    )
+    task_id = tasks.add_task(
+        _open_turn(peer).peer.local,
+        text,
+        repository=repository,
+        method=method,
+        goal=goal,
+        budget=budget,
+        risky=risky,
+    ).id
     yield f"Added as {task_id[:ID_CHARS]}. Do not wait for it; its end will wake you."
 
 
@@ -126,13 +134,13 @@ def propose(peer: Peer, key: str, value: str, reason: str = "") -> Iterator[str]
 
     key: one lower-case word for the subject, such as release-day. value: the decision, one line.
     """
-    proposal_id = _open_turn(peer).propose(key, value, reason)
+    proposal_id = Votes(_open_turn(peer).peer).propose(key, value, reason=reason).ids[0]
     yield f"Published as {proposal_id[:ID_CHARS]}. End your turn; the result will wake you."
 
 
 def vote(peer: Peer, id: str, ballot: Literal["yes", "no"]) -> Iterator[str]:
     """Cast a final ballot on a proposal."""
-    _open_turn(peer).vote(id, ballot == "yes")
+    Votes(_open_turn(peer).peer).vote(id, ballot == "yes")
     yield "Recorded."
 
 

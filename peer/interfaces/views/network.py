@@ -8,7 +8,6 @@ from functools import partial
 
 from peer.extensions.pools.views import list_pools
 from peer.extensions.tasks.dispatch.engine_offers import list_peer_engines
-from peer.extensions.tasks.dispatch.team_work import AnnouncedWork
 from peer.interfaces.views.models import Neighbour
 from peer.kernel.base.effective_documents import (
     apply_revocations,
@@ -19,6 +18,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import call_with_timeout
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.storage.paths import Identity
+from peer.knowledge.insights.team_work import AnnouncedWork
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_goals, load_effective_charters
 from peer.trust.governance.pinning import format_root_fingerprint

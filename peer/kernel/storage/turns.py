@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
 from peer.kernel.storage.database import Store, make_placeholders
@@ -10,18 +10,6 @@ from soma_protocol import DAY_MS
 
 HISTORY_DAYS = 90
 TurnOutcome = Literal["running", "done", "failed"]
-# A comment names the subject.
-CauseKind = Literal[
-    "message",  # The item's id.
-    "alert",  # The same.
-    "proposal",  # The same.
-    "result",  # The id of the agent's own proposal.
-    "charter",  # A hash of the goals and values.
-    "silence",  # The id of the agent's own question, whose recipient may die or pause.
-    "task",  # The task's id, or for a refused task a generated name.
-    "follow_up",  # The id of the turn that set it.
-    "schedule",  # The time at which it became due.
-]
 CauseState = Literal[
     "awaited",  # It has not happened yet.
     "passive",  # It joins the next turn, but starts none.
@@ -37,7 +25,10 @@ class Cause(NamedTuple):
     """A reason for a turn. Times are wall-clock milliseconds.
 
     Attributes:
-        subject: Distinguishes the causes of one kind; see `CauseKind`.
+        kind: One of the following, or a kind that an extension defines.
+        subject: Distinguishes the causes of one kind. For `message` and `alert` it is the item's
+            id, for `silence` the id of the agent's own question, for `charter` a hash of the goals
+            and values, for `follow_up` the turn that set it, and for `schedule` the due time.
         text: The description for the briefing, unless the subject is an item.
         depth: The number of turns in the chain that led to it.
         due_at: The earliest time at which it starts a turn.
@@ -47,7 +38,7 @@ class Cause(NamedTuple):
         is_isolated: Whether it must be the only cause of its next turn.
     """
 
-    kind: CauseKind
+    kind: str
     subject: str
     state: CauseState
     added_at: int
@@ -112,7 +103,7 @@ class TurnStore(Store):
         """Store a cause, replacing the one with its kind and subject."""
         self._db.write(f"{_INSERT_CAUSE} UPDATE SET {_UPDATE_CAUSE}", *cause)
 
-    def find_cause(self, kind: CauseKind, subject: str) -> Cause | None:
+    def find_cause(self, kind: str, subject: str) -> Cause | None:
         """Return a cause in any state, or None."""
         row = self._db.read_one(f"{_SELECT_CAUSE} WHERE kind = ? AND subject = ?", kind, subject)
         return None if row is None else Cause(*row)
@@ -122,14 +113,14 @@ class TurnStore(Store):
         rows = self._db.read_cached(f"{_SELECT_CAUSE} WHERE state <> 'handled' ORDER BY row_id")
         return [Cause(*row) for row in rows if not states or row[2] in states]
 
-    def list_task_causes(self) -> list[Cause]:
-        """Return the causes, in any state, of the agent's tasks and refusals, oldest first."""
-        rows = self._db.read(f"{_SELECT_CAUSE} WHERE kind = 'task' ORDER BY row_id")
+    def list_history(self, kind: str) -> list[Cause]:
+        """Return the causes of a kind, in any state, oldest first."""
+        rows = self._db.read(f"{_SELECT_CAUSE} WHERE kind = ? ORDER BY row_id", kind)
         return [Cause(*row) for row in rows]
 
-    def has_task_causes(self) -> bool:
-        """Return whether the agent has added a task, or tried to, within the history."""
-        return bool(self._db.read_cached("SELECT 1 FROM turn_cause WHERE kind = 'task' LIMIT 1"))
+    def has_history(self, kind: str) -> bool:
+        """Return whether there is a cause of a kind, in any state."""
+        return bool(self._db.read_cached("SELECT 1 FROM turn_cause WHERE kind = ? LIMIT 1", kind))
 
     def add_turn(self, now_ms: int, depth: int, causes: str, after_row_id: int) -> TurnRecord:
         """Store and return a running turn. `TurnRecord` describes the arguments."""
@@ -175,12 +166,13 @@ class TurnStore(Store):
         turn = self.get_last_turn()
         return turn if turn is not None and turn.outcome == "running" else None
 
-    def list_item_row_ids(self, after_row_id: int) -> list[int]:
-        """Return the row ids of the later items that may cause a turn, in order."""
+    def list_item_row_ids(self, after_row_id: int, kinds: Sequence[str]) -> list[int]:
+        """Return the row ids of the later items of some kinds, in order."""
         rows = self._db.read(
             "SELECT row_id FROM item WHERE row_id > ?"
-            " AND kind IN ('note', 'question', 'answer', 'alert', 'proposal') ORDER BY row_id",
+            f" AND kind IN ({make_placeholders(kinds)}) ORDER BY row_id",
             after_row_id,
+            *kinds,
         )
         return [row_id for (row_id,) in rows]
 

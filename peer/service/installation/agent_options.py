@@ -9,20 +9,14 @@ from __future__ import annotations
 import ast
 import os
 import re
-from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from itertools import permutations
-from typing import Any
+from typing import Any, TypeVar
 
 from peer.agents.turns.directory import SCRIPT_SUFFIXES
 from peer.agents.turns.schedule import validate_schedule
-from peer.extensions.engines.sandbox.probe import find_sandbox_problem
-from peer.extensions.engines.settings import check_host_names
-from peer.extensions.engines.turns.engine_options import (
-    approve_mcp_servers,
-    check_engines,
-    choose_default_engine,
-)
 from peer.kernel.base.agent_config import (
     AgentConfig,
     find_host_folder,
@@ -37,35 +31,49 @@ from peer.kernel.storage.paths import get_home_root, get_share_directory, list_i
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
+T = TypeVar("T")
 NO_GRANTS = "none"  # As the only value of a repeatable option, it withdraws the earlier ones.
 MAX_BUDGET_USD = 1_000_000
 _MIN_BUDGET_USD = 0.01
 
 
+class ExtraAgentOptions(ABC):
+    """The values of the options that an extension adds to `peer agent add`."""
+
+    @abstractmethod
+    def apply(
+        self, host: LocalPeer, config: AgentConfig, options: AgentOptions, *, is_new: bool
+    ) -> AgentConfig:
+        """Return a configuration with these values, or raise `UsageError` if one is invalid."""
+
+    @abstractmethod
+    def describe(self, host: LocalPeer, config: AgentConfig) -> Iterable[str]:
+        """Return an imperative phrase for each permission that the user is to confirm."""
+
+    def list_warnings(self, host: LocalPeer, config: AgentConfig, *, is_new: bool) -> Iterable[str]:
+        """Return the problems that the user must solve after the agent has been added."""
+        return ()
+
+
 @record(kw_only=True)
 class AgentOptions:
-    """The options as the user gave them. None or an empty tuple keeps the earlier value.
+    """The options as the user gave them. None keeps the earlier value.
 
-    `AgentConfig` describes them, except that `budget_usd` is in dollars, `timeout` is a duration
-    such as `30m`, and `mcp_servers` has only names.
+    `AgentConfig` describes them, except that `budget_usd` is in dollars and `timeout` is a
+    duration such as `30m`.
     """
 
     directory: str | None = None
     role: str | None = None
-    engines: tuple[str, ...] = ()
     command: str | None = None
     function: str | None = None
     every: str | None = None
     budget_usd: float | None = None
     max_turns: int | None = None
     timeout: str | None = None
-    hosts: tuple[str, ...] = ()
-    ports: tuple[str, ...] = ()
-    mcp_servers: tuple[str, ...] = ()
-    repositories: tuple[str, ...] = ()
-    is_unconfined: bool | None = None
     exports_insights: bool | None = None
     linked_insights: bool | None = None
+    extra: Sequence[ExtraAgentOptions] = ()
 
 
 def build_agent_config(
@@ -80,7 +88,7 @@ def build_agent_config(
         options: The given options.
 
     Raises:
-        UsageError: An option is invalid, or a new agent lacks a directory or an engine.
+        UsageError: An option is invalid, or a new agent lacks a directory or a runner.
     """
     if options.directory is not None:
         directory = os.path.realpath(options.directory)
@@ -93,15 +101,26 @@ def build_agent_config(
         )
     else:
         config = previous
-    config = replace(config, **_parse_limits(host, options), **_parse_grants(options))
-    if options.mcp_servers:
-        approvals = approve_mcp_servers(config.directory, config.mcp_servers)
-        config = replace(config, mcp_servers=approvals)
-    config = _choose_runner(host, config, options)
+    config = _choose_runner(replace(config, **_parse_limits(host, options)), options)
+    for extra in options.extra:
+        config = extra.apply(host, config, options, is_new=previous is None)
+    if not (config.engines or config.command or config.function):
+        raise UsageError(
+            "a new agent needs a runner", "give --run COMMAND or --python FILE:FUNCTION"
+        )
+    if config.function and options.directory is not None:
+        _find_function(config.function, config.directory)
     _check_scripts(host, name, config)
-    if config.engines and (previous is None or options.engines or options.is_unconfined is False):
-        _check_sandbox(host, config)
     return config
+
+
+def parse_grants(
+    values: Sequence[str], parse: Callable[[str], T], earlier: tuple[T, ...]
+) -> tuple[T, ...]:
+    """Return the list that the values of a repeatable option give, or else the earlier one."""
+    if list(values) == [NO_GRANTS]:
+        return ()
+    return tuple(dict.fromkeys(map(parse, values))) or earlier
 
 
 def check_directory(host: LocalPeer, name: str, directory: str) -> None:
@@ -176,7 +195,6 @@ def _parse_limits(host: LocalPeer, options: AgentOptions) -> dict[str, Any]:
         "role": options.role,
         "every": options.every,
         "max_turns": options.max_turns,
-        "is_unconfined": options.is_unconfined,
         "exports_insights": options.exports_insights,
         "linked_insights": options.linked_insights,
     }
@@ -194,51 +212,10 @@ def _parse_limits(host: LocalPeer, options: AgentOptions) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if value is not None}
 
 
-def _parse_grants(options: AgentOptions) -> dict[str, Any]:
-    """Return the fields for the kinds of grants that are given."""
-    parsers: dict[str, Callable[[str], object]] = {
-        "hosts": _parse_host,
-        "ports": _parse_port,
-        "mcp_servers": str,
-        "repositories": _parse_repository,
-    }
-    return {
-        name: () if values == (NO_GRANTS,) else tuple(dict.fromkeys(map(parse, values)))
-        for name, parse in parsers.items()
-        if (values := getattr(options, name))
-    }
-
-
-def _parse_host(text: str) -> str:
-    with suppress(ValueError):
-        if text.split() == [text] and text != "localhost":
-            check_host_names(text.lower())
-            return text.lower()
-    raise UsageError(
-        f"--host {text[:80]!r} is not the name of a remote host",
-        "use a name such as example.org or '*.example.org', or --port for this machine",
-    )
-
-
-def _parse_port(text: str) -> int:
-    if not re.fullmatch("[1-9][0-9]{0,4}", text) or int(text) > 65_535:
-        raise UsageError(f"--port {text[:80]!r} is not a port", "use a number from 1 to 65535")
-    return int(text)
-
-
-def _parse_repository(text: str) -> str:
-    check_utf8(text, "--repo")
-    path = os.path.realpath(os.path.expanduser(text))
-    if not os.path.exists(os.path.join(path, ".git")):
-        raise UsageError(f"--repo {path} is not a git repository", "give its top directory")
-    return path
-
-
-def _choose_runner(host: LocalPeer, config: AgentConfig, options: AgentOptions) -> AgentConfig:
-    """Return a configuration with the given runner, else its earlier one, else the best engine."""
-    given = [bool(options.engines), options.command is not None, options.function is not None]
-    if sum(given) > 1:
-        raise UsageError("an agent has one runner", "use only one of --engine, --run and --python")
+def _choose_runner(config: AgentConfig, options: AgentOptions) -> AgentConfig:
+    """Return a configuration with the given runner, or else with its earlier one, if any."""
+    if options.command is not None and options.function is not None:
+        raise UsageError("an agent has one runner", "use only one of --run and --python")
     cleared = replace(config, engines=(), command="", function="")
     if options.command is not None:
         check_utf8(options.command, "--run")
@@ -247,20 +224,7 @@ def _choose_runner(host: LocalPeer, config: AgentConfig, options: AgentOptions) 
         return replace(cleared, command=options.command)
     if options.function is not None:
         return replace(cleared, function=_find_function(options.function, config.directory))
-    if options.engines:
-        check_engines(host, options.engines)
-        return replace(cleared, engines=tuple(dict.fromkeys(options.engines)))
-    if config.function and options.directory is not None:
-        _find_function(config.function, config.directory)
-    return config if config != cleared else replace(config, engines=(choose_default_engine(host),))
-
-
-def _check_sandbox(host: LocalPeer, config: AgentConfig) -> None:
-    if not config.is_unconfined and (problem := find_sandbox_problem(host)):
-        raise UsageError(
-            f"the sandbox does not work ({problem.description})",
-            f"{problem.remedy}, or add --no-sandbox to give the engine all of your rights",
-        )
+    return config
 
 
 def _find_function(reference: str, directory: str) -> str:

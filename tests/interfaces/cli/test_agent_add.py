@@ -10,10 +10,11 @@ import pytest
 
 from peer.agents.turns.launcher import TURN_LOCK
 from peer.extensions.engines.sandbox.probe import SandboxProblem
+from peer.extensions.engines.turns import command_options
 from peer.kernel.base import lock
 from peer.kernel.platform.processes import is_process_running
 from peer.kernel.storage import state_keys
-from peer.service.installation import agent_options, hosted_agents
+from peer.service.installation import hosted_agents
 from peer.service.scheduling.service import allow_service_on_demand
 from soma_protocol.errors import SomaError
 from tests.support import homes
@@ -122,7 +123,7 @@ def test_default_runner_is_an_installed_engine_that_needs_a_sandbox(
     laptop: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     problem = SandboxProblem("this operating system has no sandbox", "use another")
-    monkeypatch.setattr(agent_options, "find_sandbox_problem", lambda peer: problem)
+    monkeypatch.setattr(command_options, "find_sandbox_problem", lambda peer: problem)
     monkeypatch.setattr(
         "peer.extensions.engines.turns.engine_options.lacks_login", lambda host, name: False
     )
@@ -254,8 +255,8 @@ def test_host_gets_the_only_job_and_removal_stops_a_running_turn(
 
 def test_engine_cannot_get_the_script_of_another_agent(laptop: Machine, monkeypatch) -> None:
     """HOSTED-4."""
-    monkeypatch.setattr(agent_options, "find_sandbox_problem", lambda host: None)
-    monkeypatch.setattr(agent_options, "check_engines", lambda host, engines: None)
+    monkeypatch.setattr(command_options, "find_sandbox_problem", lambda host: None)
+    monkeypatch.setattr(command_options, "check_engines", lambda host, engines: None)
     directory = laptop.base / "clerk"
     directory.mkdir()
     (directory / "agent.py").write_text("def turn(turn): ...\n")

@@ -20,21 +20,13 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.heartbeat import AnnouncedTask
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import find_secret, mask_secrets
-from peer.kernel.base.text import one_line
+from peer.kernel.base.secret_formats import find_secret
+from peer.knowledge.insights.overlap import extract_title
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, limits
 from soma_protocol.relay import cluster_of
 
-MAX_TITLE_CHARS = 200
-_MAX_SCREENED_CHARS = 4_000  # Secrets are masked first, because a truncated one is not recognised.
 FINISHED_WINDOW_MS = DAY_MS  # A completed task is listed as `done` for this long.
-
-
-def extract_title(text: str) -> str:
-    """Return the first line of a task description, shortened to the length that is announced."""
-    first_line = text.strip().splitlines()[0] if text.strip() else ""
-    return one_line(mask_secrets(first_line[:_MAX_SCREENED_CHARS]), MAX_TITLE_CHARS)
 
 
 def digest_repository(identifier: str | None) -> str | None:

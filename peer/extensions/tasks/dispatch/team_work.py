@@ -8,41 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.extensions.tasks.dispatch.announcements import digest_repository, extract_title
+from peer.extensions.tasks.dispatch.announcements import digest_repository
 from peer.extensions.tasks.heartbeat import announced_tasks
 from peer.kernel.base.local_peer import LocalPeer
-from peer.knowledge.insights.beliefs import ANNOUNCEMENT_ACTIVE_DAYS
-from peer.knowledge.insights.overlap import MAX_OVERLAPS, measure_overlap
-from peer.knowledge.insights.visibility import filter_visible
+from peer.knowledge.insights.team_work import (
+    AnnouncedWork,
+    list_announced_items,
+    select_overlapping_work,
+)
 from peer.trust.governance.trusted_peers import is_trusted_name
-from soma_protocol.messages import Announcement
-from soma_protocol.records import record
 
-_MAX_MANUAL_ANNOUNCEMENTS = 100
 _STATE_ORDER = ("queued", "running", "done")
-
-
-@record(kw_only=True)
-class AnnouncedWork:
-    """Work that another peer has announced. `text` is untrusted.
-
-    Attributes:
-        id: The id of the task, or of the item from `peer task announce`.
-        peer: The short name of the announcing peer.
-        submitter: The full address of the peer that asked for the work, according to `peer`.
-        text: The task's first line, or the text of the item.
-        state: `queued`, `running` or `done` for a task, or `announced` for an item.
-        topics: The task's labels, or the item's topics.
-        repository: The result of `digest_repository`, or None if the repository is unknown.
-    """
-
-    id: str
-    peer: str
-    submitter: str
-    text: str
-    state: str
-    topics: tuple[str, ...] = ()
-    repository: str | None = None
 
 
 def list_active_work(peer: LocalPeer, *, include_finished: bool = False) -> list[AnnouncedWork]:
@@ -54,14 +30,15 @@ def list_active_work(peer: LocalPeer, *, include_finished: bool = False) -> list
         peer: The local peer.
         include_finished: Also return the tasks that were completed within the last day.
     """
-    work_by_id: dict[str, AnnouncedWork] = {}
-    for work in sorted(_list_tasks(peer), key=_rank_announcement):
-        work_by_id[work.id] = work
+    tasks = list_announced_tasks(peer, include_finished=include_finished)
+    return [*tasks, *list_announced_items(peer)]
+
+
+def list_announced_tasks(peer: LocalPeer, *, include_finished: bool = False) -> list[AnnouncedWork]:
+    """Return the tasks among the result of `list_active_work`."""
+    work_by_id = {work.id: work for work in sorted(_list_tasks(peer), key=_rank_announcement)}
     tasks = sorted(work_by_id.values(), key=lambda work: (work.state == "done", work.peer))
-    return [
-        *(work for work in tasks if include_finished or work.state != "done"),
-        *_list_manual_announcements(peer),
-    ]
+    return [work for work in tasks if include_finished or work.state != "done"]
 
 
 def find_overlapping_work(
@@ -79,15 +56,11 @@ def find_overlapping_work(
         repository: The identifier of its repository. Work in another repository never overlaps.
         include_finished: Also consider the tasks that were completed within the last day.
     """
-    title = extract_title(text)
     digest = digest_repository(repository)
-    scored = [
-        (measure_overlap(title, work.text), work)
-        for work in list_active_work(peer, include_finished=include_finished)
-        if digest is None or work.repository in (None, digest)
-    ]
-    scored.sort(key=lambda entry: -entry[0])
-    return [work for score, work in scored if score][:MAX_OVERLAPS]
+    works = list_active_work(peer, include_finished=include_finished)
+    return select_overlapping_work(
+        text, (work for work in works if digest is None or work.repository in (None, digest))
+    )
 
 
 def _rank_announcement(work: AnnouncedWork) -> tuple[int, bool]:
@@ -116,26 +89,4 @@ def _list_tasks(peer: LocalPeer) -> Iterator[AnnouncedWork]:
                 state=task.state,
                 topics=task.labels,
                 repository=task.repository,
-            )
-
-
-def _list_manual_announcements(peer: LocalPeer) -> Iterator[AnnouncedWork]:
-    """Yield the recent, unretracted `peer task announce` items of trusted peers."""
-    nodes = peer.home.knowledge.list_by_author(
-        None, (Announcement.kind,), _MAX_MANUAL_ANNOUNCEMENTS
-    )
-    first_day = peer.home.state.age_days - ANNOUNCEMENT_ACTIVE_DAYS
-    for node in filter_visible(peer, (), nodes):
-        name = peer.short_name(node.author)
-        body = node.item.body
-        assert isinstance(body, Announcement)
-        if node.received_day >= first_day and name != peer.name and is_trusted_name(peer, name):
-            title = extract_title(body.text)
-            yield AnnouncedWork(
-                id=node.id,
-                peer=name,
-                submitter=node.author,
-                text=title,
-                state="announced",
-                topics=body.topics,
             )

@@ -57,7 +57,7 @@ def find_task_depth(host: LocalPeer, agent_name: str, task_id: str) -> int:
 
 def compute_task_cost(agent: LocalPeer, since_ms: int) -> int:
     """Return what an agent's tasks and their subtasks have cost since a time, in micro-USD."""
-    host_folder = find_host_folder(agent.folder) if agent.home.turns.has_task_causes() else None
+    host_folder = find_host_folder(agent.folder) if agent.home.turns.has_history("task") else None
     if host_folder is None:
         return 0
     with closing(open_home_in(host_folder)) as host_home:

@@ -15,7 +15,7 @@ import os
 import re
 from collections.abc import Sequence
 
-from peer.agents.turns.causes import ITEM_KINDS, find_message
+from peer.agents.turns.causes import find_message, is_item_cause
 from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.limits import compute_remaining_budget
 from peer.extensions.tasks.budgets import limits as budgets
@@ -79,7 +79,16 @@ def add_task(
     budget: float = 0,
     risky: bool = False,
 ) -> Task:
-    """Submit a task for the agent's running turn, and return it. See `Turn.add_task`.
+    """Submit a task for the agent's running turn, and return it. Its end starts a later turn.
+
+    Args:
+        agent: The agent, which a Python function has as `turn.peer.local`.
+        text: The description. The task's agent sees nothing else of this turn.
+        repository: The path of a repository that `peer agent add --repo` has granted.
+        method: A skill, or `agent`, `echo`, `noop` or `sleep`. By default the text decides.
+        goal: The id of the goal that the task serves.
+        budget: Its limit in dollars. The default is half of what is available today.
+        risky: Whether a steward must approve it first.
 
     Raises:
         UsageError: No turn is running, an argument is invalid, or a guard refuses the task.
@@ -196,7 +205,7 @@ def _refuse_stale(agent: LocalPeer, turn: TurnRecord, goal: str) -> None:
 
 def _explain_staleness(agent: LocalPeer, turn: TurnRecord, cause: Cause) -> str:
     """Return what has happened to a cause since its turn began, or "" if it still holds."""
-    if cause.kind in ITEM_KINDS:
+    if is_item_cause(cause.kind):
         message = find_message(agent, cause.subject)
         if message is None or not find_trusted_ids(agent, [message]):
             return f"message {cause.subject[:8]} was erased, or its sender is no longer trusted"
@@ -311,7 +320,7 @@ def _list_refusals(agent: LocalPeer) -> list[Cause]:
     since_ms = agent.clock.wall_ms() - RECENT_DAYS * DAY_MS
     return [
         cause
-        for cause in agent.home.turns.list_task_causes()
+        for cause in agent.home.turns.list_history("task")
         if cause.subject.startswith((_REFUSED, _REPEATED)) and cause.added_at > since_ms
     ]
 
@@ -336,7 +345,7 @@ def _record_refusal(agent: LocalPeer, turn: TurnRecord, text: str, error: SomaEr
 
 
 def list_task_rows(agent: LocalPeer, given: Sequence[Cause]) -> list[Row]:
-    """Return the rows of `TurnBriefing.tasks`, given the causes of the turn.
+    """Return the briefing's `tasks`, each with `id`, `state`, `text` and `result`.
 
     The tasks that have caused the turn come first, then the open ones, then the others and the
     refusals, newest first. A refusal has the state `refused`, no id, and the reason as its result.

@@ -11,10 +11,12 @@ from tests.support.repositories import run_git
 pytestmark = pytest.mark.integration
 
 AGENT = """\
+from peer.extensions.tasks.turns.tasks import add_task
+
 def turn(turn):
     if not turn.messages:
-        return turn.briefing.tasks[0]["state"]
-    turn.add_task("Add the price list", repository="../shop")
+        return turn.briefing.sections["tasks"][0]["state"]
+    add_task(turn.peer.local, "Add the price list", repository="../shop")
 """
 
 

@@ -8,8 +8,6 @@ from typing import Any
 import click
 
 from peer.agents.turns.schedule import NEVER
-from peer.extensions.engines.settings import WORK
-from peer.extensions.engines.turns.engine_options import list_login_warnings
 from peer.interfaces.cli.arguments import parse_directory, parse_name, require_single_line
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
@@ -45,7 +43,6 @@ _MAX_DAILY_TURNS = 100_000
     short_help="Add an agent that works in a directory, or change its options.",
     examples=[
         'peer agent add research ~/agents/research --role "Tracks prices"',
-        "peer agent add research --engine claude:sonnet --engine codex --budget 2",
         'peer agent add backup ~/agents/backup --run ./check.sh --every "0 9 * * *"',
         "peer agent add echo ~/agents/echo --python agent.py:turn",
     ],
@@ -53,13 +50,6 @@ _MAX_DAILY_TURNS = 100_000
 @click.argument("name")
 @click.argument("directory", metavar="[DIR]", required=False)
 @click.option("--role", metavar="TEXT", help="One line that says what the agent is for")
-@click.option(
-    "--engine",
-    "engines",
-    multiple=True,
-    metavar="E[:MODEL]",
-    help="Engine; further ones are fallbacks  [default: the best installed]",
-)
 @click.option("--run", "command", metavar="COMMAND", help="Take turns with this shell command")
 @click.option("--python", "function", metavar="FILE:FUNCTION", help="Take turns with this function")
 @click.option(
@@ -77,20 +67,6 @@ _MAX_DAILY_TURNS = 100_000
     help="Daily turns  [default: 100]",
 )
 @click.option("--timeout", metavar="TIME", help="Longest turn  [default: 30m]")
-@click.option("--host", "hosts", multiple=True, metavar="HOST", help="Let the engine reach a host")
-@click.option("--port", "ports", multiple=True, metavar="N", help="Let it reach a local port")
-@click.option(
-    "--mcp", "mcp_servers", multiple=True, metavar="NAME", help="Let it use an MCP server of DIR"
-)
-@click.option(
-    "--repo", "repositories", multiple=True, metavar="PATH", help="Let it add tasks in a repository"
-)
-@click.option(
-    "--no-sandbox/--sandbox",
-    "is_unconfined",
-    default=None,
-    help="Accept that the engine runs with all of your rights",
-)
 @click.option(
     "--export/--no-export",
     "exports_insights",
@@ -111,11 +87,9 @@ def add_command(
     """Add the agent NAME, which keeps its instructions and notes in DIR.
 
     The agent takes a turn when it has a message, and on its schedule if it has a goal or a
-    HEARTBEAT.md. An engine runs in the sandbox; a command or a function does not.
+    HEARTBEAT.md. A command or a function runs without a sandbox.
 
-    Repeat the command, with or without DIR, to change only the options that you give. --host,
-    --port, --mcp and --repo can be given several times. Each replaces its earlier list, and the
-    value `none` empties that.
+    Repeat the command, with or without DIR, to change only the options that you give.
     """
     name = parse_name(name)
     if given["directory"] is not None:
@@ -123,16 +97,20 @@ def add_command(
     if given["role"] is not None:
         given["role"] = require_single_line(given["role"], "the role")
     host = _open_host(invocation, "add agents")
-    plan = plan_agent(host, name, AgentOptions(**given))
+    options = AgentOptions(**given)
+    plan = plan_agent(host, name, options)
     if plan.config != plan.previous or not plan.is_admitted:
         risks = _list_risks(plan.config)
-        confirm_changes(_describe_agent(host, plan), risks, yes=yes, default=True, width=80)
+        confirm_changes(
+            _describe_agent(host, plan, options), risks, yes=yes, default=True, width=80
+        )
     signing = None if plan.is_admitted else _open_steward(invocation, host, passphrase_file)
     record_user_environment(host)  # Scheduled turns must find the same programs as this shell.
     added = add_agent(host, plan, signing)
-    has_new_engines = given["engines"] or plan.previous is None
-    login_warnings = list_login_warnings(host, plan.config) if has_new_engines else ()
-    for warning in (*added.warnings, *login_warnings):
+    warnings = list(added.warnings)
+    for extra in options.extra:
+        warnings += extra.list_warnings(host, plan.config, is_new=plan.previous is None)
+    for warning in warnings:
         output.print_warning(warning)
     value = {field: getattr(plan.config, field) for field in field_names(plan.config)} | {
         "name": name,
@@ -211,7 +189,7 @@ def _open_steward(
     return signing
 
 
-def _describe_agent(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
+def _describe_agent(host: LocalPeer, plan: AgentPlan, options: AgentOptions) -> Iterator[str]:
     """Yield an imperative phrase for each thing that the agent may do."""
     config = plan.config
     verb = "add" if plan.previous is None else "update"
@@ -220,20 +198,8 @@ def _describe_agent(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
         yield f"run {', or else '.join(config.engines)} for its turns"
     else:
         yield f"run `{config.command or config.function}` for its turns"
-    if config.engines and not config.is_unconfined:
-        yield "let it write only in that directory, and not to its instructions"
-        targets = [
-            "package registries",
-            *host.settings[WORK].hosts.split(),
-            *config.hosts,
-            *(f"local port {port}" for port in config.ports),
-        ]
-        yield f"let its commands reach {', '.join(targets)}"
-    if config.engines and config.mcp_servers:
-        servers = (server.rpartition(":")[0] for server in config.mcp_servers)
-        yield f"let it use the MCP servers {', '.join(servers)}"
-    if config.repositories:
-        yield f"let it add tasks in {', '.join(config.repositories)}"
+    for extra in options.extra:
+        yield from extra.describe(host, config)
     yield from _describe_linked_sharing(host, plan)
     yield "wake it for messages from you and your team"
     if config.every != NEVER:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from peer.extensions.pools.views import list_pools
-from peer.extensions.tasks.dispatch.team_work import AnnouncedWork, list_active_work
+from peer.extensions.tasks.dispatch.team_work import list_active_work
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
@@ -14,6 +14,7 @@ from peer.interfaces.views.models import Neighbour
 from peer.interfaces.views.network import build_peer_rows
 from peer.interfaces.views.status import describe_invitations
 from peer.kernel.base.text import Row, one_line
+from peer.knowledge.insights.team_work import AnnouncedWork
 from peer.trust.governance.authorization import get_authorization
 
 _TITLE_CHARS = 55

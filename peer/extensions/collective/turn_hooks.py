@@ -1,0 +1,111 @@
+"""Wake agents for votes, and show them the team's decisions and a mentor's digest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from types import MappingProxyType
+
+from peer.agents.turns.causes import find_message
+from peer.agents.turns.hooks import BriefingSection, TurnHooks, are_insights_shown
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row, one_line
+from peer.kernel.base.untrusted import quote_untrusted
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.kernel.storage.turns import Cause
+
+_SCANNED_TURNS = 200
+_REASON_CHARS = 400
+_VOTE_RANKS = {"open": 0, "vetoed": 1, "agreed": 2}
+_VOTE_RESULTS = {
+    "agreed": "Decided",
+    "vetoed": "Vetoed by a steward, so do not follow it",
+    "rejected": "Rejected",
+    "lapsed": "Lapsed without a majority",
+}
+
+
+class CollectiveTurnHooks(TurnHooks):
+    """The part of votes and mentors in turns."""
+
+    item_kinds = MappingProxyType({"proposal": "result"})
+    command_hints = ("peer charter vote propose KEY VALUE, peer charter vote cast ID yes|no",)
+
+    def list_happened_causes(self, peer: LocalPeer) -> Iterator[Cause]:
+        """Yield the results of the agent's own proposals."""
+        for cause in peer.home.turns.list_causes("awaited"):
+            if cause.kind == "result" and (result := _describe_result(peer, cause.subject)):
+                yield cause._replace(text=result)
+
+    def is_stale(self, peer: LocalPeer, item: StoredMessage) -> bool:
+        """Return whether a proposal no longer waits for the agent's vote."""
+        from peer.extensions.collective.voting.proposals import list_proposals
+
+        return not any(
+            proposal.id == item.id and proposal.state == "open" and peer.name in proposal.missing
+            for proposal in list_proposals(peer)
+        )
+
+    def list_sections(self) -> Iterator[BriefingSection]:
+        """Yield the digest for a new agent, and the team's votes."""
+        yield BriefingSection(
+            "digest", "Your mentor's digest", _build_digest, _format_digest, is_introduction=True
+        )
+        title = "The team's votes. A decision ranks below the goals and values"
+        yield BriefingSection("votes", title, _list_votes, _format_vote)
+
+
+def _describe_result(peer: LocalPeer, proposal_id: str) -> str:
+    """Return the result of the agent's own proposal, or "" while it is held or open."""
+    from peer.extensions.collective.voting.proposals import list_proposals
+
+    message = find_message(peer, proposal_id)
+    if message is None or message.state == "dropped":
+        return f"Your proposal {proposal_id[:8]} was not put to a vote, or has been erased."
+    for proposal in list_proposals(peer, include_closed=True):
+        if proposal.id == proposal_id and proposal.state != "open":
+            return f"The vote on your proposal {proposal_id[:8]} has ended: {proposal.state}."
+    return ""
+
+
+def _build_digest(peer: LocalPeer, given: Sequence[Cause]) -> Row | None:
+    """Return the digest until the agent's first successful turn."""
+    is_new = all(turn.outcome != "done" for turn in peer.home.turns.list_turns(_SCANNED_TURNS))
+    if not (is_new and are_insights_shown(peer)):
+        return None
+    from peer.extensions.collective.mentor import build_digest
+
+    return build_digest(peer)
+
+
+def _format_digest(digest: Row) -> str:
+    lines = [quote_untrusted(f"{row['id'][:8]}: {row['text']}") for row in digest["insights"]]
+    heading = f"You are new here, and {digest['mentor']} is your mentor. It has shared:"
+    return "\n".join([heading, *lines])
+
+
+def _list_votes(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
+    """Return the team's proposals: the open, the vetoed, the agreed and then the failed ones."""
+    from peer.extensions.collective.voting.proposals import is_shown_to_agents, list_proposals
+
+    proposals = [entry for entry in list_proposals(peer) if is_shown_to_agents(peer, entry)]
+    proposals.sort(key=lambda entry: _VOTE_RANKS.get(entry.state, len(_VOTE_RANKS)))
+    return [
+        {
+            "id": proposal.id,
+            "from": proposal.sender,
+            "key": proposal.key,
+            "value": proposal.value,
+            "reason": one_line(proposal.reason, _REASON_CHARS),
+            "state": proposal.state,
+            "needs_vote": proposal.state == "open" and peer.name in proposal.missing,
+        }
+        for proposal in proposals
+    ]
+
+
+def _format_vote(row: Row) -> str:
+    if result := _VOTE_RESULTS.get(row["state"]):
+        return quote_untrusted(f"{result} ({row['id'][:8]}): {row['key']} = {row['value']}")
+    state = "waits for your vote" if row["needs_vote"] else f"is {row['state']}"
+    text = quote_untrusted(f"{row['key']} = {row['value']}\n{row['reason']}".rstrip())
+    return f"Proposal {row['id'][:8]} from {row['from']} {state}:\n{text}"

@@ -1,0 +1,86 @@
+"""Let an agent wait for its tasks, see them in its briefing, and pay for them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from types import MappingProxyType
+from typing import TYPE_CHECKING
+
+from peer.agents.turns.hooks import BriefingSection, TurnHooks
+from peer.extensions.tasks.budgets import cluster
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.turns.task_records import compute_task_cost, list_ended_tasks
+from peer.kernel.base.agent_config import load_agent_config
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row
+from peer.kernel.base.untrusted import quote_untrusted
+from peer.kernel.storage.turns import Cause
+
+if TYPE_CHECKING:
+    from peer.knowledge.insights.team_work import AnnouncedWork
+
+
+class TaskTurnHooks(TurnHooks):
+    """The part of tasks in turns. Each of an agent's tasks has a cause of the kind `task`."""
+
+    awaited_work = MappingProxyType({"task": "waiting for its task"})
+    command_hints = (
+        "peer do TEXT (a background task; its end wakes you)",
+        "peer task announce TEXT (your current work; it reports overlap)",
+    )
+
+    def list_happened_causes(self, peer: LocalPeer) -> list[Cause]:
+        """Return the causes whose tasks have ended."""
+        return list_ended_tasks(peer)
+
+    def list_sections(self) -> Iterator[BriefingSection]:
+        """Yield the section with the agent's latest tasks."""
+        yield BriefingSection("tasks", "Your tasks", _list_tasks, _format_task, is_limited=True)
+
+    def list_grants(self, peer: LocalPeer) -> Iterator[str]:
+        """Name the repositories that the agent's tasks may change."""
+        if repositories := load_agent_config(peer.home).repositories:
+            yield f"Your tasks may change these repositories: {', '.join(repositories)}"
+
+    def list_team_work(self, peer: LocalPeer) -> list[AnnouncedWork]:
+        """Return the tasks in the teammates' heartbeats."""
+        from peer.extensions.tasks.dispatch.team_work import list_announced_tasks
+
+        return list_announced_tasks(peer)
+
+    def compute_delegated_cost(self, peer: LocalPeer, since_ms: int) -> int:
+        """Return the cost of the agent's tasks, which run on its host."""
+        return compute_task_cost(peer, since_ms)
+
+    def sum_usage(self, peer: LocalPeer, since_ms: int) -> tuple[int, int]:
+        """Return the usage of the runs in the peer's own database."""
+        return peer.home[TaskStore].sum_usage(since_ms)
+
+    def list_remaining_budgets(self, peer: LocalPeer) -> list[int]:
+        """Return the remainders of the cluster's budgets."""
+        return cluster.list_remaining_micro_usd(peer)
+
+    def find_exhausted_budget(self, peer: LocalPeer) -> str:
+        """Return which of the cluster's budgets is used up, or ""."""
+        return cluster.find_exhausted_reason(peer)
+
+    def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
+        """Start a worker, because one that the turn had started would have ended with it."""
+        if peer.home.turns.has_history("task"):
+            from peer.extensions.tasks.dispatch.launcher import start_worker
+
+            start_worker(host)
+
+
+def _list_tasks(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
+    if not peer.home.turns.has_history("task"):
+        return []
+    from peer.extensions.tasks.turns.tasks import list_task_rows
+
+    return list_task_rows(peer, given)
+
+
+def _format_task(row: Row) -> str:
+    result = f"\nResult: {row['result']}" if row["result"] else ""
+    name = f"Task {row['id'][:8]}" if row["id"] else "This task"
+    return f"{name} is {row['state']}:\n{quote_untrusted(row['text'] + result)}"

@@ -1,0 +1,68 @@
+"""Read the work that trusted peers have announced in items, and find the overlaps with it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.knowledge.insights.beliefs import ANNOUNCEMENT_ACTIVE_DAYS
+from peer.knowledge.insights.overlap import MAX_OVERLAPS, extract_title, measure_overlap
+from peer.knowledge.insights.visibility import filter_visible
+from peer.trust.governance.trusted_peers import is_trusted_name
+from soma_protocol.messages import Announcement
+from soma_protocol.records import record
+
+_MAX_MANUAL_ANNOUNCEMENTS = 100
+
+
+@record(kw_only=True)
+class AnnouncedWork:
+    """Work that another peer has announced. `text` is untrusted.
+
+    Attributes:
+        id: The id of the task, or of the item.
+        peer: The short name of the announcing peer.
+        submitter: The full address of the peer that asked for the work, according to `peer`.
+        text: The task's first line, or the text of the item.
+        state: `queued`, `running` or `done` for a task, or `announced` for an item.
+        topics: The task's labels, or the item's topics.
+        repository: A hash of the repository's identifier, or None if that is unknown.
+    """
+
+    id: str
+    peer: str
+    submitter: str
+    text: str
+    state: str
+    topics: tuple[str, ...] = ()
+    repository: str | None = None
+
+
+def list_announced_items(peer: LocalPeer) -> Iterator[AnnouncedWork]:
+    """Yield the recent, unretracted announcement items of trusted peers."""
+    nodes = peer.home.knowledge.list_by_author(
+        None, (Announcement.kind,), _MAX_MANUAL_ANNOUNCEMENTS
+    )
+    first_day = peer.home.state.age_days - ANNOUNCEMENT_ACTIVE_DAYS
+    for node in filter_visible(peer, (), nodes):
+        name = peer.short_name(node.author)
+        body = node.item.body
+        assert isinstance(body, Announcement)
+        if node.received_day >= first_day and name != peer.name and is_trusted_name(peer, name):
+            title = extract_title(body.text)
+            yield AnnouncedWork(
+                id=node.id,
+                peer=name,
+                submitter=node.author,
+                text=title,
+                state="announced",
+                topics=body.topics,
+            )
+
+
+def select_overlapping_work(text: str, works: Iterable[AnnouncedWork]) -> list[AnnouncedWork]:
+    """Return up to three announcements that overlap a description, the closest first."""
+    title = extract_title(text)
+    scored = [(measure_overlap(title, work.text), work) for work in works]
+    scored.sort(key=lambda entry: -entry[0])
+    return [work for score, work in scored if score][:MAX_OVERLAPS]
