@@ -64,6 +64,17 @@ def list_hooks(base: type[T]) -> Sequence[T]:
     return _hooks[base]
 
 
+def list_kinds_with(trait: str) -> tuple[str, ...]:
+    """Return the extensions' item kinds that have a trait, without importing their types.
+
+    Args:
+        trait: `lasting` if a published item is renewed and never pruned (KEEP-1). `unscreened` if
+            the core must not search or mask its text for secrets. `immediate` if a charter's
+            verdict `approve` only causes a notice.
+    """
+    return tuple(kind for each in list_manifests() for kind in each.item_traits.get(trait, ()))
+
+
 def list_commands_with(trait: str) -> tuple[str, ...]:
     """Return the words of the extensions' commands that have a trait, without importing them.
 

@@ -32,6 +32,7 @@ class Manifest:
     runners: Mapping[str, str] = {}  # Functions that take a turn, by the kind of runner.
     hooks: Mapping[str, str] = {}  # Subclasses of hook classes, by the name of the base class.
     item_kinds: Mapping[str, str] = {}  # The record class of each kind's body.
+    item_traits: Mapping[str, Sequence[str]] = {}  # See `list_kinds_with`.
     jobs: Mapping[str, str] = {}  # A sequence of `Job` for each stage of a tick.
     setup_steps: Mapping[str, str] = {}  # Subclasses of `SetupStep`, for `peer setup`.
     conversions: Mapping[str, str] = {}  # SQL files for old tables; see `storage.migrations`.
@@ -39,6 +40,7 @@ class Manifest:
     decision_subjects: Mapping[str, str] = {}  # The `DecisionSubjects` that stewards decide on.
     caller_checks: Mapping[str, str] = {}  # Admits a command in a run, by the run's variable.
     item_receivers: Mapping[str, str] = {}  # The function that applies a received item, by kind.
+    worker_items: Mapping[str, str] = {}  # By kind, a test of the bodies that pool workers send.
     heartbeat_sections: Mapping[str, str] = {}  # A `HeartbeatSection` for each field's name.
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
     command_summaries: Mapping[str, str] = {}  # For `peer help`, which hides the other commands.

@@ -279,6 +279,18 @@ class Request:
 
 
 @record(kw_only=True)
+class RunRequest:
+    """The base of the bodies with which a `Request` asks for the effect `run`.
+
+    Attributes:
+        method: The way in which the author would run something. Charter rules match on it.
+    """
+
+    kind: ClassVar[str]
+    method: Line
+
+
+@record(kw_only=True)
 class Digest:
     """The body of a summary that tells a steward which reportable actions a peer has taken.
 
@@ -332,22 +344,6 @@ class Relay:
     visits: Count = 0
 
 
-@record(kw_only=True)
-class TaskRequest:
-    """Inside an approval request, a task that the author wants to run itself.
-
-    Attributes:
-        task: The task's id.
-        check: The commands that will run with it, such as its setup and its check.
-    """
-
-    kind: ClassVar[str] = "task"
-    task: ItemId
-    method: Line
-    text: Text
-    check: Text = ""
-
-
 BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
     kind.kind: kind
     for kind in (
@@ -366,7 +362,6 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Request,
         Digest,
         Relay,
-        TaskRequest,
     )
 }
 

@@ -8,10 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.extensions.tasks.wire.task_messages import Assignment
 from soma_protocol import limits
 from soma_protocol.canonical import decode, encode
-from soma_protocol.errors import RuleError
 from soma_protocol.records import record
 from soma_protocol.wire import AtMost, Between, Length, Matches, dump, trusted, validate
 from tests.support.samples import (
@@ -179,18 +177,6 @@ def test_corrupted_record_is_accepted_only_if_it_still_round_trips(
     parsed, rule = capture_rule_error(lambda: validate(record_type, body, "T-1"))
     if rule is None:
         assert validate(record_type, encode(dump(parsed)), "T-1") == parsed
-
-
-@pytest.mark.parametrize(
-    "text",
-    [1, None, ["a"], "a" * (limits.text_chars_max + 1)],
-    ids=["number", "null", "list", "too long"],
-)
-def test_assignment_with_non_string_or_overlong_context_value_is_rejected(text: object) -> None:
-    offer = dump(Assignment(lease_ms=1))
-    validate(Assignment, encode(offer | {"context_files": {"result": "a"}}), "T-1")
-    with pytest.raises(RuleError, match="T-1"):
-        validate(Assignment, encode(offer | {"context_files": {"result": text}}), "T-1")
 
 
 @pytest.mark.integration

@@ -6,7 +6,7 @@ import hashlib
 import subprocess
 import sys
 from base64 import b32encode
-from typing import Any, get_args
+from typing import Any
 
 import pytest
 
@@ -72,9 +72,7 @@ def get_rule_error(**overrides: Any) -> RuleError:
 
 
 def test_sample_messages_include_every_kind_of_message() -> None:
-    assert (
-        tuple(type(body) for body in BODIES) == get_args(Body) == tuple(BODY_TYPES_BY_KIND.values())
-    )
+    assert tuple(type(body) for body in BODIES) == tuple(BODY_TYPES_BY_KIND.values())
     assert [body_type.kind for body_type in BODY_TYPES_BY_KIND.values()] == list(BODY_TYPES_BY_KIND)
 
 

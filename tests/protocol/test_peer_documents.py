@@ -109,7 +109,10 @@ def test_peer_document_with_missing_or_mistyped_field_is_rejected(kind: Kind) ->
 def test_unknown_fields_in_a_peer_document_are_ignored(kind: Kind) -> None:
     """ITEM-5."""
     data = encode(sign_with_overrides(kind.sample, kind.signer, mood={"glad": True}))
-    assert kind.verify(data, *kind.location) == kind.sample
+    document = kind.verify(data, *kind.location)
+    if isinstance(document, peer_documents.Heartbeat):
+        document = peer_documents.validate_extra_fields(document, lambda name: None)
+    assert document == kind.sample
 
 
 @each_kind

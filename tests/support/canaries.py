@@ -10,7 +10,7 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import Any
 
-from tests.support.schemas import Schema
+Schema = dict[str, Any]
 
 _CANARY_CHARS = 12
 _LETTERS = str.maketrans("0189", "abcd")  # The result is valid in hexadecimal, base32 and base64.

@@ -9,22 +9,6 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from peer.extensions.chat.wire import TaskNotifier
-from peer.extensions.collective.wire import voting
-from peer.extensions.collective.wire.summary import Summary, Totals
-from peer.extensions.collective.wire.voting import Proposal, Vote
-from peer.extensions.sessions.wire import AnnouncedEdit, AnnouncedSession
-from peer.extensions.tasks.wire.heartbeat import Capacity
-from peer.extensions.tasks.wire.task_messages import (
-    Assignment,
-    AttemptRecord,
-    NoteRecord,
-    TaskCommits,
-    TaskEvent,
-    TaskRecord,
-    TaskState,
-    TaskSubmission,
-)
 from soma_protocol import canonical, peer_documents, wire
 from soma_protocol.canonical import encode
 from soma_protocol.file_encryption import derive_decryption_key
@@ -69,7 +53,6 @@ from soma_protocol.messages import (
     Request,
     Research,
     Retraction,
-    TaskRequest,
     build_item,
 )
 from soma_protocol.page import PageHeader, SignedPage, build_page
@@ -115,25 +98,6 @@ NETWORK = verify.verify_first_root(ROOT_DATA).hash
 TRUST = build_root_trust(NETWORK, ROOT, NETWORK)
 OTHER_NETWORK = "f" * 64
 
-VOTE_FIELDS: dict[str, Any] = {
-    "key": "pace",
-    "roster": 1,
-    "roster_hash": HASH,
-    "version": 1,
-    "proposal": HASH,
-    "value": "slow",
-}
-TASK_RECORD = TaskRecord(
-    id=SALT,
-    submitter="core@lab.eu",
-    term=1,
-    revision=2,
-    text="Clean up.",
-    method="agent",
-    state="running",
-    attempts=(AttemptRecord(attempt=1, worker="scout@lab.eu"),),
-    notes=(NoteRecord(sender="core@lab.eu", text="Keep the logs.", at=AT),),
-)
 BODIES: tuple[Body, ...] = (
     Note(text="hello"),
     Question(text="who knows?", topics=("nfs",)),
@@ -146,8 +110,6 @@ BODIES: tuple[Body, ...] = (
     Dispute(reason="it does not"),
     Retraction(reason="I was wrong"),
     Erasure(items=("5d" * 32,)),
-    Proposal(key="pace", roster=1, version=1, value="slow", reason="drives are old"),
-    Vote(**VOTE_FIELDS, yes=True, voter=CORE.key, sig="A" * 86),
     Escalation(key="quarantine", text="a fork", remedy="see to it", report_count=2),
     Request(
         audience="all",
@@ -157,14 +119,6 @@ BODIES: tuple[Body, ...] = (
     ),
     Digest(lines=("3 × publish insight",)),
     Relay(page={"items": [], "signatures": [], "signed": {}}, path=("core@lab.eu",)),
-    TaskRequest(task=SALT, method="shell", text="make clean", check="make test"),
-    TaskSubmission(task=TASK_RECORD, batch=SALT),
-    TaskState(
-        task=TASK_RECORD, epoch=SALT, assignment=Assignment(lease_ms=1, context_files={"a": "b"})
-    ),
-    TaskEvent(task=SALT, term=1, attempt=1, action="result", text="cleaned"),
-    TaskCommits(coordinator="core@lab.eu", submitter="scout@lab.eu", repository=SALT),
-    TaskNotifier(ciphertext="AAAA"),
 )
 
 CHARTER = Charter(
@@ -268,21 +222,6 @@ HEARTBEAT = Heartbeat(
     feed=FeedHead(epoch=LATER_EPOCH, seq=3, hash=HASH),
     pending_recipients=("librarian",),
     heads=(canonical.decode(make_signed_head(CHARTER)),),
-    extra_fields={
-        "work": Capacity(free_slots=1, leases=(f"{SALT}:1",)),
-        "sessions": (
-            AnnouncedSession(
-                name="shop",
-                program="claude",
-                state="busy",
-                repository="shop",
-                branch="main",
-                edits=(
-                    AnnouncedEdit(repository="shop", root_commit=HASH, path="a/b.py", age_ms=9),
-                ),
-            ),
-        ),
-    },
 )
 RECEIPT = Receipt(
     network=NETWORK,
@@ -319,18 +258,6 @@ ORDER_DATA = verify.sign_document(HALT, NETWORK, DEPUTY)
 HEAD_DATA = make_signed_head(ROSTER)
 MARKER_DATA = build_marker(CLUSTER, ROOT_DATA)
 
-_BALLOT = voting.Ballot(network=NETWORK, **VOTE_FIELDS, yes=True)
-BALLOT_DATA = sign_envelope(voting.TYPE, wire.dump(_BALLOT), [CORE])
-SUMMARY = Summary(
-    network=NETWORK,
-    author=AUTHOR,
-    key=CORE.key,
-    at=AT,
-    renew_ms=3_600_000,
-    roster=1,
-    totals=Totals(clusters=1, members=2, alive=2),
-    topics=("tin",),
-)
 _REQUEST = JoinRequest(
     network=NETWORK,
     cluster=CLUSTER,
@@ -355,8 +282,6 @@ DOCUMENTS = {
     "admission": sign_admission(
         Admission(request=canonical.decode(_REQUEST_DATA), at=AT, key=CORE.key), CORE
     ),
-    "summary": peer_documents.sign_peer_document(SUMMARY, CORE),
-    "ballot": BALLOT_DATA,
     "page": make_page(tuple(make_item(body).data for body in BODIES)).data,
     "item": ITEM.data,
     "heartbeat": HEARTBEAT_DATA,

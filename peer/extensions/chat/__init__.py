@@ -31,3 +31,4 @@ class Extension(Manifest):
         "TaskHooks": "task_hooks:ChatTaskHooks",
         "ServiceHooks": "service_hooks:ChatServiceHooks",
     }
+    item_traits = {"unscreened": ("task-notifier",)}

@@ -39,3 +39,4 @@ class Extension(Manifest):
     decision_subjects = {"proposal": "voting.store:ProposalSubjects"}
     item_receivers = dict.fromkeys(item_kinds, "voting.receive:count_vote")
     heartbeat_sections = {"summaries": "heartbeat:SummariesSection"}
+    item_traits = {"lasting": ("proposal", "vote"), "unscreened": ("vote",), "immediate": ("vote",)}

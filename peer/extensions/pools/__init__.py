@@ -13,3 +13,7 @@ class Extension(Manifest):
     }
     jobs = {"processed": "jobs:PROCESSED", "sending": "jobs:SENDING"}
     options = {"run": "run_options:options"}
+    worker_items = {
+        "task-event": "worker_items:is_report",
+        "task-commits": "worker_items:is_transfer",
+    }

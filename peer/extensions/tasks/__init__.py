@@ -7,7 +7,6 @@ runs the agents.
 
 from peer.kernel.manifest import Manifest
 
-
 class Extension(Manifest):
     """The manifest of this extension."""
 
@@ -15,6 +14,7 @@ class Extension(Manifest):
     tables = "schema.sql"
     settings = {"methods": "settings:CUSTOM_METHODS"}
     item_kinds = {
+        "task": "wire.task_messages:TaskRequest",
         "task-commits": "wire.task_messages:TaskCommits",
         "task-event": "wire.task_messages:TaskEvent",
         "task-state": "wire.task_messages:TaskState",
@@ -68,8 +68,9 @@ class Extension(Manifest):
     }
     decision_subjects = {"run": "dispatch.holds:HeldTasks"}
     caller_checks = {"PEER_TASK": "policy.permissions:check_calling_task"}
+    item_traits = {"unscreened": tuple(item_kinds)}
     item_receivers = dict.fromkeys(
-        (*item_kinds, "task", "task-notifier"), "replication.receive:receive_task_message"
+        (*item_kinds, "task-notifier"), "replication.receive:receive_task_message"
     )
     heartbeat_sections = {
         "tasks": "heartbeat.sections:TasksSection",

@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+from peer.kernel.extension_points import list_kinds_with
+
 
 def build_withdrawn_sql(link: str) -> str:
     """Return a SQL condition: the author of `node` has linked a later item to it with `link`."""
@@ -22,10 +24,12 @@ LASTING_NODE_SQL = (
     " WHERE edge.source = node.row_id AND subject.kind IN ('announcement', 'answer', 'question'))))"
     f" AND (node.kind = 'retraction' OR NOT {build_withdrawn_sql('retracts')}))"
 )
+# A condition on a row of the table `item`: an extension declares its kind as lasting.
+LASTING_KIND_SQL = f"item.kind IN ({', '.join(map(repr, list_kinds_with('lasting')))})"
 # A condition on a row of the table `item`. It is valid only after the graph has been pruned.
 LASTING_ITEM_SQL = (
     "(item.audience = 'all' AND ((item.is_local = 1 AND item.kind = 'erasure')"
-    " OR item.kind IN ('proposal', 'vote')"
+    f" OR {LASTING_KIND_SQL}"
     " OR EXISTS (SELECT 1 FROM node WHERE node.id = item.id)"
     " OR EXISTS (SELECT 1 FROM forwarded_item WHERE forwarded_item.relay = item.id)))"
 )

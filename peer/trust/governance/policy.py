@@ -21,6 +21,7 @@ from typing import Final
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_duration
+from peer.kernel.extension_points import list_kinds_with
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import Authorization, get_authorization
 from soma_protocol import HOUR_MS
@@ -39,7 +40,6 @@ from soma_protocol.records import record
 MAX_AUTO_SENDS_PER_HOUR = 30  # Per recipient.
 # The key of the problem that stays open for a day after automatic items hit a rate limit.
 EXEMPT_KINDS: Final = frozenset((Escalation.kind, Request.kind, Digest.kind, Erasure.kind))
-KINDS_WITHOUT_APPROVAL: Final = frozenset(("vote",))
 # Every network starts with a charter, so a peer without one is out of date and may do nothing.
 _NO_CHARTER_REASON: Final = (
     "the network's charter has not been received yet; run `peer tick` to fetch it"
@@ -128,7 +128,7 @@ def _evaluate_kind(
             match = forward_match
             matched_effect = "forward"
     verdict = match.verdict
-    if verdict == "approve" and kind in KINDS_WITHOUT_APPROVAL:
+    if verdict == "approve" and kind in list_kinds_with("immediate"):
         verdict = "notice"
     return PolicyDecision(verdict, effect, kind, _describe_rule(match, matched_effect, kind))
 

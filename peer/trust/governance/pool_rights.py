@@ -1,33 +1,27 @@
 """Decide which items are accepted from a pool worker (POOL-7).
 
 Any holder of the token can become a worker, so the receiver applies this allowlist before it stores
-an item. A new kind or action is refused until it is listed here. The task handlers then check that
-the attempt in question is that worker's.
+an item. A kind is refused unless an extension lists it in `worker_items`, with a function that
+accepts the body. The item's receiver then checks that the work in question is that worker's.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
+from peer.kernel.extension_points import ExtensionPoint
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.messages import Body, Item
 from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL, Page
 from soma_protocol.records import replace
 
-_ALLOWED_ACTIONS = frozenset(
-    (
-        *("start", "hold", "note", "output", "usage", "offer", "sync"),
-        *("result", "question", "error", "give-up", "refuse", "decline"),
-    )
-)
+_WORKER_ITEMS = ExtensionPoint[Callable[[Body | None], bool]]("worker_items")
 
 
-def _is_allowed(kind: str, body: object) -> bool:
-    """Return whether an item only reports on an attempt at a task, or transfers its commits."""
-    if kind == "task-event":
-        return getattr(body, "action", None) in _ALLOWED_ACTIONS
-    return kind == "task-commits"
+def _is_allowed(kind: str, body: Body | None) -> bool:
+    accepts = _WORKER_ITEMS.load(kind)
+    return accepts is not None and accepts(body)
 
 
 def restrict_worker_page(page: Page) -> Page:

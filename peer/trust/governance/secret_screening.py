@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 from peer.kernel.base.caller import Caller
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import find_secret, mask_secrets
+from peer.kernel.extension_points import list_kinds_with
 from peer.trust.governance.own_secrets import mask_own_secrets, refuse_own_secrets
 from soma_protocol.errors import SecretError
 from soma_protocol.messages import Body, Insight
@@ -112,4 +113,4 @@ def mask_body_secrets(body: BodyT, mask: Callable[[str], str] = mask_secrets) ->
 
 
 def _is_screened(body: Body) -> bool:
-    return body.kind != "vote" and not body.kind.startswith("task")
+    return body.kind not in list_kinds_with("unscreened")

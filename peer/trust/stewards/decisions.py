@@ -21,7 +21,7 @@ from soma_protocol.errors import NotFoundError, RuleError, SomaError, UsageError
 from soma_protocol.file_encryption import decrypted_parts_size
 from soma_protocol.governance.documents import DECISION, Decision, scope_contains
 from soma_protocol.governance.request import ParsedRequest
-from soma_protocol.messages import Item, Request, TaskRequest
+from soma_protocol.messages import Item, Request, RunRequest
 from soma_protocol.records import record
 
 APPROVAL_TTL_DAYS = 7
@@ -122,7 +122,7 @@ def _describe_request(peer: LocalPeer, body: Request, request: ParsedRequest) ->
     kind = request.item.head.kind
     recipient = "all peers" if request.effect == "publish" else request.audience
     action = f"requests approval to {request.effect} this {kind} to {recipient}"
-    if isinstance(request.item.body, TaskRequest):
+    if isinstance(request.item.body, RunRequest):
         action = (
             "requests approval to run this task on its own machine with method "
             f"{request.item.body.method}"

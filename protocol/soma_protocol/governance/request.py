@@ -18,7 +18,7 @@ from soma_protocol.messages import (
     Body,
     Item,
     Request,
-    TaskRequest,
+    RunRequest,
     item_hash,
     parse_body,
     parse_item,
@@ -83,7 +83,7 @@ def parse_request(
     if item.body is None:
         raise RuleError("ASK-8", "the approval request contains an unsupported item")
     effect = effect_for_audience(body.audience, author)
-    if isinstance(item.body, TaskRequest) != (effect == RUN_EFFECT):
+    if isinstance(item.body, RunRequest) != (effect == RUN_EFFECT):
         raise RuleError(
             "ASK-8",
             "the approval request has the wrong recipient: a task must be addressed to its own "
@@ -94,5 +94,5 @@ def parse_request(
 
 
 def get_policy_kind(item: Item) -> str:
-    """Return the kind that charter rules match on: a task's method, or else the item's kind."""
-    return item.body.method if isinstance(item.body, TaskRequest) else item.head.kind
+    """Return the kind that charter rules match on: a run's method, or else the item's kind."""
+    return item.body.method if isinstance(item.body, RunRequest) else item.head.kind

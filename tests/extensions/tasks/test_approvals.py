@@ -7,6 +7,7 @@ import pytest
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.wire.task_messages import TaskRequest
 from peer.interfaces.views.action_items import list_action_items
 from peer.trust.governance.escalations import format_digest_lines
 from peer.trust.stewards.decisions import find_decision_subject
@@ -15,7 +16,7 @@ from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.governance.request import parse_request
-from soma_protocol.messages import Note, Request, TaskRequest
+from soma_protocol.messages import Note, Request
 from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS
 from tests.support.tasks import commands

@@ -10,20 +10,16 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.tasks.policy.permissions import list_shared_squads
 from peer.kernel.base import keys
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.base.lock import try_acquire
 from peer.kernel.mail import send
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import read_identity, select_identity
-from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.refresh import read_local_documents
 from peer.trust.membership.join import join_network, leave_network, request_new_key
 from peer.trust.membership.repair import repair_home
 from peer.trust.stewards.admission import admit_peer
 from peer.trust.stewards.delegation import revoke_key
-from peer.trust.stewards.squads import update_squad
 from soma_protocol import canonical, peer_documents
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError, UsageError
 from soma_protocol.governance.documents import KeyState, Roster
@@ -780,23 +776,3 @@ def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> N
     peer("member", "admit", "core", "--reuse", "--rekey", code=2)
     assert os.path.exists(peer.get_peer_dir("core") / "key.1")
     assert "--compromised" in peer("member", "rekey", "--as", "core", "--compromised").stdout
-
-
-def test_worker_started_before_a_rotation_keeps_its_membership_and_squads(tmp_path: Path) -> None:
-    """Otherwise it holds its squad's tasks for an approval, as if they came from a stranger."""
-    network = FolderNetwork(tmp_path)
-    network.run_rounds(2)
-    update_squad(network.signing(), "dev", ["core", "scout"], add=True)
-    network.run_rounds(1)
-    request_new_key(network.peers["core"])
-    worker = open_peer(*select_identity(network.home, "peers", "core", None), clock=network.clock)
-    submitter = network.peers["scout"].address
-
-    admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
-    read_local_documents(worker)
-    assert list_shared_squads(worker, submitter) == {"dev"}
-
-    network.tick("core")
-    assert get_authorization(worker).may_act
-    assert list_shared_squads(worker, submitter) == {"dev"}
-    worker.home.close()

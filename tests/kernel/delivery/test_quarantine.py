@@ -12,11 +12,12 @@ from pathlib import Path
 import pytest
 
 from peer.kernel.storage.mail import quarantine
+from peer.kernel.storage.mail.messages import IN_INBOX_SQL
 from peer.kernel.tick import routing
 from soma_protocol import canonical, limits
 from soma_protocol.effect import Effect
 from soma_protocol.errors import ShareError
-from soma_protocol.messages import Note
+from soma_protocol.messages import BODY_TYPES_BY_KIND, Note
 from soma_registry import layout
 from soma_registry.layout import PageName
 from tests.support import homes
@@ -408,6 +409,19 @@ def test_item_of_unknown_kind_or_shape_is_stored_and_acknowledged(
     assert message.data == item
     assert network.read_receipt("scout", "core")["streams"][0]["processed"] == 1
     assert network.record_round_writes(["scout"]) == []
+
+
+def test_item_of_unknown_kind_is_not_in_the_inbox() -> None:
+    """ITEM-4."""
+    network = make_network()
+    value = canonical.decode(network.forge_item("core", "x"))
+    kinds = [kind for kind in BODY_TYPES_BY_KIND if kind not in ("escalation", "request", "digest")]
+    items = [canonical.encode(value | {"kind": kind, "body": {}}) for kind in ("dream", *kinds)]
+    name, data, _ = network.forge_page("core", "scout", items)
+    network.put_in_inbox("scout", name, data)
+    network.tick("scout")
+    rows = network.peers["scout"].home.db.read(f"SELECT kind FROM item WHERE {IN_INBOX_SQL}")
+    assert {kind for (kind,) in rows} == set(kinds) - {"relay"}
 
 
 def test_unknown_fields_of_a_known_item_kind_are_preserved() -> None:

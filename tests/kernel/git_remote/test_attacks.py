@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.sandbox.policy import open_sandbox
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.git_remote import repository
 from peer.kernel.base.git_remote.access import check_move_destination, require_private
@@ -200,23 +199,6 @@ def test_message_is_not_shown_as_delivered_before_its_push(team, https_server) -
     team.kay("send", "scout", "hello")
     assert write_times == [None]
     assert team.kay("message", "outbox", "--json").json[0]["state"] == "delivered"
-
-
-@pytest.mark.integration
-@pytest.mark.posix
-def test_task_can_neither_read_nor_provide_a_local_repository(tmp_path: Path) -> None:
-    """GIT-5."""
-    path = tmp_path.resolve() / "tools" / "team.git"
-    subprocess.run(["git", "init", "-q", "--bare", path], check=True)
-    kay = make_machine(tmp_path / "kay")
-    kay("init", path.with_suffix("").as_uri(), *INIT_OPTIONS)
-    kay("config", "set", "work.read", str(path.parent))
-    peer = open_peer(*select_identity(str(kay.home), "peers", "kay", None))
-    with closing(peer.home), open_sandbox(peer, "git-move", str(tmp_path / "task")) as sandbox:
-        assert str(path) in sandbox.hidden
-        subprocess.run(["git", "init", "-q", "--bare", sandbox.scratch], check=True)
-        with pytest.raises(UsageError):
-            check_move_destination(Path(sandbox.scratch).as_uri(), peer.identity, str(kay.home))
 
 
 @pytest.mark.integration

@@ -283,19 +283,6 @@ def test_join_after_a_move_keeps_the_given_protocol_and_the_trusted_root(
     assert team.scout("status", "--json").json["share"] == ssh_url
 
 
-@pytest.mark.integration
-def test_machine_with_two_agents_pushes_once_per_tick(team: GitTeam, https_server) -> None:
-    """AGENT-8."""
-    account = {"HOME": str(team.kay.base)}
-    for agent in ("claude", "codex"):
-        team.kay("connect", agent, "--every", "never", env=account)
-    for agent in ("claude", "codex"):
-        team.scout("send", f"kay/{agent}", "hello")
-    https_server.reset_traffic()
-    [report] = team.kay("tick", "--all", "--json").json
-    assert (report["received"], https_server.traffic.attempted_pushes) == (2, 1)
-
-
 def test_scheduled_tick_waits_for_its_turn(team: GitTeam, monkeypatch: pytest.MonkeyPatch) -> None:
     """GIT-12."""
     [folder] = map(str, team.scout.home.glob("peers/scout*"))

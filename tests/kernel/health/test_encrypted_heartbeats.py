@@ -6,9 +6,6 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
-from peer.extensions.tasks.progress.machines import find_absence
-from peer.kernel.base.config.settings import build_settings
 from peer.kernel.base.encryption.keyring import get_writing_key
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import spending, write_heartbeat
@@ -22,7 +19,6 @@ from soma_protocol.encrypted_fields import (
     encrypt_heartbeat,
     measure_free_bytes,
 )
-from soma_protocol.governance.documents import Revocation
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.peer_documents import HEARTBEAT, sign_peer_document
 from soma_protocol.records import replace
@@ -31,10 +27,8 @@ from soma_registry import layout, peer_folder
 from tests.support import homes
 from tests.support.heartbeats import sign_heartbeat
 from tests.support.network import Network, get_document_path, hide_path, make_network
-from tests.support.pushes import PushCounter
-from tests.support.tasks.squad import WORKERS, Squad
 
-WORK = {"free_slots": 1, "labels": ["merger"]}
+AGENT = {"state": "idle", "role": "merger"}
 
 
 @pytest.fixture
@@ -69,28 +63,27 @@ def remove_member(network: Network, name: str) -> StewardDocument:
     )
 
 
-def get_labels(network: Network) -> list[str]:
-    return list(
-        get_advertised_capacity(homes.get_neighbours(network.peers["core"])["scout"]).labels
-    )
+def get_role(network: Network) -> str:
+    status = homes.get_neighbours(network.peers["core"])["scout"].agent
+    return str(canonical.decode(status.encode())["role"]) if status else ""
 
 
 def test_heartbeat_shows_only_public_fields_and_a_padded_size(network: Network) -> None:
     """HB-9, FIELD-1."""
     idle = get_signed_fields(network)
     assert idle.keys() <= PUBLIC_FIELDS
-    publish(network, work=WORK)
+    publish(network, agent=AGENT)
     assert len(get_signed_fields(network)["encrypted"]) == len(idle["encrypted"])
     network.tick("core")
-    assert get_labels(network) == ["merger"]
+    assert get_role(network) == "merger"
 
 
 def test_heartbeat_with_plain_or_copied_private_fields_is_quarantined(network: Network) -> None:
     """HB-9."""
-    publish_unencrypted(network, work=WORK)
+    publish_unencrypted(network, agent=AGENT)
     assert network.tick("core").quarantined == 1
     publish_unencrypted(
-        network, work=None, encrypted=get_signed_fields(network, "core")["encrypted"]
+        network, agent=None, encrypted=get_signed_fields(network, "core")["encrypted"]
     )
     assert network.tick("core").quarantined == 1
     assert homes.get_neighbours(network.peers["core"])["scout"].seq < 99
@@ -117,18 +110,13 @@ def test_heartbeat_is_read_again_when_its_key_arrives_but_does_not_count_as_new(
     core = network.peers["core"]
     roster = remove_member(network, "mallory")
     network.tick("scout")
-    publish(network, work=WORK)
+    publish(network, agent=AGENT)
     assert network.tick("core", hide_path(get_document_path(roster))).quarantined == 0
     before = homes.get_neighbours(core)["scout"]
-    absence = find_absence(core, "scout")
-    assert (before.state, absence and absence.state, get_labels(network)) == (
-        "alive",
-        "unknown",
-        [],
-    )
+    assert (before.state, get_role(network)) == ("alive", "")
     network.clock.advance(60_000)
     network.tick("core")
-    assert (get_labels(network), find_absence(core, "scout")) == (["merger"], None)
+    assert get_role(network) == "merger"
     assert homes.get_neighbours(core)["scout"].seen_wall_ms == before.seen_wall_ms
 
 
@@ -137,40 +125,19 @@ def test_heartbeat_that_announces_its_own_key_is_decrypted_at_once(network: Netw
     core = network.peers["core"]
     remove_member(network, "mallory")
     network.tick("scout")
-    publish(network, work=WORK)
+    publish(network, agent=AGENT)
     read_member_heartbeats(core, get_authorization(core), TickReport("core"))
-    assert get_labels(network) == ["merger"]
+    assert get_role(network) == "merger"
 
 
-def test_omitted_private_fields_keep_the_last_known_spending_and_labels(network: Network) -> None:
+def test_omitted_private_fields_keep_the_last_known_spending_and_role(network: Network) -> None:
     """HB-10."""
-    publish(network, work=WORK, spending={"entries": [[network.clock.wall, 0, 7, 9, 1, 0]]})
+    publish(network, agent=AGENT, spending={"entries": [[network.clock.wall, 0, 7, 9, 1, 0]]})
     network.tick("core")
     publish_unencrypted(network, encrypted=None)
     network.tick("core")
     [usage] = spending.list_remote_usage(network.peers["core"], "scout", 0)
-    assert (usage.tokens, get_labels(network)) == (7, ["merger"])
-
-
-@pytest.mark.integration
-def test_unfinished_rotation_expires_no_lease_and_causes_no_failover() -> None:
-    """HB-9, HB-10."""
-    squad = Squad()
-    network = squad.network
-    task = squad.submit("paint", on="first")
-    squad.tick("scout")  # The worker has not listed the lease in any readable heartbeat.
-    before = squad.get(task, "scout")
-    assert before.state == "running"
-    key = squad["kay"].signer.key
-    revocation = Revocation(network=network.network, scope="*", key=key, at=network.clock.wall)
-    network.signing.place(network.signing.sign_unpublished(revocation))
-    squad.tick(*WORKERS, minutes=35)
-    assert get_signed_fields(network, "first").keys() <= PUBLIC_FIELDS - {"encrypted"}
-    after = squad.get(task, "scout")
-    assert (after.state, after.lease_id) == ("running", before.lease_id)
-    assert squad.list_coordinators(task) == ["scout"]
-    remove_member(network, "kay")
-    assert squad.work(*WORKERS, minutes=3) == ["paint"]
+    assert (usage.tokens, get_role(network)) == (7, "merger")
 
 
 @pytest.mark.parametrize("is_encrypted", [True, False])
@@ -193,20 +160,3 @@ def test_measured_room_in_a_heartbeat_is_exact(
     assert len(sign_with(free_bytes)) <= limits.document_bytes_max
     with pytest.raises(ValueError, match="limit"):
         sign_with(free_bytes + 1)
-
-
-@pytest.mark.parametrize("is_rotating", [False, True])
-def test_unchanged_private_fields_cause_no_push(network: Network, is_rotating: bool) -> None:
-    """GIT-9."""
-    network.peers["scout"].settings = build_settings({"work.worker": "yes"})
-    if is_rotating:
-        key = network.peers["mallory"].signer.key
-        revocation = Revocation(network=network.network, scope="*", key=key, at=network.clock.wall)
-        network.signing.place(network.signing.sign_unpublished(revocation))
-    network.tick("scout")
-    assert ("work" in network.read_heartbeat("scout")) != is_rotating
-    remote = PushCounter(network)
-    for _ in range(3):
-        network.clock.advance(10_000)
-        network.tick_on_current_share("scout")
-    assert remote.pushes == []

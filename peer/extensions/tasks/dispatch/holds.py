@@ -22,6 +22,7 @@ from peer.extensions.tasks.repository.network_access import withdraw_obsolete_re
 from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import TaskRequest
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
@@ -31,7 +32,6 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.decision_subjects import DecisionSubjects
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.effective import RUN_EFFECT
-from soma_protocol.messages import TaskRequest
 
 _LOCAL_CONDITIONS = ""  # Their key among the names of the workers.
 _MEMBER_TOOLS = "/tools"  # Any member that approves an MCP server may take the task.

@@ -41,6 +41,7 @@ from peer.extensions.tasks.storage.options import (
 )
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.wire.task_messages import TaskRequest
 from peer.extensions.tasks.wire.tasks import (
     AGENT,
     BUILTIN_METHODS,
@@ -59,7 +60,6 @@ from peer.trust.governance.squads import is_pool_worker, list_common_squads, lis
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.governance.effective import RUN_EFFECT
-from soma_protocol.messages import TaskRequest
 from soma_protocol.records import replace
 
 

@@ -31,13 +31,14 @@ from peer.extensions.tasks.transfer import (
 from peer.extensions.tasks.wire.task_messages import (
     TaskCommits,
     TaskEvent,
+    TaskRequest,
     TaskState,
     TaskSubmission,
 )
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol.messages import Item, TaskRequest
+from soma_protocol.messages import Item
 
 # These actions are valid even if the task is unknown here.
 _REQUEST_HANDLERS = {

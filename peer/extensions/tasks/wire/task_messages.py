@@ -16,6 +16,7 @@ from peer.extensions.tasks.wire.succession import Ranks, Succession
 from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.extensions.tasks.wire.tasks import Outcome, ReasonCode, State, Verdict
 from soma_protocol import limits
+from soma_protocol.messages import RunRequest
 from soma_protocol.names import address_pattern, session_pattern
 from soma_protocol.records import record
 from soma_protocol.wire import (
@@ -643,3 +644,18 @@ class TaskCommits:
     submitter: AddressText
     repository: ItemId
     is_response: bool = False
+
+
+@record(kw_only=True)
+class TaskRequest(RunRequest):
+    """Inside an approval request, a task that the author wants to run itself.
+
+    Attributes:
+        task: The task's id.
+        check: The commands that will run with it, such as its setup and its check.
+    """
+
+    kind: ClassVar[str] = "task"
+    task: ItemId
+    text: Text
+    check: Text = ""

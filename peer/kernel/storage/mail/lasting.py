@@ -11,8 +11,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
+from peer.kernel.extension_points import list_kinds_with
 from peer.kernel.storage.database import Store
-from peer.kernel.storage.lasting_sql import LASTING_NODE_SQL, build_withdrawn_sql
+from peer.kernel.storage.lasting_sql import LASTING_KIND_SQL, LASTING_NODE_SQL, build_withdrawn_sql
 from peer.kernel.storage.mail.retention import RetentionStore
 
 LASTING_KINDS = (
@@ -22,8 +23,7 @@ LASTING_KINDS = (
     "retraction",
     "erasure",
     "relay",
-    "proposal",
-    "vote",
+    *list_kinds_with("lasting"),
 )
 # Ranks of lasting items. If they do not all fit into a feed, higher ranks are dropped first.
 WITHDRAWAL = 0
@@ -71,7 +71,7 @@ class LastingStore(Store):
             " LEFT JOIN node ON node.id = item.id LEFT JOIN outgoing_page"
             " ON outgoing_page.epoch = item.epoch AND outgoing_page.audience = 'all'"
             " AND outgoing_page.seq = item.seq WHERE item.is_local = 1 AND item.audience = 'all'"
-            " AND item.state = 'paged' AND (item.kind IN ('erasure', 'proposal', 'vote')"
+            f" AND item.state = 'paged' AND (item.kind = 'erasure' OR {LASTING_KIND_SQL}"
             f" OR {LASTING_NODE_SQL}"
             " OR (item.kind = 'relay' AND EXISTS (SELECT 1 FROM forwarded_item JOIN node"
             " ON node.id = forwarded_item.id WHERE forwarded_item.relay = item.id"

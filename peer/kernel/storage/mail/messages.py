@@ -103,13 +103,17 @@ _FORWARDED_COLUMNS = (
     " forwarded_item.key, NULL, NULL, NULL FROM forwarded_item JOIN node"
     " ON node.id = forwarded_item.id JOIN item AS relay ON relay.id = forwarded_item.relay"
 )
+# The kinds of `soma_protocol.messages` except `relay`. No other kind is shown as mail (ITEM-4).
+MAIL_KINDS_SQL = (
+    "'note', 'question', 'research', 'answer', 'insight', 'announcement', 'alert', 'endorsement',"
+    " 'dispute', 'retraction', 'erasure', 'escalation', 'request', 'digest'"
+)
 # The inbox holds direct messages and manual broadcasts. Escalations appear only in a steward's
-# mailbox, and only the latest per topic. Shared knowledge is shown by `peer knowledge search`, and
-# the mentoring messages of version 0.4 are not shown.
+# mailbox, and only the latest per topic. Shared knowledge is shown by `peer knowledge search`.
 IN_INBOX_SQL = (
     "item.is_local = 0 AND (item.audience <> 'all'"
     " OR (item.auto = 0 AND item.kind IN ('note', 'question', 'alert')))"
-    " AND item.kind NOT IN ('mentoring', 'relay', 'task') AND item.kind NOT LIKE 'task-%'"
+    f" AND item.kind IN ({MAIL_KINDS_SQL})"
     " AND (item.kind NOT IN ('escalation', 'request', 'digest')"
     " OR item.id IN (SELECT item FROM received_escalation))"
 )

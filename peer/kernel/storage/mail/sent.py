@@ -16,6 +16,7 @@ from peer.kernel.storage.database import (
     Database,
     Store,
 )
+from peer.kernel.storage.mail.messages import MAIL_KINDS_SQL
 
 if TYPE_CHECKING:
     from soma_protocol.messages import Item
@@ -161,13 +162,13 @@ class SentStore(Store):
     def count_automatic(self, audience: str, since_ms: int) -> int:
         """Count the automatic messages sent to an audience after a time, for rate limiting.
 
-        Relays and task messages are excluded, because they have their own limits.
+        Relays and the kinds of extensions are excluded, because they have their own limits.
         """
         # Without INDEXED BY, SQLite recompiles this for every value of `since_ms`.
         row = self._db.read_one(
             "SELECT count(*) FROM item INDEXED BY item_auto"
             " WHERE audience = ? AND stored_at > ? AND is_local = 1"
-            " AND auto = 1 AND kind NOT IN ('relay', 'task') AND kind NOT LIKE 'task-%'",
+            f" AND auto = 1 AND kind IN ({MAIL_KINDS_SQL})",
             audience,
             since_ms,
         )

@@ -11,7 +11,10 @@ from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.git_remote.mirror import RemoteMirror
 from soma_registry.git.share import GitShare
 from soma_registry.git.url import DEFAULT_REF
-from tests.support.git_team import GitTeam, list_texts, make_machine
+from tests.support.git_team import GitTeam, list_texts, make_machine, team
+from tests.support.servers.git_servers import https_server
+
+__all__ = ["https_server", "team"]
 
 
 @pytest.mark.slow

@@ -6,7 +6,12 @@ import pytest
 
 from peer.extensions.engines.wire import escalate_level
 from peer.extensions.tasks.wire import tasks
+from peer.extensions.tasks.wire.task_messages import Assignment
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES, TRANSITIONS
+from soma_protocol import limits
+from soma_protocol.canonical import encode
+from soma_protocol.errors import RuleError
+from soma_protocol.wire import dump, validate
 
 
 def test_every_task_state_can_finish_and_reopens_only_for_the_user_or_a_rebuild() -> None:
@@ -51,3 +56,15 @@ def test_task_failures_increase_retry_delay_and_difficulty_level_up_to_a_cap() -
         "hard",
         "hard",
     ]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [1, None, ["a"], "a" * (limits.text_chars_max + 1)],
+    ids=["number", "null", "list", "too long"],
+)
+def test_assignment_with_non_string_or_overlong_context_value_is_rejected(text: object) -> None:
+    offer = dump(Assignment(lease_ms=1))
+    validate(Assignment, encode(offer | {"context_files": {"result": "a"}}), "T-1")
+    with pytest.raises(RuleError, match="T-1"):
+        validate(Assignment, encode(offer | {"context_files": {"result": text}}), "T-1")

@@ -1,4 +1,7 @@
-"""The shipped JSON Schemas are current, accept our documents and match SPEC.md."""
+"""The shipped JSON Schemas are current, accept our documents and match SPEC.md.
+
+They describe the core together with all extensions that ship with it.
+"""
 
 from __future__ import annotations
 
@@ -11,15 +14,116 @@ from typing import Any
 
 import pytest
 
-from soma_protocol import canonical
-from tests.support.samples import DOCUMENTS
+from peer.extensions.chat.wire import TaskNotifier
+from peer.extensions.collective.wire import voting
+from peer.extensions.collective.wire.summary import Summary, Totals
+from peer.extensions.collective.wire.voting import Proposal, Vote
+from peer.extensions.sessions.wire import AnnouncedEdit, AnnouncedSession
+from peer.extensions.tasks.wire.heartbeat import Capacity
+from peer.extensions.tasks.wire.task_messages import (
+    Assignment,
+    AttemptRecord,
+    NoteRecord,
+    TaskCommits,
+    TaskEvent,
+    TaskRecord,
+    TaskRequest,
+    TaskState,
+    TaskSubmission,
+)
+from peer.kernel.delivery.heartbeat_sections import load_sections, validate_sections
+from peer.kernel.item_kinds import list_item_kinds, load_stored_item, parse_extension_bodies
+from soma_protocol import canonical, wire
+from soma_protocol.errors import RuleError
+from soma_protocol.messages import Body, Item
+from soma_protocol.page import verify_page
+from soma_protocol.peer_documents import Heartbeat, sign_peer_document, verify_heartbeat
+from soma_protocol.records import replace
+from soma_protocol.signing import sign_envelope
+from tests.support.samples import (
+    AT,
+    AUTHOR,
+    BODIES,
+    CORE,
+    DOCUMENTS,
+    HASH,
+    HEARTBEAT,
+    NETWORK,
+    SALT,
+    make_item,
+    make_page,
+    make_raw_page,
+    sign_with_overrides,
+)
 from tests.support.schemas import DIALECT, build_schemas, render_schema
 from tests.support.specification import read_specification
 from tests.support.write_schemas import FOLDER, write_schemas
 
 Schema = dict[str, Any]
 SCHEMAS = build_schemas()
-DATA = {name: canonical.decode(data) for name, data in DOCUMENTS.items()}
+VOTE_FIELDS: dict[str, Any] = {
+    "key": "pace",
+    "roster": 1,
+    "roster_hash": HASH,
+    "version": 1,
+    "proposal": HASH,
+    "value": "slow",
+}
+TASK_RECORD = TaskRecord(
+    id=SALT,
+    submitter="core@lab.eu",
+    term=1,
+    revision=2,
+    text="Clean up.",
+    method="agent",
+    state="running",
+    attempts=(AttemptRecord(attempt=1, worker="scout@lab.eu"),),
+    notes=(NoteRecord(sender="core@lab.eu", text="Keep the logs.", at=AT),),
+)
+_BALLOT = voting.Ballot(network=NETWORK, **VOTE_FIELDS, yes=True)
+BALLOT_DATA = sign_envelope(voting.TYPE, wire.dump(_BALLOT), [CORE])
+SUMMARY = Summary(
+    network=NETWORK,
+    author=AUTHOR,
+    key=CORE.key,
+    at=AT,
+    renew_ms=3_600_000,
+    roster=1,
+    totals=Totals(clusters=1, members=2, alive=2),
+    topics=("tin",),
+)
+EXTENSION_BODIES: tuple[Body, ...] = (
+    Proposal(key="pace", roster=1, version=1, value="slow", reason="drives are old"),
+    Vote(**VOTE_FIELDS, yes=True, voter=CORE.key, sig="A" * 86),
+    TaskRequest(task=SALT, method="shell", text="make clean", check="make test"),
+    TaskSubmission(task=TASK_RECORD, batch=SALT),
+    TaskState(
+        task=TASK_RECORD, epoch=SALT, assignment=Assignment(lease_ms=1, context_files={"a": "b"})
+    ),
+    TaskEvent(task=SALT, term=1, attempt=1, action="result", text="cleaned"),
+    TaskCommits(coordinator="core@lab.eu", submitter="scout@lab.eu", repository=SALT),
+    TaskNotifier(ciphertext="AAAA"),
+)
+SECTIONS = {
+    "work": Capacity(free_slots=1, leases=(f"{SALT}:1",)),
+    "sessions": (
+        AnnouncedSession(
+            name="shop",
+            program="claude",
+            state="busy",
+            repository="shop",
+            branch="main",
+            edits=(AnnouncedEdit(repository="shop", root_commit=HASH, path="a/b.py", age_ms=9),),
+        ),
+    ),
+}
+ALL_DOCUMENTS = DOCUMENTS | {
+    "summary": sign_peer_document(SUMMARY, CORE),
+    "ballot": BALLOT_DATA,
+    "page": make_page(tuple(make_item(body).data for body in BODIES + EXTENSION_BODIES)).data,
+    "heartbeat": sign_peer_document(replace(HEARTBEAT, extra_fields=SECTIONS), CORE),
+}
+DATA = {name: canonical.decode(data) for name, data in ALL_DOCUMENTS.items()}
 
 # The JSON Schema keywords that `find_violations` implements.
 SUPPORTED_KEYWORDS = {
@@ -135,6 +239,40 @@ def resolve_ref(ref: str, root_schema: Schema) -> Schema:
     return definition
 
 
+def test_every_kind_of_an_extension_is_unchanged_after_verification_and_storage() -> None:
+    """ITEM-2."""
+    assert {body.kind for body in BODIES + EXTENSION_BODIES} == set(list_item_kinds())
+    items = tuple(make_item(body) for body in EXTENSION_BODIES)
+    page = verify_page(make_page(tuple(item.data for item in items)).data, NETWORK)
+    assert parse_extension_bodies(page).items == items
+    assert tuple(load_stored_item(item.data, understood=True) for item in items) == items
+
+
+@pytest.mark.parametrize("body", EXTENSION_BODIES, ids=lambda body: body.kind)
+def test_invalid_body_of_an_extension_is_not_understood(body: Body) -> None:
+    """ITEM-4."""
+    value = canonical.decode(make_item(body).data) | {"body": dict.fromkeys(wire.dump(body), (7,))}
+    [item] = parse_extension_bodies(verify_page(make_raw_page([value]), NETWORK)).items
+    assert isinstance(item, Item)
+    assert item.body is None
+
+
+def test_heartbeat_sections_are_validated_and_their_unknown_fields_ignored() -> None:
+    """HB-1, FORMAT-3."""
+
+    def read_with(**overrides: Any) -> Heartbeat:
+        heartbeat = replace(HEARTBEAT, extra_fields=SECTIONS)
+        data = canonical.encode(sign_with_overrides(heartbeat, CORE, **overrides))
+        return validate_sections(verify_heartbeat(data, NETWORK, AUTHOR))
+
+    assert read_with().extra_fields == SECTIONS
+    old_work = {"free_slots": 1, "answers_questions": True, "results": [{"accepted": 1}]}
+    assert read_with(work=old_work).extra_fields == SECTIONS | {"work": Capacity(free_slots=1)}
+    for name in load_sections():
+        with pytest.raises(RuleError, match="HB-1"):
+            read_with(**{name: {"another": "type"}})
+
+
 def test_every_json_schema_has_a_sample_document_and_every_sample_a_schema() -> None:
     assert SCHEMAS.keys() == DATA.keys()
 
@@ -230,13 +368,6 @@ def test_json_schema_declares_its_dialect_and_id_and_has_no_unused_or_missing_de
     assert text.endswith("}\n")
     used = set(re.findall(r'"\$ref": "#/\$defs/([^"]+)"', text))
     assert used == schema.get("$defs", {}).keys()
-
-
-@pytest.mark.integration
-def test_importing_schema_module_does_not_import_pydantic() -> None:
-    program = "import sys, tests.support.schemas; print('pydantic' in sys.modules)"
-    process = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
-    assert process.stdout == "False\n", process.stderr
 
 
 def list_field_paths(schema: Schema, root_schema: Schema, prefix: str = "") -> Iterator[str]:
