@@ -1,4 +1,4 @@
-"""Governance activity in a fuzz case: charters, delegations, revocations, approvals and votes.
+"""Governance activity in a fuzz case: charters, delegations, revocations and approvals.
 
 `set_up_governance` adds one document of each type. The other functions run while files are being
 mutated.
@@ -6,11 +6,10 @@ mutated.
 
 from __future__ import annotations
 
+from importlib import import_module
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from peer.extensions.collective.voting import proposals
-from peer.extensions.collective.voting.publishing import cast_vote, publish_proposal
-from peer.extensions.collective.voting.team import MIN_VOTERS, select_voters
 from peer.trust.stewards.catalog import build_catalog
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import (
@@ -28,8 +27,13 @@ from tests.support.network import CLUSTER, DAY_MS, Network, get_document_path
 if TYPE_CHECKING:
     from tests.fuzz.world import World
 
+# The modules in which extensions add items to a case. Each has `KINDS`, `act(world, author)` and
+# `find_violations(world, name)`.
+ACTIVITIES = [
+    import_module(f"tests.extensions.{path.parent.name}.{path.stem}")
+    for path in sorted(Path(__file__).parents[1].glob("extensions/*/fuzz_activity.py"))
+]
 MAILBOX = "warden"
-VOTE_KEY = "pace"
 # The delegation needs both signatures, so a document with only one stays incomplete.
 DEPUTIES = (Signer(b"d" * 32), Signer(b"e" * 32))
 
@@ -66,28 +70,10 @@ def set_up_governance(network: Network, compromised: Signer) -> None:
     signing.sign(Revocation(network=network.network, scope=CLUSTER, key=compromised.key, at=now_ms))
 
 
-def propose_or_vote(world: World, author: str) -> None:
-    """Vote for an open proposal, or propose a value if there is none, and expect delivery."""
-    peer = world.network.peers[author]
-    if author == MAILBOX:  # A mailbox has no vote.
-        return
-    before = _count_own_voting_items(world, author)
-    open_proposals = [
-        proposal
-        for proposal in proposals.list_proposals(peer)
-        if proposal.state == "open" and author in proposal.missing
-    ]
-    peer.last_polled_ms.clear()
-    if open_proposals:
-        cast_vote(peer, open_proposals[0].id, yes=True)
-    elif len(select_voters(peer)) >= MIN_VOTERS:
-        publish_proposal(peer, VOTE_KEY, f"value {before} of {author}")
-    for _ in range(_count_own_voting_items(world, author) - before):
-        world.expect_delivery(author, "all", "proposal" if not open_proposals else "vote")
-
-
-def _count_own_voting_items(world: World, author: str) -> int:
-    return len(homes.list_written(world.network.peers[author], "proposal", "vote"))
+def act_for_extensions(world: World, author: str) -> None:
+    """Let a peer write the items of each extension that takes part."""
+    for activity in ACTIVITIES:
+        activity.act(world, author)
 
 
 def approve_requests(world: World, max_per_peer: int) -> None:
@@ -132,7 +118,7 @@ def find_steward_violations(world: World) -> list[str]:
 
 
 def find_governance_violations(world: World, name: str) -> list[str]:
-    """Describe the decisions and ballots in a home that no steward or voter ever signed."""
+    """Describe the decisions and other records in a home that nobody ever signed."""
     home = world.network.peers[name].home
     bodies = [entry.body for entry in world.network.signing.archive]
     decisions = {(body.subject, body.decision) for body in bodies if isinstance(body, Decision)}
@@ -142,13 +128,4 @@ def find_governance_violations(world: World, name: str) -> list[str]:
         if request.state != "open"
         and (request.hash, request.state.replace("approved", "approve")) not in decisions
     ]
-    cast = {
-        entry.body["sig"]
-        for peer in world.network.peers.values()
-        for entry in homes.list_written(peer, "vote")
-    }
-    ballots = homes.list_ballots(home)
-    problems += [
-        f"counts a ballot that {voter[:8]} never cast" for voter, sig in ballots if sig not in cast
-    ]
-    return problems
+    return problems + [text for each in ACTIVITIES for text in each.find_violations(world, name)]

@@ -14,6 +14,7 @@ from tests.fuzz.content_mutations import BYTE_MUTATIONS, JSON_MUTATIONS
 from tests.fuzz.key_documents import KEY_MUTATIONS, run_key_case
 from tests.fuzz.path_mutations import PATH_MUTATIONS
 from tests.fuzz.signature_mutations import FORGERIES
+from tests.fuzz.stewards import ACTIVITIES
 from tests.fuzz.world import BASE_WORLD_COUNT, classify_path, make_world
 from tests.support import homes
 from tests.support.strategies import scaled_examples
@@ -89,7 +90,7 @@ def test_fuzzed_network_contains_requests_decisions_and_votes() -> None:
         for peer in world.network.peers.values()
         for item in homes.list_written(peer)
     }
-    assert {"request", "announcement", "proposal", "vote"} <= kinds
+    assert {"request", "announcement"}.union(*(each.KINDS for each in ACTIVITIES)) <= kinds
     types = {document.type for world in worlds for document in world.network.signing.archive}
     assert {f"soma/{name}/1" for name in ("decision", "delegation", "revocation")} <= types
 

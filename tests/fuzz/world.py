@@ -151,10 +151,10 @@ class World:
         """Send a random kind of message between random peers and expect its delivery."""
         author, recipient = rng.sample(NAMES, 2)
         kind = rng.choice(
-            ["note", "note", "file", "pull", "insight", "question", "alert", "asked", "vote"]
+            ["note", "note", "file", "pull", "insight", "question", "alert", "asked", "other"]
         )
-        if kind == "vote":
-            stewards.propose_or_vote(self, author)
+        if kind == "other":
+            stewards.act_for_extensions(self, author)
             return
         text = f"{kind} {number} ä€ {'x' * rng.choice([0, 10, 2_000])}"
         bodies: dict[str, Body] = {
@@ -298,7 +298,7 @@ def _build_base_world(number: int) -> World:
             world.send_random_message(rng, phase * 10 + count)
         for name in NAMES:
             world.tick(name)
-        stewards.propose_or_vote(world, NAMES[phase % 3])
+        stewards.act_for_extensions(world, NAMES[phase % 3])
         stewards.approve_requests(world, phase % 2)
     for author in NAMES:
         other_network.send(

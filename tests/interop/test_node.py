@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import shutil
 import subprocess
 from contextlib import closing
 from hashlib import sha256
@@ -12,23 +10,13 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.tasks.policy.workers import is_worker
 from peer.trust.stewards.invitations import parse_code
+from tests.interop.node import NODE_MARKS, make_node_network, run_node
 from tests.support.network import open_folder_peer
-from tests.support.peer_cli import PeerCli, make_network
+from tests.support.peer_cli import PeerCli
 
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.skipif(not shutil.which("node"), reason="needs Node"),
-]
+pytestmark = NODE_MARKS
 TEXT = 'hé 😀 "quoted" \\ \u2028\n\tend'  # JSON encoders escape these differently.
-
-
-def run_node(peer: PeerCli, *args: str) -> Any:
-    program = Path(__file__).with_name("peer.mjs")
-    process = subprocess.run(["node", program, peer.base / "node", *args], capture_output=True)
-    assert process.stdout, process.stderr.decode()
-    return json.loads(process.stdout)
 
 
 def get_texts(result: Any) -> list[str]:
@@ -37,19 +25,12 @@ def get_texts(result: Any) -> list[str]:
 
 @pytest.fixture
 def peer(tmp_path: Path) -> PeerCli:
-    """Create a network and admit the JavaScript peer as `node`."""
-    peer = make_network(tmp_path)
-    root = peer("network", "show", "--json").json["root"]
-    card = run_node(peer, "join", str(peer.share), "node", root)
-    assert run_node(peer, "tick") == {"error": "TICK-7"}
-    peer("member", "admit", "node", "--fingerprint", card["fingerprint"])
-    return peer
+    return make_node_network(tmp_path)
 
 
 def test_python_and_nodejs_peers_exchange_and_acknowledge_messages_in_both_directions(
     peer: PeerCli,
 ) -> None:
-    peer("config", "set", "work.worker", "no", "--as", "core")
     (question_id,) = peer("send", "node", TEXT, "--as", "core", "--json").json["ids"]
     peer("knowledge", "add", "ours, for all", "--as", "core")
     assert get_texts(run_node(peer, "tick")) == [TEXT, "ours, for all"]
@@ -73,10 +54,6 @@ def test_python_and_nodejs_peers_exchange_and_acknowledge_messages_in_both_direc
     result = run_node(peer, "tick")
     assert (result["unreceipted"], result["refused"]) == (0, {})
     assert "core@lab" in result["heard"]
-    assert result["work"]["core"]["worker"] is False
-    core = open_folder_peer(peer.base, "core")
-    with closing(core.home):
-        assert not is_worker(core, "node")
 
 
 def test_nodejs_peer_rejects_forged_pages_and_revoked_keys(peer: PeerCli) -> None:

@@ -7,6 +7,7 @@ runs the agents.
 
 from peer.kernel.manifest import Manifest
 
+
 class Extension(Manifest):
     """The manifest of this extension."""
 

@@ -27,7 +27,7 @@ def test_worker_started_before_a_rotation_keeps_its_membership_and_squads(tmp_pa
     worker = open_peer(*select_identity(network.home, "peers", "core", None), clock=network.clock)
     submitter = network.peers["scout"].address
 
-    admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
+    admit_peer(network.signing(), "core", None, reuse=False, confirm=lambda *_: False)
     read_local_documents(worker)
     assert list_shared_squads(worker, submitter) == {"dev"}
 

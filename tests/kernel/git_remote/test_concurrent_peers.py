@@ -20,9 +20,10 @@ from pathlib import Path
 import psutil
 import pytest
 
+from peer.kernel.base.local_peer import open_peer
+from peer.kernel.storage.paths import select_identity
 from tests.support.git_team import create_scheduled_team
 from tests.support.servers.git_servers import HttpsGitServer
-from tests.support.tasks.cli import open_local_peer
 
 MESSAGE_COUNT = int(os.environ.get("GIT_MESSAGES", "60"))
 NAMES = ("kay", "core", "librarian", "scout", "smith")
@@ -95,7 +96,10 @@ class FaultyExchange:
         paths = self.server.run_git("diff-tree", *options).decode()
         for path, name in re.findall(r"(peers/(\w+)/inbox/\S+\.page)", paths):
             data = self.server.run_git("cat-file", "blob", f"{new_commit}:{path}")
-            with open_local_peer(self.machines[name], name) as recipient:
+            recipient = open_peer(
+                *select_identity(str(self.machines[name].home), "peers", name, None)
+            )
+            with closing(recipient.home):
                 yield recipient.share.decode(path, data)
 
     def _is_sending(self) -> bool:
