@@ -9,11 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.a2a.tokens import issue_a2a_token
 from peer.extensions.engines.connect.connector import load_connector
 from peer.extensions.engines.connect.environment import repair_forwarded_variables
 from peer.extensions.sessions.hooks.home_guard import touches_home
 from peer.extensions.tasks.worker.attempt import open_task_log
-from peer.interfaces.web.auth import issue_a2a_token, issue_login_token
+from peer.interfaces.web.auth import issue_login_token
 from peer.kernel.base import keys
 from peer.kernel.base.clock import SystemClock, SystemEntropy
 from peer.kernel.base.secret_formats import find_secret

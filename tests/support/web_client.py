@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import re
 from html.parser import HTMLParser
+from pathlib import Path
 from typing import Any
 
 from starlette.testclient import TestClient
 
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.locator import Locator
-from peer.interfaces.web import auth, server
-from tests.support.peer_cli import PeerCli
+from peer.interfaces.web import auth, pages, server
+from tests.support.peer_cli import PeerCli, make_network
 
 ADDRESS = "lab-test.localhost:8420"
 ORIGIN = f"http://{ADDRESS}"
@@ -62,6 +63,24 @@ class WebClient:
         )
         assert match is not None, page
         return match[1]
+
+
+def list_get_routes() -> list[str]:
+    """Return the path templates of all pages and JSON routes, including those of extensions."""
+    return [
+        path
+        for page_set in pages.list_page_sets()
+        for path in (*page_set.pages, *(f"/api/{name}" for name in page_set.json))
+    ]
+
+
+def make_dashboard_network(base: Path) -> PeerCli:
+    """Create a network of three peers and `kay`, their steward's mailbox."""
+    cli = make_network(base)
+    cli("join", str(cli.share), "--name", "kay")
+    cli("member", "admit", "kay", "--steward")
+    cli("tick", "--as", "kay")
+    return cli
 
 
 def fill_decision(page: str) -> dict[str, str]:

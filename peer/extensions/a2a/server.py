@@ -28,7 +28,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.types import Receive, Scope, Send
 
-from peer.extensions.a2a import cards, rpc, tasks
+from peer.extensions.a2a import cards, rpc, tasks, tokens
 from peer.extensions.a2a.ledger import Entry, Kind
 from peer.extensions.a2a.requests import (
     Call,
@@ -41,7 +41,6 @@ from peer.extensions.a2a.requests import (
 )
 from peer.extensions.a2a.sync import Synchronizer
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web import auth
 from peer.interfaces.web.server import read_body
 from peer.kernel.base.caller import Caller
 from peer.kernel.base.clock import SystemClock
@@ -186,7 +185,7 @@ class Gateway:
 
         def check_token() -> bool:
             with closing(open_home_in(self.folder)) as home:
-                return auth.is_valid_a2a_token(home, token, self.clock)
+                return tokens.is_valid_a2a_token(home, token, self.clock)
 
         return scheme.lower() == "bearer" and await run_in_threadpool(check_token)
 

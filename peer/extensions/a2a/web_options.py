@@ -8,11 +8,11 @@ from typing import Any, NamedTuple
 
 import click
 
+from peer.extensions.a2a import tokens
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import ExtraOptions
 from peer.interfaces.formatting import output
-from peer.interfaces.web import auth
 from peer.kernel.base import lock
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import NotFoundError, UsageError
@@ -79,15 +79,15 @@ def _serve_a2a(invocation: Invocation, port: int, options: A2aOptions) -> None:
             for name in set(options.exposed).difference(rpc.list_recipients(peer)):
                 raise NotFoundError(f"no other member is named {name[:40]}; see `peer member list`")
             clock = peer.local.clock
-            if options.keep_token and not auth.has_a2a_token(peer.home, clock):
+            if options.keep_token and not tokens.has_a2a_token(peer.home, clock):
                 raise UsageError("there is no valid token to keep; remove --keep-token")
             listener = server.open_listening_socket(port) if is_server else None
             own_url = f"{public_url or f'http://{address}'}/a2a"
             values = {
-                "url": auth.sync_a2a_url(peer.home, own_url if is_server else None) or own_url
+                "url": tokens.sync_a2a_url(peer.home, own_url if is_server else None) or own_url
             }
             if not options.keep_token:
-                values["token"] = auth.issue_a2a_token(peer.home, clock, peer.local.entropy)
+                values["token"] = tokens.issue_a2a_token(peer.home, clock, peer.local.entropy)
         output.print_committed(invocation, values | {"name": identity.name}, values.values)
         if public_url.startswith("http://"):
             output.print_note("warning: without https, the token crosses the network unencrypted")

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.action_kinds import get_task_id
 from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line, truncate
@@ -44,14 +45,14 @@ def build_item_notification(peer: LocalPeer, item: ActionItem) -> Notification:
     """Return the notification for an action item."""
     key = f"{item.kind}:{item.subject}"
     if item.kind == "task_question":
-        task = peer.home[TaskStore].get(item.task_id)
+        task = peer.home[TaskStore].get(get_task_id(item))
         return _build_question_notification(f"{key}:{task.attempt}", task)
     text = one_line(item.text, _MAX_LINE_CHARS)
     remedy = one_line(item.remedy, _MAX_LINE_CHARS)
     if item.kind == "paused_agent":  # Further agents that pause for the same reason are no news.
         return Notification(f"{item.kind}:{text.partition(': ')[2]}", f"! {text}\n→ {remedy}")
     # A task that is retried can fail again with the same words.
-    suffix = f" {item.since}" if item.task_id else ""
+    suffix = f" {item.since}" if get_task_id(item) else ""
     alert_id = (item.id or "")[:8] if item.kind == "message" else ""
     return Notification(f"{key} {text}{suffix}", f"! {text}\n→ {remedy}", alert_id=alert_id)
 

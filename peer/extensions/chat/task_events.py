@@ -18,6 +18,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.records import derive_plan_id
+from peer.extensions.tasks.views.action_kinds import get_task_id
 from peer.extensions.tasks.views.progress import list_explaining_kinds
 from peer.extensions.tasks.views.task_items import list_task_items
 from peer.extensions.tasks.wire.task_messages import TaskRecord
@@ -46,7 +47,7 @@ def list_notifications(peer: LocalPeer) -> Iterator[Notification]:
         yield stalls.build_stall_notification(peer, item)
     for item in items:
         # Another peer in the same home sends the notifications about its own tasks.
-        is_local = not item.task_id or item.sender == peer.name
+        is_local = not get_task_id(item) or item.sender == peer.name
         if item.severity == "critical" and is_local and item.kind not in covered_kinds:
             yield _convert_item(peer, item)
     yield from _list_finished_work(peer)
@@ -77,7 +78,7 @@ def _convert_item(peer: LocalPeer, item: ActionItem) -> Notification:
     if item.kind not in _SHARED_KINDS:
         return notification
     try:
-        task = peer.home[TaskStore].get(item.task_id)
+        task = peer.home[TaskStore].get(get_task_id(item))
     except NotFoundError:  # A tick can delete an old task during the scan.
         return notification
     if not (senders := _list_senders(peer, task)):

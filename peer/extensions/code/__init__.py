@@ -22,6 +22,8 @@ class Extension(Manifest):
         "DemoHooks": "demo.night:NightAct",
         "SimulationHooks": "simulation.hooks:TaskWorkload",
         "ServiceHooks": "service_hooks:CodeServiceHooks",
+        "ViewHooks": "view_hooks:CodeViewHooks",
     }
     jobs = {"retention": "jobs:RETENTION"}
     tools = {"session": "tools:add_tools"}
+    pages = {"code": "web.pages:PAGES"}

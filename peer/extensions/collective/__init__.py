@@ -13,6 +13,7 @@ class Extension(Manifest):
         "KnowledgeHooks": "knowledge_hooks:CollectiveKnowledgeHooks",
         "GossipHooks": "gossip_hooks:CollectiveGossipHooks",
         "StorageHooks": "storage_hooks:VoteStorageHooks",
+        "ViewHooks": "view_hooks:VoteViewHooks",
     }
     vetoes = {"proposal": "voting.vetoes:find_vetoable_proposal"}
     commands = {
@@ -40,3 +41,5 @@ class Extension(Manifest):
     item_receivers = dict.fromkeys(item_kinds, "voting.receive:count_vote")
     heartbeat_sections = {"summaries": "heartbeat:SummariesSection"}
     item_traits = {"lasting": ("proposal", "vote"), "unscreened": ("vote",), "immediate": ("vote",)}
+    options = {"halt": "halt_options:options"}
+    pages = {"collective": "web.pages:PAGES"}

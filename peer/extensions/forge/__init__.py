@@ -14,6 +14,7 @@ class Extension(Manifest):
         "MergeHooks": "merge_hooks:ForgeMergeHooks",
         "TaskHooks": "task_hooks:ForgeTaskHooks",
         "ServiceHooks": "service_hooks:ForgeServiceHooks",
+        "ViewHooks": "view_hooks:ForgeViewHooks",
     }
     options = {
         "do": "options:do_options",

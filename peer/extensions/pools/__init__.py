@@ -10,10 +10,12 @@ class Extension(Manifest):
     hooks = {
         "TaskHooks": "task_hooks:PoolTaskHooks",
         "ServiceHooks": "service_hooks:PoolServiceHooks",
+        "ViewHooks": "view_hooks:PoolViewHooks",
     }
     jobs = {"processed": "jobs:PROCESSED", "sending": "jobs:SENDING"}
-    options = {"run": "run_options:options"}
+    options = {"run": "run_options:options", "member invite": "invite_options:options"}
     worker_items = {
         "task-event": "worker_items:is_report",
         "task-commits": "worker_items:is_transfer",
     }
+    pages = {"pools": "pages:PAGES"}

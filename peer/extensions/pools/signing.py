@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.kernel.base.effective_documents import apply_revocations
-from peer.trust.stewards.admission import sign_member_changes, sign_next_roster
+from peer.trust.stewards.admission import sign_member_changes
 from peer.trust.stewards.invitations import InvitationCode, generate_code, parse_code
 from peer.trust.stewards.signing import SigningSession, get_roster_and_draft
 from peer.trust.stewards.squads import (
@@ -146,17 +146,3 @@ def _enrol_mailbox(
             "no member could admit the workers", "name a squad that has a coordinator with --squad"
         )
     return {}
-
-
-def cancel_pool(signing: SigningSession, name: str) -> bool:
-    """Sign a roster without a pool, which ends all its leases; return whether there was one."""
-
-    def attempt() -> tuple[None, bool]:
-        current, draft = get_roster_and_draft(signing, signing.load_catalog())
-        if draft.get_pool(name) is not None:
-            pools = tuple(pool for pool in draft.pools or () if pool.name != name)
-            sign_next_roster(signing, current, draft, pools=pools or None)
-            return None, True
-        return None, False
-
-    return signing.retry_on_conflict(attempt)[1]

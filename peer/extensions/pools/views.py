@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+
 from peer.extensions.tasks.progress.machines import find_admission_problem
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
@@ -41,4 +43,27 @@ def list_pools(peer: LocalPeer) -> list[Row]:
             "expired": now.wall_ms >= pool.until,
         }
         for pool in roster.pools
+    ]
+
+
+def format_pools(pools: Sequence[Row], label: str) -> Iterator[str]:
+    """Yield the lines for rows of `list_pools`, with `label` before each pool's first line."""
+    for pool in pools:
+        summary, *details = describe_pool(pool)
+        yield label + summary
+        yield from (" " * len(label) + line for line in details)
+
+
+def describe_pool(pool: Row) -> list[str]:
+    """Return a line about a row of `list_pools` and any problem with its remedy."""
+    date = pool["until"][:10]
+    if pool["expired"]:
+        return [f"{pool['name']}: its token expired on {date}"]
+    summary = f"{pool['name']}: {len(pool['workers'])} of {pool['size']} workers running"
+    if not pool["problem"]:
+        return [f"{summary}; token valid until {date}"]
+    return [
+        summary,
+        f"admits and renews no workers: {pool['problem']}",
+        f"name a running one: `peer squad coordinator {pool['squad']} NAME`",
     ]

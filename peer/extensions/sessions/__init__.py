@@ -15,6 +15,7 @@ class Extension(Manifest):
         "DeliveryHooks": "delivery_hooks:SessionDeliveryHooks",
         "ServiceHooks": "service_hooks:SessionServiceHooks",
         "KnowledgeHooks": "knowledge_hooks:SessionKnowledgeHooks",
+        "ViewHooks": "view_hooks:SessionViewHooks",
     }
     commands = {
         "agent sessions": "commands.sessions:command",

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from peer.extensions.sessions.runtime.presence import list_cluster_sessions
 from peer.interfaces.formatting import output
+from peer.interfaces.formatting.hints import complete_hints
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import (
     JsonModel,
@@ -57,6 +58,7 @@ def list_sessions(peer: LocalPeer) -> list[Session]:
 
 
 MAX_BRANCH_CHARS = 24
+MAX_SESSION_LINES = 4
 
 
 def format_session_table(sessions: Sequence[Session]) -> list[str]:
@@ -74,3 +76,16 @@ def format_session_table(sessions: Sequence[Session]) -> list[str]:
         for session in sessions
     ]
     return output.format_table(("SESSION", "PROGRAM", "STATE", "REPOSITORY", "BRANCH"), rows)
+
+
+def format_short_table(sessions: Sequence[Session]) -> list[str]:
+    """Format a short table of the live sessions and an empty line, or nothing if there are none."""
+    if not sessions:
+        return []
+    if len(sessions) <= MAX_SESSION_LINES:
+        lines = format_session_table(sessions)
+    else:
+        shown = MAX_SESSION_LINES - 1
+        omitted = complete_hints(f"and {len(sessions) - shown} more: `peer agent sessions`")
+        lines = [*format_session_table(sessions[:shown]), omitted]
+    return [*(f"  {line}" for line in lines), ""]

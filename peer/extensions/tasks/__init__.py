@@ -28,6 +28,7 @@ class Extension(Manifest):
         "status report": "commands.report:command",
         "task": "commands.task:group",
         "work": "commands.work:command",
+        "squad skill": "commands.squad_skill:command",
     }
     command_summaries = {
         "do": "Submit a task for an agent to run in the background",
@@ -37,6 +38,9 @@ class Extension(Manifest):
         "agent": (
             "do",
             "work",
+            "squad skill",
+            "squad skill list",
+            "squad skill show",
             "status report",
             "task announce",
             "task answer",
@@ -62,6 +66,7 @@ class Extension(Manifest):
         "KnowledgeHooks": "knowledge_hooks:TaskKnowledgeHooks",
         "ServiceHooks": "service_hooks:TaskServiceHooks",
         "StorageHooks": "storage_hooks:TaskStorageHooks",
+        "ViewHooks": "view_hooks:TaskViewHooks",
     }
     jobs = {"sending": "jobs:SENDING", "ended": "jobs:ENDED"}
     item_refusals = {
@@ -83,3 +88,4 @@ class Extension(Manifest):
         "task": "tools.task_tools:add_tools",
     }
     options = {"agent add": "turns.command_options:options"}
+    pages = {"tasks": "web.pages:PAGES"}

@@ -1,26 +1,14 @@
 """Task labels, including the routing dimensions `pillar:NAME` and `department:NAME`.
 
 Labels are also topics, and a topic cannot contain a colon. A dimension is therefore stored and sent
-as `pillar/NAME`. `parse_label` converts user input to that form, and `format_label` converts it
-back for display.
+as `pillar/NAME`; see `parse_label` and `format_label`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 
-from peer.kernel.base.validation import DIMENSIONS
-
-
-def format_label(label: str) -> str:
-    """Convert a stored label to the form that users write."""
-    dimension, _, value = label.partition("/")
-    return f"{dimension}:{value}" if dimension in DIMENSIONS and value else label
-
-
-def select_dimension(labels: Iterable[str], dimension: str) -> list[str]:
-    """Return the stored labels that belong to a dimension."""
-    return [label for label in labels if label.startswith(f"{dimension}/")]
+from peer.kernel.base.validation import DIMENSIONS, select_dimension
 
 
 def accepts_labels(accepted: Collection[str], labels: Collection[str]) -> bool:

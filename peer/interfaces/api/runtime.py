@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.interfaces.api.base import PeerBase
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.caller import get_agent_name
@@ -106,21 +105,12 @@ class RuntimeApi(PeerBase):
 
         return summarize_activity(self.local, since_ms)
 
-    def _refresh_views(self) -> None:
-        if not self.home[MergeQueueStore].list_all():
-            return
-        from peer.extensions.code.merging.stamps import has_stale_queue
-
-        if has_stale_queue(self.local):
-            from peer.extensions.code.merging.refresh import refresh_queues
-
-            refresh_queues(self.local)
-
     def status(self) -> Status:
         """Return this peer's stored status, and check that the shared folder is available."""
+        from peer.interfaces.views.hooks import refresh_views
         from peer.interfaces.views.status import build_status
 
-        self._refresh_views()
+        refresh_views(self.local)
         return build_status(self.local)
 
     def approvals(self) -> list[Approval]:
@@ -160,8 +150,9 @@ class RuntimeApi(PeerBase):
     def action_items(self) -> list[ActionItem]:
         """Return the open problems, questions and requests, those that need the user first."""
         from peer.interfaces.views.action_items import list_action_items
+        from peer.interfaces.views.hooks import refresh_views
 
-        self._refresh_views()
+        refresh_views(self.local)
         return list_action_items(self.local)
 
     def spending(self, by: str = "model", *, days: float = 7, offline: bool = False) -> Row:

@@ -10,7 +10,6 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
-from peer.extensions.tasks.api import Tasks
 from peer.interfaces.locator import Locator
 from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_agent_name
 from peer.kernel.extension_points import list_hooks
@@ -121,11 +120,14 @@ def _omit_running(folders: list[str]) -> list[str]:
 def fetch_updates(peer: Peer) -> None:
     """Read the changes since the last tick, which is hours ago on a machine that has just woken.
 
-    A failure leaves the stored state, and sets `peer.warning` if tasks may be out of date.
+    A failure leaves the stored state, and sets `peer.warning` if it may be out of date.
     """
+    from peer.interfaces.views.hooks import ViewHooks
     from peer.kernel.tick.receiving import fetch_presence
 
-    Tasks(peer).sync_tasks()
+    peer.warning = None
+    for hooks in list_hooks(ViewHooks):
+        hooks.fetch_updates(peer, is_repeat=False)
     if not peer.warning:
         with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
             fetch_presence(peer.local)

@@ -46,8 +46,7 @@ _AGENT_COMMANDS = {
     "message": "alert cancel erase outbox reply save show thread trace",
     "network": "link show",
     "network link": "list",
-    "squad": "list skill",
-    "squad skill": "list show",
+    "squad": "list",
     "status": "attention show spend",
     "steward": "approvals verify",
 }
@@ -131,6 +130,7 @@ class PeerCommand(click.Command):
     def __init__(self, name: str, *, examples: Sequence[str], **attributes: Any) -> None:
         super().__init__(name, epilog=format_examples(*examples), **attributes)
         self._examples = [*examples]
+        self._extras: list[ExtraOptions] = []
         self._own_param_count = len(self.params)
         self._function = self.callback
         self.params += [*make_common_options(), make_help_option()]
@@ -140,13 +140,14 @@ class PeerCommand(click.Command):
     def extend(self, extra: ExtraOptions) -> None:
         """Add an extension's options with their help, unless the command has them already."""
         assert extra.callback is not None
-        if extra.params[0] in self.params:
+        if extra in self._extras:
             return
+        self._extras.append(extra)
         self.params[self._own_param_count : self._own_param_count] = extra.params
         self._own_param_count += len(extra.params)
         self._examples += extra.examples
         self.epilog = format_examples(*self._examples)
-        self.help = "\n\n".join(cleandoc(text or "") for text in (self.help, extra.help))
+        self.help = "\n\n".join(cleandoc(text or "") for text in (self.help, extra.help)).strip()
         self._function = partial(extra.callback, self._function)
         self.callback = partial(_run_command, self._function)
 

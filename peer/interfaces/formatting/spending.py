@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.extensions.tasks.budgets.cluster import ClusterBudget
 from peer.interfaces.formatting.output import format_age, format_table
 from peer.kernel.base.text import Row, format_count, format_duration, format_usd, one_line
+from peer.kernel.delivery.cluster_budgets import ClusterBudget
 
 _MAX_NAME_CHARS = 32
 _MAX_LISTED_MEMBERS = 5

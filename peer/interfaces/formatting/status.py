@@ -2,26 +2,29 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from peer.extensions.sessions.listing import format_session_table
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.spending import describe_budget
 from peer.interfaces.formatting.terminal import truncate_line, wrap_advice
+from peer.interfaces.views.hooks import (
+    StatusPlace,
+    ViewHooks,
+    get_kind_traits,
+)
 from peer.kernel.base.text import (
-    Row,
     format_count,
     format_duration,
     format_minute,
     format_usd,
 )
+from peer.kernel.extension_points import list_hooks
 from soma_protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:
-    from peer.extensions.sessions.listing import Session
     from peer.interfaces.views.models import ActionItem, AgentSummary, Neighbour, Status
 
 
@@ -29,9 +32,9 @@ MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.
 FACT_INDENT = 13  # The width of the label column.
 MAX_AGENTS = 8
 MAX_NEIGHBOURS = 6
-MAX_SESSION_LINES = 4
 OVERDUE_S = 300
 _WORST_FIRST = ("dead", "suspect", "late", "revoked", "halted", "unknown", "alive")
+AddedLines = defaultdict[StatusPlace, list[str]]
 
 
 def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]:
@@ -48,20 +51,24 @@ def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]
     if not headlines and (count := sum(item.needs_user for item in items)):
         headlines = [f"{format_count(count, 'item needs', 'items need')} your attention, see below"]
     neighbours = status.other_neighbours
+    added: AddedLines = defaultdict(list)
+    for hooks in list_hooks(ViewHooks):
+        for place, lines in hooks.format_status(status).items():
+            added[place] += lines
     summary = [
         *(output.style_error(_fit_line(line, columns)) for line in headlines),
         f"{output.bold(status.address)}  {status.fingerprint}",
-        *_format_facts(status, None if columns is None else columns - FACT_INDENT, unscheduled),
+        *_format_facts(status, added, unscheduled),
         *_format_invited(status.invited, columns),
-        *(truncate_line(line, columns) for line in format_pools(status.pools, "  pool       ")),
+        *(truncate_line(line, columns) for line in added["members"]),
         "",
         *_format_agents(status.agents, columns),
         *(
             [*_format_neighbours(neighbours, status.stewards), ""]
-            if neighbours or not (status.pools or (status.agents and not status.stewards))
+            if neighbours or not (added["members"] or (status.agents and not status.stewards))
             else []
         ),
-        *_format_sessions(status.sessions),
+        *added["tables"],
     ]
     yield from summary
     if items or not headlines:
@@ -87,25 +94,20 @@ def _format_blockers(status: Status) -> Iterator[str]:
         yield "paused: a steward's order was announced but is missing from the shared folder"
 
 
-def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) -> Iterator[str]:
-    """Yield one labelled line per fact, cut to `max_columns` unless that is None."""
+def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Iterator[str]:
+    """Yield one labelled line per fact."""
     yield from _format_folder(status)
-    yield from (f"  halted     {_fit_line(halt['signed'], max_columns)}" for halt in status.halts)
+    yield from (format_fact("halted", halt["signed"]) for halt in status.halts)
     if status.halts:
         yield " " * FACT_INDENT + "a steward can lift the halt: `peer resume`"
     if status.goals:
-        yield f"  goals      {_fit_line(', '.join(goal.id for goal in status.goals), max_columns)}"
+        yield format_fact("goals", ", ".join(goal.id for goal in status.goals))
     yield f"  last tick  {_format_last_tick(status)}"
     if status.last_tick_error:
-        yield " " * FACT_INDENT + _fit_line(status.last_tick_error, max_columns)
+        yield format_fact("", status.last_tick_error)
     yield from _format_schedule(status, unscheduled)
     yield f"  messages   {_format_message_counts(status)}"
-    yield from _format_tasks(status, max_columns)
-    if status.agreed_values:
-        values = ", ".join(
-            f"{agreement['key']} = {agreement['value']}" for agreement in status.agreed_values
-        )
-        yield f"  agreed     {_fit_line(values, max_columns)}"
+    yield from added["work"] + added["charter"]
     for budget in status.budgets:
         yield f"  budget     {describe_budget(budget)}: `peer status spend`"
     if status.awaiting_approval:
@@ -114,36 +116,18 @@ def _format_facts(status: Status, max_columns: int | None, unscheduled: bool) ->
     if status.approval_requests:
         count = format_count(status.approval_requests, "request waits", "requests wait")
         yield f"  approvals  {count} for you: `peer steward approvals`"
-    if status.pending_votes:
-        count = format_count(status.pending_votes, "open proposal")
-        yield f"  votes      {count}: `peer charter vote list`"
+    yield from added["requests"]
     if status.steward_summary:
-        yield f"  stewards   {_fit_line('; '.join(status.steward_summary), max_columns)}"
+        yield format_fact("stewards", "; ".join(status.steward_summary))
     if status.quarantined:
         yield f"  rejected   {status.quarantined} in quarantine: `peer message quarantine list`"
 
 
-def format_pools(pools: Sequence[Row], label: str) -> Iterator[str]:
-    """Yield the lines for `Status.pools`, with `label` before each pool's first line."""
-    for pool in pools:
-        summary, *details = describe_pool(pool)
-        yield label + summary
-        yield from (" " * len(label) + line for line in details)
-
-
-def describe_pool(pool: Row) -> list[str]:
-    """Return a line about an entry of `Status.pools`, followed by any problem and its remedy."""
-    date = pool["until"][:10]
-    if pool["expired"]:
-        return [f"{pool['name']}: its token expired on {date}"]
-    summary = f"{pool['name']}: {len(pool['workers'])} of {pool['size']} workers running"
-    if not pool["problem"]:
-        return [f"{summary}; token valid until {date}"]
-    return [
-        summary,
-        f"admits and renews no workers: {pool['problem']}",
-        f"name a running one: `peer squad coordinator {pool['squad']} NAME`",
-    ]
+def format_fact(label: str, text: str) -> str:
+    """Format a labelled line of the status screen, with its text sanitized and cut to fit."""
+    columns = output.get_terminal_width()
+    text = _fit_line(text, None if columns is None else columns - FACT_INDENT)
+    return f"  {label}".ljust(FACT_INDENT) + text
 
 
 def _format_invited(names: Sequence[str], columns: int | None) -> Iterator[str]:
@@ -193,43 +177,6 @@ def _format_message_counts(status: Status) -> str:
     return f"{unread}, {outgoing}"
 
 
-def _format_tasks(status: Status, max_columns: int | None) -> Iterator[str]:
-    if status.tasks:
-        yield f"  tasks      {_fit_line(_format_task_counts(status), max_columns)}"
-    if status.start_summary:
-        yield " " * FACT_INDENT + status.start_summary
-
-
-def _format_task_counts(status: Status) -> str:
-    """Format the numbers of unfinished tasks, and the tasks and cost of the last day."""
-    recent = status.recent_tasks
-    troubled = status.troubled_tasks
-    current = Counter(status.tasks) - Counter(troubled["stalled"]) - Counter(troubled["unknown"])
-    cost = f", for about {format_usd(recent['cost'])}" if recent["cost"] else ""
-    failed = f", {recent['failed']} failed" if recent["failed"] else ""
-    # A question or a review of another peer's task is not this user's to deal with.
-    waiting = sum(current.get(state, 0) for state in ("open", "waiting", "needs_input", "review"))
-    waiting -= recent["to_answer"] + recent["to_review"]
-    unfinished = {
-        **{label: sum(counts.values()) for label, counts in troubled.items()},
-        "running": current.get("running", 0),
-        "being checked": current.get("merging", 0),
-        "with a reviewer": current.get("reviewing", 0),
-        "waiting": waiting,
-        "submitted": current.get("submitted", 0),
-        "to answer": recent["to_answer"],
-        "to review": recent["to_review"],
-        "to accept": recent["to_accept"],
-        "held": recent["held"],
-        "to merge": recent["to_merge"],
-    }
-    counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)
-    if remote := ", ".join(f"{count} with {name}" for name, count in recent["by_assignee"].items()):
-        counts = f"{counts}, including {remote}" if counts else remote
-    pending = f"{counts} (`peer task list`)" if counts else "none pending"
-    return f"{pending}; {recent['done']} done{failed} since yesterday{cost}"
-
-
 def _format_agents(agents: Sequence[AgentSummary], columns: int | None) -> list[str]:
     """Format a short table of the agents, the stopped ones first, and an empty line, or nothing."""
     if not agents:
@@ -271,19 +218,6 @@ def _format_neighbours(neighbours: Sequence[Neighbour], stewards: Sequence[str])
     return [*rows, f"  and {omitted} more: `peer member list`"] if omitted > 0 else rows
 
 
-def _format_sessions(sessions: Sequence[Session]) -> list[str]:
-    """Format a short table of the live sessions and an empty line, or nothing if there are none."""
-    if not sessions:
-        return []
-    if len(sessions) <= MAX_SESSION_LINES:
-        lines = format_session_table(sessions)
-    else:
-        shown = MAX_SESSION_LINES - 1
-        omitted = complete_hints(f"and {len(sessions) - shown} more: `peer agent sessions`")
-        lines = [*format_session_table(sessions[:shown]), omitted]
-    return [*(f"  {line}" for line in lines), ""]
-
-
 def build_neighbour_rows(neighbours: Sequence[Neighbour]) -> list[tuple[str, str, str, str]]:
     """Return a table row per member: its name, state, time last seen and activity."""
     return [
@@ -311,10 +245,11 @@ def _format_items(
     if not items:
         yield "  Nothing needs your attention"
         return
-    # Open pull requests wait for days, and must not hide that their forge is failing.
     items = sorted(
         items,
-        key=lambda item: item.severity != "critical" and item.kind not in ("forge", "publication"),
+        key=lambda item: (
+            item.severity != "critical" and not get_kind_traits(item.kind).is_prominent
+        ),
     )
     lines_left = max_lines - 1
     for number, item in enumerate(items):

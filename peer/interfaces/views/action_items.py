@@ -2,7 +2,7 @@
 
 The status, the report, the briefing, the dashboard, the MCP server and the notifications all show
 the result of `list_action_items`. Only problems are stored. All other items are derived from the
-tasks, messages and documents that they are about, and so disappear with their cause.
+messages, documents and other data that they are about, and so disappear with their cause.
 
 An item's text may quote agents and other peers. If the caller is an agent, the list omits the
 quotations that it may not read.
@@ -14,26 +14,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from peer.extensions.code.views.result_items import list_result_items
-from peer.extensions.collective.voting.proposals import list_proposals
-from peer.extensions.forge.views import list_stale_poll_items
-from peer.extensions.sessions.views import list_stuck_session_items
-from peer.extensions.tasks.storage.standby import StandbyStore
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.views.progress import (
-    list_pending_tasks,
-    list_progress_items,
-    list_standby_items,
-)
-from peer.extensions.tasks.views.skills import list_skill_items
-from peer.extensions.tasks.views.task_items import list_task_items
 from peer.interfaces.views.cluster_key import list_key_items
-from peer.interfaces.views.models import ActionItem, ActionKind, make_action_item
+from peer.interfaces.views.hooks import (
+    ViewHooks,
+)
+from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.interfaces.views.questions import list_agent_messages, list_direct_questions
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import call_with_timeout
 from peer.kernel.base.text import format_count, format_timestamp, one_line
 from peer.kernel.delivery import key_state
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.mailbox import POLL_TIMEOUT_S
 from peer.kernel.storage import state_keys
@@ -72,9 +63,9 @@ def list_action_items(
     elif outage := peer.home.problems.get_outage():
         items.append(_convert_problem(peer, outage))
     items += _list_own_items(peer, summarize=summarize)
-    items[:0] = list(list_progress_items(peer, list_pending_tasks(peer), items))
-    items += list_standby_items(peer, peer.home[StandbyStore].list_active())
-    items = [_redact_untrusted(peer, item) for item in _omit_repeated_silences(items)]
+    for hooks in list_hooks(ViewHooks):
+        items = hooks.revise_action_items(peer, items)
+    items = [redact_untrusted(peer, item, item.sender) for item in items]
     if peer.caller.session_id is not None:
         items = list(_restrict_to_agent(peer, items))
     return sorted(items, key=lambda item: (not item.needs_user, item.severity != "critical"))
@@ -87,23 +78,9 @@ def summarize_action_items(items: Sequence[ActionItem]) -> str:
     return f"{format_count(len(items), 'warning')}." if items else "Nothing needs your attention."
 
 
-def _omit_repeated_silences(items: Sequence[ActionItem]) -> Iterator[ActionItem]:
-    """Omit the warning about a dead machine if an item about its tasks reports the silence."""
-    causes = {item.subject for item in items if item.kind in ("stalled", "unknown_progress")}
-    for item in items:
-        is_reported = causes & {f"silent:{item.subject}", f"failover:{item.subject}"}
-        if not (item.kind == "dead_peer" and is_reported):
-            yield item
-
-
-def _redact_untrusted(peer: LocalPeer, item: ActionItem) -> ActionItem:
-    """Tell an agent only that an untrusted peer needs the user, and not in that peer's words."""
-    if not peer.caller.is_agent:
-        return item
-    author = item.sender
-    if item.task_id and peer.home[TaskStore].exists(item.task_id):
-        author = peer.short_name(peer.home[TaskStore].get(item.task_id).submitter) or author
-    if not is_hidden_from_caller(peer, author):
+def redact_untrusted(peer: LocalPeer, item: ActionItem, author: str) -> ActionItem:
+    """Tell an agent only that an untrusted author needs the user, and not in that peer's words."""
+    if not (peer.caller.is_agent and is_hidden_from_caller(peer, author)):
         return item
     text = f"{author}: {item.kind.replace('_', ' ')} {WITHHELD_TEXT}"
     return replace(item, subject="", text=text, remedy="the user can run `peer status attention`")
@@ -114,9 +91,8 @@ def _restrict_to_agent(peer: LocalPeer, items: Iterable[ActionItem]) -> Iterator
     for item in items:
         if item.kind in ("question", "more_questions") and not get_authorization(peer).is_mailbox:
             continue  # It may be another session's message (SESS-12).
-        if item.kind in ("question", "task_question"):
-            asker = f"task {item.task_id}" if item.task_id else item.sender
-            yield replace(item, text=f"{asker} has a question for the user")
+        if item.kind == "question":
+            yield replace(item, text=f"{item.sender} has a question for the user")
         elif item.kind in ("escalation", "agent_message"):
             text = f"{item.sender} has a message for the user"
             yield replace(item, subject="", text=text, remedy="ask your user to run `peer inbox`")
@@ -133,14 +109,8 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
     yield from _list_approvals(peer)
     yield from list_direct_questions(peer, summarize=summarize)
     yield from list_agent_messages(peer)
-    yield from list_stuck_session_items(peer)
-    yield from list_task_items(peer, summarize=summarize)
-    yield from list_result_items(peer, summarize=summarize)
-    for vote in list_proposals(peer):
-        if vote.state == "open" and peer.name in vote.missing:
-            text = f"a proposal by {vote.sender} is open for your vote"
-            remedy = "read it with `peer charter vote list`"
-            yield ActionItem("vote", vote.id, "info", text, remedy, vote.at, vote.sender, vote.id)
+    for hooks in list_hooks(ViewHooks):
+        yield from hooks.list_action_items(peer, summarize=summarize)
     problems = [
         _convert_problem(peer, problem)
         for problem in peer.home.problems.list_open()
@@ -152,9 +122,7 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
     ]
     problems += _list_escalations(peer)
     yield from sorted(problems, key=lambda item: (item.sender != peer.name, item.since))
-    yield from list_stale_poll_items(peer)
     yield from list_key_items(peer)
-    yield from list_skill_items(peer)
 
 
 def _list_agent_items(peer: LocalPeer) -> Iterator[ActionItem]:
@@ -192,7 +160,7 @@ def _describe_stop(peer: LocalPeer) -> str | None:
 
 def _list_approvals(peer: LocalPeer) -> Iterator[ActionItem]:
     """Yield the open requests that a steward's mailbox has received, or another peer has sent."""
-    kind: ActionKind = "awaiting_approval"
+    kind = "awaiting_approval"
     advice = "a steward must run `peer steward approve {}` on the machine that has their key"
     if get_authorization(peer).is_mailbox:
         kind = "approval"

@@ -2,25 +2,22 @@
 
 Sentences come from templates, and text from other peers is kept in a separate field. Events with
 the same cause become one entry. If there are too many entries, the most important ones are kept.
-Only the most recent published items and tasks are scanned.
+Only the most recent published items are scanned.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from typing import Literal, TypeVar
+from typing import TypeVar
 
-from peer.extensions.tasks.lifecycle.evidence import (
-    derive_evidence,
-    qualify_state,
-    summarize_evidence,
+from peer.interfaces.views.hooks import (
+    ViewHooks,
 )
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.sections import Entry
 from peer.kernel.base.text import JsonModel, format_timestamp, one_line
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.message import Message
 from peer.kernel.storage.problems import Problem
@@ -34,13 +31,11 @@ T = TypeVar("T")
 GroupKey = tuple[str, str]
 
 MAX_ENTRIES = 7
-MAX_SCANNED = 300  # Applies to published items and to tasks.
+MAX_SCANNED = 300  # For each source of events.
 _MAX_SCANNED_ITEMS = 3_000  # Rows searched for published items; most may be messages.
 _MAX_QUOTE_CHARS = 160
 _MAX_NAMES = 4
 _OUTAGE_GROUP_MS = 15 * 60_000  # Peers that stop within this window probably share a cause.
-
-SubjectKind = Literal["", "task", "message", "insight", "peer"]
 
 
 @record
@@ -51,14 +46,14 @@ class ActivityEntry(JsonModel):
         at: The time of the event.
         text: A sentence generated from a template.
         quote: An untrusted quotation from another peer or an agent, or "".
-        subject_kind: The kind of the subject: "task", "message", "insight", "peer" or "".
+        subject_kind: The kind of the subject, such as "message", "insight" or "peer", or "".
         id: The subject's id or name.
     """
 
     at: str
     text: str
     quote: str = ""
-    subject_kind: SubjectKind = ""
+    subject_kind: str = ""
     id: str = ""
 
     def to_entry(self) -> Entry:
@@ -66,7 +61,7 @@ class ActivityEntry(JsonModel):
         return Entry(self.text, f"| {self.quote}" if self.quote else "")
 
 
-RankedEntries = Iterator[tuple[int, int, ActivityEntry]]  # (importance, time in ms, entry)
+RankedEntry = tuple[int, int, ActivityEntry]  # (importance from 1 to 9, time in ms, entry)
 
 
 def summarize_activity(
@@ -77,7 +72,7 @@ def summarize_activity(
     Args:
         peer: The local peer.
         since_ms: The Unix time at which the summary starts.
-        omit_current: Leave out tasks and open problems, for callers that list them separately.
+        omit_current: Leave out work and open problems, for callers that list them separately.
     """
     problems = [
         problem
@@ -90,15 +85,14 @@ def summarize_activity(
         *_summarize_problems(peer, problems),
         *_summarize_halts(peer, since_ms),
     ]
-    ranked += [
-        *(() if omit_current else _summarize_tasks(peer, since_ms)),
-        *_summarize_publications(peer, since_ms),
-    ]
+    for hooks in list_hooks(ViewHooks):
+        ranked += hooks.list_activity(peer, since_ms, omit_current=omit_current)
+    ranked += _summarize_publications(peer, since_ms)
     ranked.sort(key=lambda row: (-row[0], -row[1]))
     return [entry for _, _, entry in sorted(ranked[:MAX_ENTRIES], key=lambda row: row[1])]
 
 
-def _summarize_dead_peers(problems: list[Problem]) -> RankedEntries:
+def _summarize_dead_peers(problems: list[Problem]) -> Iterator[RankedEntry]:
     """Yield one entry for each group of peers that stopped responding at about the same time."""
     dead = [problem for problem in problems if problem.kind == "dead_peer"]
     while dead:
@@ -119,11 +113,11 @@ def _summarize_dead_peers(problems: list[Problem]) -> RankedEntries:
         yield (
             4 if len(recovered) == len(group) else 9,
             start_ms,
-            _make_entry(start_ms, text, subject_kind="peer", id=single_name),
+            make_entry(start_ms, text, subject_kind="peer", id=single_name),
         )
 
 
-def _summarize_problems(peer: LocalPeer, problems: list[Problem]) -> RankedEntries:
+def _summarize_problems(peer: LocalPeer, problems: list[Problem]) -> Iterator[RankedEntry]:
     """Yield entries for the local peer's problems and for other peers' alerts."""
     for problem in problems:
         if problem.kind == "dead_peer":
@@ -132,56 +126,21 @@ def _summarize_problems(peer: LocalPeer, problems: list[Problem]) -> RankedEntri
             suffix = ", now resolved" if problem.resolved_at else ""
             text = f"{peer.short_name(problem.author)} reported a problem{suffix}"
             quote = problem.text.removeprefix(f"{problem.author}: ")
-            entry = _make_entry(problem.since_ms, text, quote, "message", problem.item or "")
+            entry = make_entry(problem.since_ms, text, quote, "message", problem.item or "")
         else:
             suffix = " (resolved)" if problem.resolved_at else ""
-            entry = _make_entry(problem.since_ms, one_line(problem.text, _MAX_QUOTE_CHARS) + suffix)
+            entry = make_entry(problem.since_ms, one_line(problem.text, _MAX_QUOTE_CHARS) + suffix)
         yield 3 if problem.resolved_at else 7, problem.since_ms, entry
 
 
-def _summarize_halts(peer: LocalPeer, since_ms: int) -> RankedEntries:
+def _summarize_halts(peer: LocalPeer, since_ms: int) -> Iterator[RankedEntry]:
     for halt in get_authorization(peer).all_halts.values():
         if halt.at >= since_ms:
             target = "all peers" if halt.scope == "*" else peer.short_name(halt.scope)
-            yield 8, halt.at, _make_entry(halt.at, f"a steward halted {target}", halt.reason)
+            yield 8, halt.at, make_entry(halt.at, f"a steward halted {target}", halt.reason)
 
 
-def _summarize_tasks(peer: LocalPeer, since_ms: int) -> RankedEntries:
-    """Yield one entry for the completed tasks and one for each failure reason."""
-    finished = [
-        task
-        for task in peer.home[TaskStore].list_by_state(("done", "failed"), limit=MAX_SCANNED)
-        if task.since_ms >= since_ms and not is_hidden_from_caller(peer, task.submitter)
-    ]
-    for (state, _), tasks in _group_by(finished, _get_outcome_key):
-        latest = tasks[0]
-        if state == "done":
-            counts = summarize_evidence(map(derive_evidence, tasks))
-            text = (
-                qualify_state(latest, "a task finished")
-                if len(tasks) == 1
-                else f"{len(tasks)} tasks finished{counts}, most recently"
-            )
-            quote = latest.text or latest.method
-        else:
-            text = (
-                "a task failed"
-                if len(tasks) == 1
-                else f"{len(tasks)} tasks failed for the same reason"
-            )
-            quote = latest.reason
-        yield (
-            5 if state == "done" else 8,
-            latest.since_ms,
-            _make_entry(latest.since_ms, text, quote, "task", latest.id),
-        )
-
-
-def _get_outcome_key(task: Task) -> GroupKey:
-    return task.state, task.reason if task.state == "failed" else ""
-
-
-def _summarize_publications(peer: LocalPeer, since_ms: int) -> RankedEntries:
+def _summarize_publications(peer: LocalPeer, since_ms: int) -> Iterator[RankedEntry]:
     """Yield one entry per peer for its published insights, and one for its questions."""
     mailbox = Mailbox(peer.home, peer.identity)
     stored = peer.home.messages
@@ -198,14 +157,14 @@ def _summarize_publications(peer: LocalPeer, since_ms: int) -> RankedEntries:
     def key(message: Message) -> tuple[str, str]:
         return message.kind, message.sender_label
 
-    for (kind, sender), messages in _group_by(mailbox.to_messages(rows), key):
+    for (kind, sender), messages in group_by(mailbox.to_messages(rows), key):
         latest = messages[0]
         count = len(messages)
         if kind == "question":
             text = f"{sender} asked a question"
             if count > 1:
                 text = f"{sender} asked {count} questions, most recently"
-            subject_kind: SubjectKind = "message"
+            subject_kind = "message"
         else:
             text = f"{sender} shared an insight"
             if count > 1:
@@ -214,13 +173,14 @@ def _summarize_publications(peer: LocalPeer, since_ms: int) -> RankedEntries:
         yield (
             2,
             received_ms[latest.id],
-            _make_entry(received_ms[latest.id], text, latest.text, subject_kind, latest.id),
+            make_entry(received_ms[latest.id], text, latest.text, subject_kind, latest.id),
         )
 
 
-def _make_entry(
-    timestamp_ms: int, text: str, quote: str = "", subject_kind: SubjectKind = "", id: str = ""
+def make_entry(
+    timestamp_ms: int, text: str, quote: str = "", subject_kind: str = "", id: str = ""
 ) -> ActivityEntry:
+    """Create an entry for an event at a Unix time, with its quotation shortened to one line."""
     return ActivityEntry(
         format_timestamp(timestamp_ms), text, one_line(quote, _MAX_QUOTE_CHARS), subject_kind, id
     )
@@ -233,7 +193,7 @@ def _join_names(names: list[str]) -> str:
     return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
 
 
-def _group_by(
+def group_by(
     values: Iterable[T], key: Callable[[T], GroupKey]
 ) -> Iterable[tuple[GroupKey, list[T]]]:
     """Group values by key, in order of first occurrence."""

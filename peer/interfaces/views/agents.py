@@ -13,11 +13,11 @@ from contextlib import closing, suppress
 from peer.agents.turns import launcher
 from peer.agents.turns.causes import MAX_CHAIN_TURNS
 from peer.agents.turns.limits import PAUSED_BY_USER, build_agent_status
-from peer.extensions.tasks.budgets.cluster import EXHAUSTED_REASON
 from peer.interfaces.views.models import ActionItem, AgentSummary, make_action_item
 from peer.kernel.base.agent_config import find_host_folder, is_agent_home, list_agent_folders
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import JsonModel, Row, format_count, format_timestamp
+from peer.kernel.delivery.cluster_budgets import EXHAUSTED_REASON
 from peer.kernel.delivery.spending import list_remote_usage
 from peer.kernel.storage.paths import read_identity
 from peer.kernel.storage.turns import TurnRecord

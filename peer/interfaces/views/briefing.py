@@ -8,22 +8,23 @@ accessed.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from peer.extensions.collective.voting import proposals
-from peer.extensions.sessions.runtime.inbox import find_hidden_ids
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.extensions.sessions.views import list_session_tasks
-from peer.extensions.tasks.dispatch.claims import release_orphaned_tasks
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.base.caller import UNREGISTERED
+from peer.interfaces.views.hooks import (
+    SectionSpec,
+    ViewHooks,
+    get_kind_traits,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.sections import Entry, Section
 from peer.kernel.base.text import JsonModel, Row, one_line
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.kernel.mail.access import may_read
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.mail.access import filter_markable, may_read
+from peer.kernel.mail.hooks import MailHooks
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.message import Message
 from peer.kernel.storage import state_keys
@@ -51,37 +52,33 @@ FIRST_PASS_ENTRIES = 3  # Every section gets this many before any gets more.
 MAX_NEW_ITEMS = 5_000  # Taken from the newest items of each author.
 _MAX_OWN_ITEMS = 500
 _RECENT_ITEMS = 5
-MAX_TASKS = 10
-_MAX_TASK_CHARS = 50
 BYTES_PER_TOKEN = 3  # A conservative estimate for UTF-8 text in any language.
 _SEPARATOR_BYTES = 2  # At most a comma and a space separate two entries.
 _SENT_SECTIONS = ("own_questions", "outbox", "sent")
 _INSIGHT_SECTIONS = ("own_insights", "new_insights")
 _CHALLENGE_VERBS = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
 
-SectionSpec = tuple[str, str, str]
-# Each section's JSON name, title and full-listing command, most urgent first. NAME stands for the
-# local peer's name.
-SECTIONS: tuple[SectionSpec, ...] = (
-    ("identity", "You are", "peer status"),
-    ("action_items", "Needs attention", "peer status attention"),
-    ("tasks", "Your tasks, as of the last sync", "peer task list --all"),
-    ("unread", "Unread", "peer inbox"),
-    ("questions", "Questions to you that you have not answered", "peer inbox --all"),
-    (
+# The most urgent section comes first.
+_SECTIONS = (
+    SectionSpec("identity", "You are", "peer status"),
+    SectionSpec("action_items", "Needs attention", "peer status attention"),
+    SectionSpec("unread", "Unread", "peer inbox"),
+    SectionSpec("questions", "Questions to you that you have not answered", "peer inbox --all"),
+    SectionSpec(
         "challenged",
         "Insights that you rely on and that have been challenged",
         "peer knowledge feed",
     ),
-    ("announcements", "You are working on", "peer knowledge feed NAME"),
-    ("votes", "Open for your vote", "peer charter vote list"),
-    ("approvals", "Waiting for a steward's approval", "peer steward approvals"),
-    ("own_questions", "Your unanswered questions", "peer knowledge feed NAME"),
-    ("outbox", "Sent but not yet received", "peer message outbox"),
-    ("members", "Membership changes", "peer member list"),
-    ("sent", "Your last messages", "peer message outbox"),
-    ("own_insights", "Your latest insights", "peer knowledge feed NAME"),
-    ("new_insights", "New insights from other peers", "peer knowledge search --kind insight"),
+    SectionSpec("announcements", "You are working on", "peer knowledge feed NAME"),
+    SectionSpec("approvals", "Waiting for a steward's approval", "peer steward approvals"),
+    SectionSpec("own_questions", "Your unanswered questions", "peer knowledge feed NAME"),
+    SectionSpec("outbox", "Sent but not yet received", "peer message outbox"),
+    SectionSpec("members", "Membership changes", "peer member list"),
+    SectionSpec("sent", "Your last messages", "peer message outbox"),
+    SectionSpec("own_insights", "Your latest insights", "peer knowledge feed NAME"),
+    SectionSpec(
+        "new_insights", "New insights from other peers", "peer knowledge search --kind insight"
+    ),
 )
 
 
@@ -210,7 +207,6 @@ def build_briefing(
         raise UsageError(
             f"invalid cursor {since[:40]!r}; copy it from the last line of an earlier briefing"
         )
-    release_orphaned_tasks(peer)  # No tick may have run since the previous session ended.
     # Items that arrive during this call belong to the next briefing.
     newest_row_id = peer.home.knowledge.get_newest_row_id()
     end_cursor = encode_cursor(peer.home, newest_row_id)
@@ -225,12 +221,13 @@ def build_briefing(
         entries_by_section = _withhold_insights(peer, entries_by_section, quotes_any=with_insights)
     counts = {name: len(entries) for name, entries in entries_by_section.items()}
     counts["new_insights"] = collector.count_new_insights()
-    del entries_by_section["tasks"][MAX_TASKS:]
-    empty_sections = [
-        BriefingSection(name, title, (), counts[name], command.replace("NAME", peer.name))
-        for name, title, command in SECTIONS
-        if entries_by_section[name]
-    ]
+    empty_sections = []
+    for name, title, command, max_entries in list_sections():
+        if entries := entries_by_section.get(name):
+            entries_by_section[name] = entries[:max_entries]
+            empty_sections.append(
+                BriefingSection(name, title, (), counts[name], command.replace("NAME", peer.name))
+            )
     skeleton = Briefing(peer.name, peer.address, end_cursor, start_cursor, tuple(empty_sections))
     briefing = _fill_sections(skeleton, entries_by_section, max_tokens * BYTES_PER_TOKEN, size)
     with peer.home.transaction(durable=False):
@@ -243,6 +240,15 @@ def build_briefing(
     return briefing
 
 
+def list_sections() -> Iterator[SectionSpec]:
+    """Yield the sections of the core and of the extensions, most urgent first."""
+    for section in _SECTIONS:
+        yield section
+        for hooks in list_hooks(ViewHooks):
+            if follower := hooks.get_briefing_sections().get(section.name):
+                yield follower
+
+
 def _restrict_to_agent(
     peer: LocalPeer, entries_by_section: Mapping[str, list[BriefingEntry]]
 ) -> dict[str, list[BriefingEntry]]:
@@ -250,7 +256,7 @@ def _restrict_to_agent(
 
     An agent receives its briefing unrequested, and its first turn may be a wake-up.
     """
-    hidden_ids = find_hidden_ids(peer)
+    hidden_ids = _find_hidden_ids(peer)
 
     def is_visible(section: str, entry: BriefingEntry) -> bool:
         if section in _SENT_SECTIONS:
@@ -270,6 +276,16 @@ def _restrict_to_agent(
         section: [redact(section, entry) for entry in entries if is_visible(section, entry)]
         for section, entries in entries_by_section.items()
     }
+
+
+def _find_hidden_ids(peer: LocalPeer) -> set[str]:
+    """Return the ids of the unread messages that are not in the calling agent's inbox."""
+    unread = peer.home.messages.list_inbox(include_read=False)
+    for hooks in list_hooks(MailHooks):
+        row_ids = hooks.route_inbox(peer.home, peer.caller, lambda: peer, unread=True)
+        if row_ids is not None:
+            return {message.id for message in unread if message.row_id not in row_ids}
+    return {message.id for message in unread} - {each.id for each in filter_markable(peer, unread)}
 
 
 def _withhold_insights(
@@ -357,17 +373,20 @@ class _EntryCollector:
         self._mailbox = Mailbox(peer.home, peer.identity)
         self._beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
 
-    def collect_sections(self) -> dict[str, Iterator[BriefingEntry]]:
-        """Return the entries of every section, by its name in `SECTIONS`."""
+    def collect_sections(self) -> dict[str, Iterable[BriefingEntry]]:
+        """Return the entries of every section, by its name."""
+        added: dict[str, list[BriefingEntry]] = {}
+        for hooks in list_hooks(ViewHooks):
+            for name, entries in hooks.list_briefing_entries(self._peer).items():
+                added.setdefault(name, []).extend(entries)
         return {
-            "identity": self._describe_identity(),
+            **added,
+            "identity": self._describe_identity(added.get("identity", ())),
             "action_items": self._list_action_items(),
-            "tasks": self._list_tasks(),
             "unread": self._list_unread(),
             "questions": self._list_incoming_questions(),
             "challenged": self._list_challenged_insights(),
             "announcements": self._list_announcements(),
-            "votes": self._list_open_votes(),
             "approvals": self._list_pending_approvals(),
             "own_questions": self._list_own_questions(),
             "outbox": self._list_unacknowledged(),
@@ -383,15 +402,14 @@ class _EntryCollector:
         names = get_authorization(self._peer).other_members
         return {name: rows[name].state if name in rows else "unknown" for name in names}
 
-    def _describe_identity(self) -> Iterator[BriefingEntry]:
+    def _describe_identity(self, added: Sequence[BriefingEntry]) -> Iterator[BriefingEntry]:
         peer = self._peer
         auth = get_authorization(self._peer)
         cluster = peer.identity.cluster
         yield BriefingEntry(
             f"{peer.name}, a peer of {cluster}; your full address is {peer.address}"
         )
-        if session := self._home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED):
-            yield BriefingEntry(f"this session's address is {peer.name}/{session.name}")
+        yield from added
         if machines := list_own_machines(peer):
             yield BriefingEntry(f"your user's other machines: {', '.join(machines)}")
         if (paused := self._home.state.get(state_keys.PAUSE_REASON)) is not None:
@@ -411,21 +429,16 @@ class _EntryCollector:
             )
 
     def _list_action_items(self) -> Iterator[BriefingEntry]:
-        """Yield the action items. A task's item may quote any worker, so it is only named."""
         for item in list_action_items(self._peer, offline=True):
-            if item.kind in ("awaiting_approval", "question", "vote"):
-                continue  # These have sections of their own.
-            is_result = item.kind == "unaccepted"
-            urgency = "needs a human" if item.severity == "critical" or is_result else item.severity
-            label = " ".join(filter(None, (item.kind, item.task_id)))
-            quote = "" if item.task_id or is_result else _to_single_line(item.text)
+            shown = get_kind_traits(item.kind).in_briefing
+            if shown == "nothing":
+                continue
+            is_urgent = item.severity == "critical" if shown == "text" else item.needs_user
+            label = f"{item.kind} {item.subject}".strip() if shown == "subject" else item.kind
+            urgency = "needs a human" if is_urgent else item.severity
             text = f"{label}: {urgency}, since {item.since[:16]}"
+            quote = _to_single_line(item.text) if shown == "text" else ""
             yield BriefingEntry(text, "", item.sender, quote)
-
-    def _list_tasks(self) -> Iterator[BriefingEntry]:
-        for task, state in list_session_tasks(self._peer):
-            title = one_line(task.text or task.method, _MAX_TASK_CHARS)
-            yield BriefingEntry(f"{task.id[:8]} {state}", task.id, quote=title)
 
     def _list_unread(self) -> Iterator[BriefingEntry]:
         unread = self._mailbox.to_messages(self._home.messages.list_inbox(include_read=False))
@@ -486,17 +499,6 @@ class _EntryCollector:
     def _list_announcements(self) -> Iterator[BriefingEntry]:
         for node in self._beliefs.list_active_announcements():
             yield self._make_node_entry(node, "announced")
-
-    def _list_open_votes(self) -> Iterator[BriefingEntry]:
-        for proposal in proposals.list_proposals(self._peer):
-            if proposal.state == "open" and self._peer.name in proposal.missing:
-                text = f"{proposal.id[:8]} proposed by {proposal.sender}"
-                yield BriefingEntry(
-                    text,
-                    proposal.id,
-                    proposal.sender,
-                    _to_single_line(f"{proposal.key} = {proposal.value}"),
-                )
 
     def _list_pending_approvals(self) -> Iterator[BriefingEntry]:
         if get_authorization(self._peer).is_mailbox:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Literal, get_args
+from typing import TYPE_CHECKING
 
-from peer.extensions.sessions.listing import Session
+from peer.interfaces.views.hooks import (
+    get_kind_traits,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp
-from peer.kernel.storage.problems import ProblemKind
 from soma_protocol.messages import Severity
 from soma_protocol.records import record
 
@@ -126,48 +127,13 @@ class Approval(JsonModel):
     item: Row
 
 
-TaskActionKind = Literal[
-    "draft",
-    "expired_lease",
-    "failed_baseline",
-    "failed_task",
-    "review",
-    "task_question",
-    "unaccepted",
-]
-ActionKind = Literal[
-    ProblemKind,
-    TaskActionKind,
-    "admission",
-    "agent_message",
-    "approval",
-    "awaiting_approval",
-    "cluster_key",
-    "departed_member",
-    "escalation",
-    "failed_turns",
-    "guest_mail",
-    "invalid_skill",
-    "long_chain",
-    "merge",
-    "more_questions",
-    "more_tasks",
-    "paused_agent",
-    "question",
-    "stalled",
-    "stopped",
-    "stuck_session",
-    "unknown_progress",
-    "vote",
-]
-
-
 @record
 class ActionItem(JsonModel):
     """An open problem, question or request; `peer.interfaces.views.action_items` builds the list.
 
     Attributes:
-        subject: Distinguishes the items of one kind, such as a short task ID or a peer's name.
+        kind: The cause, such as `question` or the kind of a stored problem.
+        subject: Distinguishes the items of one kind, such as a short ID or a peer's name.
         severity: `info`, `warn`, or `critical` if the user is also sent a notification.
         text: The description, which may quote agents and other peers.
         remedy: The suggested next step.
@@ -175,10 +141,10 @@ class ActionItem(JsonModel):
         sender: The peer that it comes from, which may be the local one.
         id: The id of the message behind it, if any.
         report_count: The number of times that the sender has escalated it.
-        tasks: For the kinds `unaccepted`, `stalled` and `unknown_progress`, the ids of its tasks.
+        tasks: The ids of the pieces of work that it stands for, if it combines several.
     """
 
-    kind: ActionKind
+    kind: str
     subject: str
     severity: Severity
     text: str
@@ -192,25 +158,12 @@ class ActionItem(JsonModel):
     @property
     def needs_user(self) -> bool:
         """Whether the user has to act, as opposed to only being informed."""
-        return self.severity == "critical" or self.kind in (
-            "merge",
-            "stalled",
-            "stranded_tasks",
-            "stuck_session",
-            "question",
-            "unaccepted",
-            "vote",
-        )
-
-    @property
-    def task_id(self) -> str:
-        """The short ID of the sender's task that the item is about, or ""."""
-        return self.subject if self.kind in get_args(TaskActionKind) else ""
+        return self.severity == "critical" or get_kind_traits(self.kind).needs_user
 
 
 def make_action_item(
     peer: LocalPeer,
-    kind: ActionKind,
+    kind: str,
     subject: str,
     text: str,
     remedy: str,
@@ -231,7 +184,6 @@ class Status(JsonModel):
         halts: The stewards' halt orders that apply to it.
         withheld_orders: The number of halt or resume orders that are known to exist but are missing
             from the shared folder.
-        agreed_values: The values that the members have agreed on by vote.
         last_tick_result: One of ok, halted, paused, failed or unfinished.
         last_tick_error: The error of the last tick, if it failed.
         outage_since: The start of the current shared-folder outage, or None.
@@ -241,19 +193,12 @@ class Status(JsonModel):
         peers: The number of neighbours in each liveness state.
         stewards: The other members that are stewards' machines, whose liveness is not tracked.
         invited: The names with an invitation that can still be used.
-        pools: The worker pools, each with the names of its running `workers`.
         agents: The user's agents on all machines, as in `peer agent list`.
-        sessions: The live agent sessions of the cluster.
         awaiting_approval: The number of items waiting for a steward's approval.
         approval_requests: For a steward's own peer, the number of undecided approval requests.
-        pending_votes: The number of open proposals waiting for this peer's vote.
         steward_summary: Informational lines about unconfirmed halts and escalation digests.
-        tasks: The number of tasks in each state.
-        troubled_tasks: Under `stalled` and `unknown`, the numbers of such tasks by state.
-        may_sleep: Whether work is pending, and all of it is confirmed to run on other machines.
-        start_summary: A sentence that explains this, or None without pending work.
-        recent_tasks: The task outcomes, tokens and dollars of the last day.
         action_items: The problems, questions and requests to show to the user.
+        details: The fields that extensions add. They are at the top level of the JSON.
     """
 
     peer: str
@@ -268,7 +213,6 @@ class Status(JsonModel):
     halts: tuple[Row, ...]
     goals: tuple[Goal, ...]
     withheld_orders: int
-    agreed_values: tuple[Row, ...]
     epoch: str
     ticks: int
     last_tick: str | None
@@ -289,20 +233,13 @@ class Status(JsonModel):
     neighbours: tuple[Neighbour, ...]
     stewards: tuple[str, ...]
     invited: tuple[str, ...]
-    pools: tuple[Row, ...]
     agents: tuple[AgentSummary, ...]
-    sessions: tuple[Session, ...]
     awaiting_approval: int
     approval_requests: int
-    pending_votes: int
     steward_summary: tuple[str, ...]
-    tasks: dict[str, int]
-    troubled_tasks: dict[str, dict[str, int]]
-    may_sleep: bool
-    start_summary: str | None
-    recent_tasks: Row
     budgets: tuple[Row, ...]
     action_items: tuple[ActionItem, ...]
+    details: Row
 
     @property
     def other_neighbours(self) -> list[Neighbour]:
@@ -310,8 +247,8 @@ class Status(JsonModel):
         names = {agent.name for agent in self.agents}
         return [neighbour for neighbour in self.neighbours if neighbour.name not in names]
 
-    @property
-    def running_count(self) -> int:
-        """The number of tasks that are known to be running."""
-        troubled_count = sum(counts.get("running", 0) for counts in self.troubled_tasks.values())
-        return self.tasks.get("running", 0) - troubled_count
+    def to_json(self) -> Row:
+        """Return the JSON fields, with the `details` at the top level."""
+        row = JsonModel.to_json(self)
+        del row["details"]
+        return row | self.details

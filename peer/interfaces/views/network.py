@@ -6,9 +6,8 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from peer.extensions.pools.views import list_pools
-from peer.extensions.tasks.dispatch.engine_offers import list_peer_engines
-from peer.interfaces.views.models import Neighbour
+from peer.interfaces.views.hooks import MemberListing, ViewHooks
+from peer.interfaces.views.status import list_neighbours
 from peer.kernel.base.effective_documents import (
     apply_revocations,
     parse_readable_body,
@@ -17,8 +16,8 @@ from peer.kernel.base.effective_documents import (
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import call_with_timeout
 from peer.kernel.base.text import Row, format_timestamp
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.paths import Identity
-from peer.knowledge.insights.team_work import AnnouncedWork
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_goals, load_effective_charters
 from peer.trust.governance.pinning import format_root_fingerprint
@@ -193,35 +192,9 @@ def _revoked_row(body: Revocation) -> Row:
     return {"fingerprint": fingerprint, "scope": body.scope, "reason": body.reason}
 
 
-def build_peer_rows(
-    peer: LocalPeer, neighbours: Sequence[Neighbour], work: Sequence[AnnouncedWork]
-) -> list[Row]:
-    """Return each member's JSON object, with its announced `work` and its offered `engines`.
-
-    The engines are None if the member's heartbeats do not tell. Each worker pool follows as one
-    object with the same fields, and its entry of `Status.pools` as `pool`.
-    """
-    rows = [
-        neighbour.to_json()
-        | {
-            "engines": list_peer_engines(peer, neighbour.name),
-            "work": [
-                {"id": entry.id, "state": entry.state, "text": entry.text}
-                for entry in work
-                if entry.peer == neighbour.name
-            ],
-        }
-        for neighbour in neighbours
-    ]
-    for pool in list_pools(peer):
-        summary = Neighbour(
-            name=pool["name"],
-            state="alive" if pool["workers"] else "unknown",
-            phi=0.0,
-            last_seen_s=None,
-            lifecycle="busy" if pool["busy"] else "idle",
-            left=False,
-            reputation=None,
-        )
-        rows.append(summary.to_json() | {"engines": None, "work": [], "pool": pool})
-    return rows
+def list_members(peer: LocalPeer) -> MemberListing:
+    """Return the JSON row of each other member, with all that extensions add to the list."""
+    listing = MemberListing([neighbour.to_json() for neighbour in list_neighbours(peer)], [], [])
+    for hooks in list_hooks(ViewHooks):
+        hooks.extend_members(peer, listing)
+    return listing

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.caller import TURN_PROGRAM, format_author
@@ -12,6 +11,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import format_count, format_timestamp, one_line
 from peer.kernel.item_kinds import load_stored_item
+from peer.kernel.mail.hooks import get_routing
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
@@ -83,13 +83,13 @@ def _is_for_user(peer: LocalPeer, message: StoredMessage) -> bool:
     """Return whether a message is for a steward or from an agent, and is meant for no session."""
     head = load_readable_head(message)
     if head is not None and _is_from_trusted_turn(peer, message):
-        is_for_session = peer.home[AgentSessionStore].get_sender_id(head.re or "") is not None
+        is_for_session = get_routing(peer.home, head.re or "").sender_id is not None
         return not (is_for_session or is_agent_home(peer.home))
     if head is None or head.to_session:
         return False
     if not message.is_internal:
         return get_authorization(peer).is_mailbox
-    return bool(head.agent) and peer.home[AgentSessionStore].get_sender_id(head.re or "") is None
+    return bool(head.agent) and get_routing(peer.home, head.re or "").sender_id is None
 
 
 def _is_from_trusted_turn(peer: LocalPeer, message: StoredMessage) -> bool:

@@ -6,9 +6,9 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.extensions.forge.schedule import list_poll_times
-from peer.extensions.tasks.transfer.disclosures import Disclosures, collect_disclosures
+from peer.interfaces.views.hooks import Exposure, ViewHooks
 from peer.kernel.base.effective_documents import apply_revocations
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.trust.stewards.catalog import DocumentCatalog
 from peer.trust.stewards.confirmations import ConfirmationStatus, collect_confirmations
@@ -23,16 +23,14 @@ class RevocationReport(NamedTuple):
     """The state of a cluster after a revocation.
 
     Attributes:
-        received: The data that the member has received, as far as this machine's peers know, or
-            None if the keys are not a member's.
+        exposure: The data and access that the member keeps, as far as this machine's peers know,
+            or None if the keys are not a member's.
         confirmations: The members that know of the revocation, and those that may still write with
             the former cluster key.
-        forges: The repositories in which write access lets a person instruct this machine's agents.
     """
 
-    received: Disclosures | None
+    exposure: Exposure | None
     confirmations: ConfirmationStatus
-    forges: tuple[str, ...] = ()
 
 
 def list_names_to_review(
@@ -112,14 +110,14 @@ def build_revocation_report(
     cluster = signing.identity.cluster
     if (roster := _load_roster(catalog, cluster)) is None:
         return RevocationReport(None, ConfirmationStatus((), ()))
-    received = None
-    forges: set[str] = set()
+    exposure = None
     for member in roster.members:
         if any(entry.key in keys for entry in member.keys):
             with open_network_homes(signing.home, signing.identity.network) as homes:
                 address = f"{member.name}@{cluster}"
-                received = collect_disclosures([home for home, _ in homes], address)
-                forges.update(*(list_poll_times(home.db) for home, _ in homes))
+                exposure = Exposure({}, [], [])
+                for hooks in list_hooks(ViewHooks):
+                    hooks.extend_exposure([home for home, _ in homes], address, exposure)
     missing = active = {member.name for member in roster.members if member.active}
     with suppress(ShareError):
         scopes = dict.fromkeys(digests, "*")
@@ -127,7 +125,7 @@ def build_revocation_report(
         missing = {name for status in statuses.values() for name in status.missing}
     missing = missing - _list_informed_local_peers(signing, catalog, roster, digests)
     status = ConfirmationStatus(tuple(sorted(active - missing)), tuple(sorted(missing)))
-    return RevocationReport(received, status, tuple(sorted(forges)))
+    return RevocationReport(exposure, status)
 
 
 def _list_informed_local_peers(

@@ -6,7 +6,7 @@ that exists, so nothing is counted twice:
 1. The local database, for the local peer.
 2. The database of another peer in the same home, reduced to the report that it would publish.
 3. The report in the member's latest heartbeat.
-4. The usage that the local user's tasks had there, for a worker that publishes no report.
+4. The usage that the local user's work had there, for a worker that publishes no report.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
-from peer.extensions.tasks.budgets.cluster import list_cluster_budgets
-from peer.extensions.tasks.labels import format_label, select_dimension
-from peer.extensions.tasks.storage.spending import SpendingStore
+from peer.interfaces.views.hooks import ViewHooks
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.base.validation import DIMENSIONS
+from peer.kernel.base.validation import DIMENSIONS, format_label, select_dimension
 from peer.kernel.delivery import spending
+from peer.kernel.delivery.cluster_budgets import list_cluster_budgets
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.paths import get_home_root, list_identities
 from peer.kernel.storage.usage import Usage
 from peer.trust.governance.authorization import get_authorization
@@ -52,7 +52,7 @@ class MemberUsage(NamedTuple):
 
 
 def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
-    """Return the usage since a time of each member, and of other workers of the user's tasks."""
+    """Return the usage since a time of each member, and of other workers for the user."""
     now_ms = peer.clock.wall_ms()
     own_usage = [
         usage._replace(is_private=False) for usage in spending.list_local_usage(peer, since_ms)
@@ -60,9 +60,10 @@ def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
     members = {peer.address: MemberUsage(peer.address, "current", now_ms, own_usage)}
     members |= {member.address: member for member in _read_local_peers(peer, since_ms)}
     delegated: dict[str, list[Usage]] = {}
-    for worker, usage in peer.home[SpendingStore].list_delegated_usage(since_ms, now_ms):
-        model = f"unknown, run by {peer.short_name(worker)}"
-        delegated.setdefault(worker, []).append(usage._replace(model=model, is_private=False))
+    for hooks in list_hooks(ViewHooks):
+        for worker, usage in hooks.list_delegated_usage(peer, since_ms):
+            model = f"unknown, run by {peer.short_name(worker)}"
+            delegated.setdefault(worker, []).append(usage._replace(model=model, is_private=False))
     names = {*get_authorization(peer).active_members, *spending.list_reporters(peer)}
     for address in {*map(peer.full_address, names), *delegated} - set(members):
         if is_pool_worker(address):  # Its coordinator reports its usage.
@@ -100,7 +101,7 @@ def _read_local_peers(peer: LocalPeer, since_ms: int) -> Iterator[MemberUsage]:
 def _read_neighbour(
     peer: LocalPeer, address: str, since_ms: int, delegated: Sequence[Usage]
 ) -> MemberUsage:
-    """Return another peer's report, or else `delegated`, the usage of the user's tasks there."""
+    """Return another peer's report, or else `delegated`, the usage of the user's work there."""
     name = peer.short_name(address)
     if "@" in name:
         return MemberUsage(address, "external", None, delegated)

@@ -7,19 +7,16 @@ from __future__ import annotations
 
 from collections import Counter
 
-from peer.extensions.collective.voting.proposals import list_agreed_values, list_proposals
-from peer.extensions.pools.views import list_pools
-from peer.extensions.sessions.listing import list_sessions
-from peer.extensions.tasks.budgets.cluster import list_cluster_budgets
-from peer.extensions.tasks.progress.start import assess_start
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.views.progress import count_troubled_tasks
-from peer.extensions.tasks.views.task_items import summarize_last_day
 from peer.interfaces.views.action_items import find_outage, list_action_items
+from peer.interfaces.views.hooks import (
+    ViewHooks,
+)
 from peer.interfaces.views.models import ActionItem, AgentSummary, Goal, Neighbour, Status
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_minute, format_timestamp
+from peer.kernel.delivery.cluster_budgets import list_cluster_budgets
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.health import liveness
 from peer.kernel.health.heartbeats import get_last_tick_ms, get_next_tick_ms
 from peer.kernel.storage import state_keys, statistics
@@ -51,7 +48,9 @@ def build_status(peer: LocalPeer) -> Status:
     outage = next((item for item in action_items if item.kind == "outage"), None)
     outbox_counts = statistics.count_unacknowledged_messages(home.db)
     neighbours = _list_neighbour_rows(peer, outage)
-    start = assess_start(peer)
+    details: Row = {}
+    for hooks in list_hooks(ViewHooks):
+        details |= hooks.describe_status(peer)
     return Status(
         peer=peer.name,
         address=peer.address,
@@ -66,7 +65,6 @@ def build_status(peer: LocalPeer) -> Status:
         halts=tuple(list_signed_halts(peer)),
         goals=tuple(map(Goal.from_row, list_signed_goals(peer))),
         withheld_orders=auth.withheld_orders,
-        agreed_values=tuple(list_agreed_values(peer)),
         epoch=state.epoch,
         ticks=state.get(state_keys.TICK),
         last_tick=format_timestamp(last_tick_ms) if last_tick_ms else None,
@@ -86,20 +84,13 @@ def build_status(peer: LocalPeer) -> Status:
         neighbours=tuple(map(Neighbour.from_row, neighbours)),
         stewards=auth.mailboxes,
         invited=tuple(ticket.name for ticket in _list_unexpired_tickets(peer)),
-        pools=tuple(list_pools(peer)),
         agents=tuple(_list_agents(peer)),
-        sessions=tuple(list_sessions(peer)),
         awaiting_approval=len(home.approvals.list_open()),
         approval_requests=sum(item.kind == "approval" for item in action_items),
-        pending_votes=_count_pending_votes(peer),
         steward_summary=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
-        tasks=home[TaskStore].count_by_state(),
-        troubled_tasks=count_troubled_tasks(peer),
-        may_sleep=start.may_sleep,
-        start_summary=None if start.stage == "idle" else start.summary,
-        recent_tasks=summarize_last_day(peer),
         budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
         action_items=tuple(action_items),
+        details=details,
     )
 
 
@@ -137,18 +128,6 @@ def _describe_unconfirmed_halts(peer: LocalPeer) -> list[str]:
         for digest, result in confirmations.items()
         if result.missing
     ]
-
-
-def _count_pending_votes(peer: LocalPeer) -> int:
-    """Count the open proposals that await this peer's vote, or all of them for a steward."""
-    open_proposals = [proposal for proposal in list_proposals(peer) if proposal.state == "open"]
-    return len(
-        [
-            proposal
-            for proposal in open_proposals
-            if get_authorization(peer).is_mailbox or peer.name in proposal.missing
-        ]
-    )
 
 
 def _get_last_tick_outcome(peer: LocalPeer, ended_ms: int | None) -> Row:

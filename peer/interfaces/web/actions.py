@@ -8,9 +8,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.extensions.code.web import decisions, merging
-from peer.extensions.collective.api import Votes
-from peer.extensions.tasks.web import plans, tasks
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import stewards
 from peer.interfaces.web.models import Form, FormHandler, FormResult, require_form_text
@@ -27,7 +24,7 @@ def send_message(peer: Peer, form: Form) -> FormResult:
     is_to_agent = get_authorization(peer.local).get_host(to)
     sent = peer.send(to, require_form_text(form), kind="question" if is_to_agent else "note")
     command = f"peer send {to} TEXT" + (" --kind question" if is_to_agent else "")
-    message = _describe_sent(f"Your message to {to}", sent) + _prompt_agent(peer, sent)
+    message = describe_sent(f"Your message to {to}", sent) + _prompt_agent(peer, sent)
     return FormResult(f"/messages/{sent.ids[0]}", message, command)
 
 
@@ -37,7 +34,7 @@ def reply_to_message(peer: Peer, form: Form, id: str) -> FormResult:
     sent = peer.reply(id, require_form_text(form))
     return FormResult(
         _get_return_path(form, f"/messages/{id}"),
-        _describe_sent(f"Your reply to {to}", sent) + _prompt_agent(peer, sent),
+        describe_sent(f"Your reply to {to}", sent) + _prompt_agent(peer, sent),
         f"peer message reply {id[:8]} TEXT",
     )
 
@@ -67,9 +64,9 @@ def review_insight(peer: Peer, form: Form, id: str, action: str) -> FormResult:
         action: "endorse" or "dispute".
     """
     if action == "endorse":
-        message = _describe_sent("Your endorsement", peer.endorse(id))
+        message = describe_sent("Your endorsement", peer.endorse(id))
     elif action == "dispute":
-        message = _describe_sent("Your dispute", peer.dispute(id, require_form_text(form)))
+        message = describe_sent("Your dispute", peer.dispute(id, require_form_text(form)))
     else:
         raise NotFoundError(f"unknown action {action!r}; use endorse or dispute")
     reason_option = " --reason TEXT" if action == "dispute" else ""
@@ -90,7 +87,7 @@ def make_standing(peer: Peer, form: Form, id: str) -> FormResult:
 
 def _show_version(original_id: str, sent: Sent) -> FormResult:
     shown_id = original_id if sent.state == "held" else sent.ids[0]
-    return FormResult(f"/knowledge/{shown_id}", _describe_sent("Your version", sent), "")
+    return FormResult(f"/knowledge/{shown_id}", describe_sent("Your version", sent), "")
 
 
 def retract_insight(peer: Peer, form: Form, id: str) -> FormResult:
@@ -98,16 +95,8 @@ def retract_insight(peer: Peer, form: Form, id: str) -> FormResult:
     outcomes = editing.retract_versions(peer.local, id, form.get("text", "").strip())
     command = f"peer knowledge retract {id[:8]}" if len(outcomes) == 1 else ""
     if isinstance(last := outcomes[-1], Sent):
-        return FormResult(f"/knowledge/{id}", _describe_sent("Your retraction", last), command)
+        return FormResult(f"/knowledge/{id}", describe_sent("Your retraction", last), command)
     return FormResult("/knowledge", "The insight was cancelled before its publication.", command)
-
-
-def cast_vote(peer: Peer, form: Form, id: str, choice: str) -> FormResult:
-    """Handle the form that votes "yes" or "no" on proposal `id`, like `peer charter vote cast`."""
-    if choice not in ("yes", "no"):
-        raise NotFoundError(f"invalid vote {choice!r}; use yes or no")
-    message = _describe_sent(f"Your {choice} vote", Votes(peer).vote(id, choice == "yes"))
-    return FormResult("/", message, f"peer charter vote cast {id[:8]} {choice}")
 
 
 def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResult:
@@ -148,7 +137,7 @@ def control_peer(peer: Peer, form: Form, name: str, action: str) -> FormResult:
     return FormResult("/network", output.partition("\n")[0], f"peer {action} {name}")
 
 
-def _describe_sent(subject: str, sent: Sent) -> str:
+def describe_sent(subject: str, sent: Sent) -> str:
     """Return a sentence that says whether an item has left the home."""
     if sent.state == "held":
         return f"{subject} waits for a steward's approval."
@@ -168,22 +157,14 @@ def _get_return_path(form: Form, default: str) -> str:
     return "/" if form.get("back") == "/" else default
 
 
-FORM_ROUTES: tuple[tuple[str, FormHandler], ...] = (
-    ("/messages", send_message),
-    ("/messages/{id}/reply", reply_to_message),
-    ("/messages/{id}/read", mark_message_read),
-    ("/knowledge/{id}/edit", edit_insight),
-    ("/knowledge/{id}/retract", retract_insight),
-    ("/knowledge/{id}/standing", make_standing),
-    ("/knowledge/{id}/{action}", review_insight),
-    ("/votes/{id}/{choice}", cast_vote),
-    ("/approvals/{id}/{decision}", decide_approval),
-    ("/peers/{name}/{action}", control_peer),
-    ("/do", tasks.submit_task),
-    ("/merge", merging.start_merge),
-    ("/plans/{id}/accept", plans.accept_draft),
-    ("/plans/{id}/edit", plans.save_draft),
-    ("/rebase", merging.rebase_tasks),
-    ("/tasks/{id}/message", decisions.save_messages),
-    ("/tasks/{id}/{action}", tasks.control_task),
-)
+FORM_ROUTES: dict[str, FormHandler] = {
+    "/messages": send_message,
+    "/messages/{id}/reply": reply_to_message,
+    "/messages/{id}/read": mark_message_read,
+    "/knowledge/{id}/edit": edit_insight,
+    "/knowledge/{id}/retract": retract_insight,
+    "/knowledge/{id}/standing": make_standing,
+    "/knowledge/{id}/{action}": review_insight,
+    "/approvals/{id}/{decision}": decide_approval,
+    "/peers/{name}/{action}": control_peer,
+}

@@ -3,9 +3,6 @@
 The home stores only hashes of secrets, so reading it does not reveal a credential. Browsers send a
 cookie to every port of a host, so the dashboard uses a host name that no other local program has.
 None of this keeps out an agent that runs under the same account.
-
-An A2A token is a separate credential. It is stored under its own prefix, so it is never accepted as
-a link or a dashboard session, and neither of those is accepted as a token.
 """
 
 from __future__ import annotations
@@ -19,7 +16,6 @@ from soma_protocol import DAY_MS, canonical
 
 LOGIN_LINK_TTL_MS = 2 * 60_000
 SESSION_TTL_MS = 30 * DAY_MS
-A2A_TOKEN_TTL_MS = 30 * DAY_MS
 
 
 def get_dashboard_host(home: Home, entropy: Entropy, cluster: str) -> str:
@@ -47,17 +43,9 @@ def sync_dashboard_address(home: Home, address: str | None = None) -> str | None
     return home.state.get(state_keys.WEB_ADDRESS)
 
 
-def sync_a2a_url(home: Home, url: str | None) -> str | None:
-    """Return the base URL of the server for A2A clients, after storing `url` if it is given."""
-    if url is not None:
-        with home.transaction():
-            home.state.put(state_keys.A2A_URL, url)
-    return home.state.get(state_keys.A2A_URL)
-
-
 def issue_login_token(home: Home, clock: Clock, entropy: Entropy) -> str:
     """Create the secret for a login link, which one browser can use within two minutes."""
-    return _issue_secret(home, state_keys.WEB_LOGIN, clock.wall_ms(), LOGIN_LINK_TTL_MS, entropy)
+    return issue_secret(home, state_keys.WEB_LOGIN, clock.wall_ms(), LOGIN_LINK_TTL_MS, entropy)
 
 
 def redeem_login_token(home: Home, token: str, clock: Clock, entropy: Entropy) -> str | None:
@@ -73,47 +61,26 @@ def redeem_login_token(home: Home, token: str, clock: Clock, entropy: Entropy) -
         The session secret, or None if the token is unknown, used or expired.
     """
     now_ms = clock.wall_ms()
-    key = _secret_key(state_keys.WEB_LOGIN, token)
+    key = get_secret_key(state_keys.WEB_LOGIN, token)
     with home.transaction():
         if not now_ms < home.state.get(key) <= now_ms + LOGIN_LINK_TTL_MS:
             return None
         home.state.delete(key)
-    return _issue_secret(home, state_keys.WEB_SESSION, now_ms, SESSION_TTL_MS, entropy)
+    return issue_secret(home, state_keys.WEB_SESSION, now_ms, SESSION_TTL_MS, entropy)
 
 
 def is_valid_session(home: Home, session: str, clock: Clock) -> bool:
     """Return whether a session cookie is known and has not expired."""
-    return clock.wall_ms() < home.state.get(_secret_key(state_keys.WEB_SESSION, session))
+    return clock.wall_ms() < home.state.get(get_secret_key(state_keys.WEB_SESSION, session))
 
 
 def revoke_session(home: Home, session: str) -> None:
     """End a session, so that no copy of its cookie is accepted."""
     with home.transaction():
-        home.state.delete(_secret_key(state_keys.WEB_SESSION, session))
+        home.state.delete(get_secret_key(state_keys.WEB_SESSION, session))
 
 
-def issue_a2a_token(home: Home, clock: Clock, entropy: Entropy) -> str:
-    """Create the bearer token for the Agent2Agent (A2A) endpoint, and revoke the previous one."""
-    with home.transaction():
-        for digest in list(home.state.list_suffixes(state_keys.A2A_TOKEN)):
-            home.state.delete(state_keys.A2A_TOKEN[digest])
-    return _issue_secret(home, state_keys.A2A_TOKEN, clock.wall_ms(), A2A_TOKEN_TTL_MS, entropy)
-
-
-def is_valid_a2a_token(home: Home, token: str, clock: Clock) -> bool:
-    """Return whether `token` is the current, unexpired token of the Agent2Agent (A2A) endpoint."""
-    return clock.wall_ms() < home.state.get(_secret_key(state_keys.A2A_TOKEN, token))
-
-
-def has_a2a_token(home: Home, clock: Clock) -> bool:
-    """Return whether the Agent2Agent (A2A) endpoint has an unexpired token."""
-    return any(
-        clock.wall_ms() < home.state.get(state_keys.A2A_TOKEN[digest])
-        for digest in home.state.list_suffixes(state_keys.A2A_TOKEN)
-    )
-
-
-def _issue_secret(
+def issue_secret(
     home: Home,
     family: state_keys.KeyFamily[state_keys.IntKey],
     now_ms: int,
@@ -126,9 +93,12 @@ def _issue_secret(
         for digest in list(home.state.list_suffixes(family)):
             if home.state.get(family[digest]) <= now_ms:
                 home.state.delete(family[digest])
-        home.state.put(_secret_key(family, secret), now_ms + ttl_ms)
+        home.state.put(get_secret_key(family, secret), now_ms + ttl_ms)
     return secret
 
 
-def _secret_key(family: state_keys.KeyFamily[state_keys.IntKey], secret: str) -> state_keys.IntKey:
+def get_secret_key(
+    family: state_keys.KeyFamily[state_keys.IntKey], secret: str
+) -> state_keys.IntKey:
+    """Return the key that stores a secret's expiry time. It has only the secret's hash."""
     return family[sha256(secret.encode()).hexdigest()]

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base.text import Row
+from peer.kernel.extension_points import ExtensionPoint
 from soma_protocol.errors import UsageError
 
 Form = Mapping[str, str]
@@ -50,9 +51,51 @@ class Page(NamedTuple):
     title: str
     values: Row
 
+    def with_values(self, **values: object) -> Page:
+        """Return the page with further or other template variables."""
+        return self._replace(values=self.values | values)
+
 
 PageBuilder = Callable[[Peer, PageRequest], Page]
 FormHandler = Callable[..., FormResult]  # Takes the peer, the form and the path parameters.
+JsonHandler = Callable[..., object]  # Takes the peer, the query and the path parameters.
+FileHandler = Callable[..., tuple[bytes, str]]  # Takes the same; returns data and its media type.
+
+
+class Pages(NamedTuple):
+    """A part of the dashboard. The server applies its authentication and escaping to all of it.
+
+    Routes are keyed by their path. An extension's route takes precedence over those of the core and
+    of the extensions that it requires.
+
+    Attributes:
+        folder: The directory that has its `templates` and its `static` files, if any.
+        menu: The path and label of its entries in the navigation.
+        json: The routes below `/api/`.
+        filters: Its filters for templates.
+        parts: The templates that it adds to other templates, by the name of the place.
+        revisions: Functions that change a page before it is rendered, by the page's template.
+        text_fields: The prefixes of the form fields whose text an error page shows again.
+        sync: Requests the latest data for the paths of the visible pages.
+        list_live_files: Returns the files that a page shows, given the peer's directory and the
+            page's path. The page is updated when one changes.
+    """
+
+    folder: str = ""
+    menu: tuple[tuple[str, str], ...] = ()
+    pages: Mapping[str, PageBuilder] = {}
+    forms: Mapping[str, FormHandler] = {}
+    json: Mapping[str, JsonHandler] = {}
+    files: Mapping[str, FileHandler] = {}
+    filters: Mapping[str, Callable[..., object]] = {}
+    parts: Mapping[str, str] = {}
+    revisions: Mapping[str, Callable[[Peer, Page], Page]] = {}
+    text_fields: tuple[str, ...] = ()
+    sync: Callable[[Peer, Collection[str]], None] = lambda peer, paths: None
+    list_live_files: Callable[[str, str], list[str]] = lambda folder, path: []
+
+
+PAGES = ExtensionPoint[Pages]("pages")
 
 
 def require_form_text(form: Form) -> str:

@@ -12,45 +12,94 @@ from functools import cache, partial
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from peer.extensions.code.web import merging
-from peer.extensions.code.web.changes import build_lines_fragment
-from peer.extensions.tasks.lifecycle.evidence import describe_evidence
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.web import plans, task_list, tasks
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web import charts, filters, graphs, knowledge, messages, network, team
+from peer.interfaces.web import (
+    actions,
+    charts,
+    filters,
+    graphs,
+    json_api,
+    knowledge,
+    messages,
+    network,
+    spending,
+    team,
+)
 from peer.interfaces.web.markdown import render_markdown
-from peer.interfaces.web.models import FormResult, Page, PageBuilder, PageRequest
+from peer.interfaces.web.models import (
+    PAGES,
+    Form,
+    FormResult,
+    Page,
+    PageBuilder,
+    PageRequest,
+    Pages,
+)
 from peer.kernel.base.clock import SystemEntropy
 from peer.kernel.base.text import format_count, format_usd
 from peer.kernel.mail.mailbox import Mailbox
 from peer.trust.stewards.describe import format_key_fingerprint
 from soma_protocol import canonical
-from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.errors import SomaError
 
-MENU = (
-    ("/", "Team"),
-    ("/messages", "Messages"),
-    ("/tasks", "Tasks"),
-    ("/knowledge", "Knowledge"),
-    ("/network", "Network"),
-    ("/spending", "Spending"),
+_CORE_PAGES = Pages(
+    folder=os.path.dirname(__file__),
+    pages={
+        "/": team.build_team_page,
+        "/agents/{name}": team.build_agent_page,
+        "/messages": messages.build_messages_page,
+        "/messages/new": messages.build_compose_page,
+        "/messages/{id}": messages.build_messages_page,
+        "/knowledge": knowledge.build_knowledge_page,
+        "/knowledge/graph": knowledge.build_graph_page,
+        "/knowledge/{id}": knowledge.build_insight_page,
+        "/network": network.build_network_page,
+        "/spending": spending.build_usage_page,
+    },
+    forms=actions.FORM_ROUTES,
+    json=json_api.JSON_ROUTES,
+    text_fields=("text",),
 )
 
 
-def render_page(peer: Peer, build_page: PageBuilder, request: PageRequest) -> str:
+def list_page_sets() -> list[Pages]:
+    """Return the pages of the core, and then those of each extension after its requirements."""
+    return [_CORE_PAGES, *PAGES.load_all()]
+
+
+def list_folders(name: str) -> list[str]:
+    """Return the directories `templates` or `static` of the core and of the extensions."""
+    folders = (
+        os.path.join(page_set.folder, name) for page_set in list_page_sets() if page_set.folder
+    )
+    return list(filter(os.path.isdir, folders))
+
+
+def build_page(peer: Peer, builder: PageBuilder, request: PageRequest) -> Page:
+    """Build a dashboard page for a request, with the revisions of extensions."""
+    page = builder(peer, request)
+    for page_set in list_page_sets():
+        if revise := page_set.revisions.get(page.template):
+            page = revise(peer, page)
+    return page
+
+
+def render_page(peer: Peer, builder: PageBuilder, request: PageRequest) -> str:
     """Build a dashboard page for a request and return its HTML."""
-    return _render_template(peer, build_page(peer, request), request.form_result)
+    return _render_template(peer, build_page(peer, builder, request), request.form_result)
 
 
-def render_error_page(peer: Peer, error: SomaError, submitted_text: str = "") -> str:
+def render_error_page(peer: Peer, error: SomaError, form: Form | None = None) -> str:
     """Return the HTML of an error page.
 
     Args:
         peer: The local peer.
         error: The error to show.
-        submitted_text: The text of the failed form, shown so that the user need not retype it.
+        form: The form that failed. Its text is shown, so that the user need not retype it.
     """
+    prefixes = tuple(prefix for page_set in list_page_sets() for prefix in page_set.text_fields)
+    texts = (text for name, text in (form or {}).items() if name.startswith(prefixes))
+    submitted_text = "\n\n".join(texts).strip()
     return _render_template(
         peer,
         Page(
@@ -77,23 +126,21 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
         page.values,
         title=page.title,
         menu_item=page.menu_item,
-        menu=MENU,
+        menu=_build_menu(),
         form_result=form_result,
         cluster=peer.identity.cluster,
         peer_name=peer.name,
         unread=peer.home.messages.count_inbox(),
         action_count=sum(item.needs_user for item in action_items),
         time_tag=partial(filters.render_time, now_ms),
-        name_task=partial(_name_task, peer),
         keys=_get_member_keys(peer),
     )
 
 
 @cache
 def _load_templates() -> Environment:
-    folder = os.path.join(os.path.dirname(__file__), "templates")
     environment = Environment(
-        loader=FileSystemLoader(folder),
+        loader=FileSystemLoader(list_folders("templates")),
         autoescape=True,
         undefined=StrictUndefined,
         trim_blocks=True,
@@ -102,6 +149,7 @@ def _load_templates() -> Environment:
     )
     environment.globals.update(
         liveness_history=charts.draw_liveness_history,
+        parts=_list_templates,
         box_height=graphs.BOX_HEIGHT,
         identicon=charts.draw_identicon,
         progress_bar=charts.draw_progress_bar,
@@ -112,12 +160,26 @@ def _load_templates() -> Environment:
         markdown=render_markdown,
         counted=partial(format_count, group_digits=True),
         usd=format_usd,
-        state=filters.describe_state,
-        evidence=describe_evidence,
-        phase=filters.classify_task,
         fingerprint=format_key_fingerprint,
     )
+    for page_set in list_page_sets():
+        environment.filters.update(page_set.filters)
     return environment
+
+
+def _list_templates(place: str) -> list[str]:
+    return [page_set.parts[place] for page_set in list_page_sets() if place in page_set.parts]
+
+
+def _build_menu() -> list[tuple[str, str]]:
+    return [
+        ("/", "Team"),
+        ("/messages", "Messages"),
+        *(entry for page_set in list_page_sets() for entry in page_set.menu),
+        ("/knowledge", "Knowledge"),
+        ("/network", "Network"),
+        ("/spending", "Spending"),
+    ]
 
 
 def _get_member_keys(peer: Peer) -> dict[str, str]:
@@ -129,31 +191,3 @@ def _get_member_keys(peer: Peer) -> dict[str, str]:
         for key in member["keys"]
         if key.get("state", "active") == "active"
     }
-
-
-def _name_task(peer: Peer, task_id: str) -> str:
-    """Return a task's name or the start of its text, or its short id if it has been deleted."""
-    try:
-        task = peer.home[TaskStore].get(task_id)
-    except (NotFoundError, UsageError):
-        return task_id[:8]
-    return task.name or filters.format_title(task.text or task.method)
-
-
-PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
-    ("/", team.build_team_page),
-    ("/agents/{name}", team.build_agent_page),
-    ("/messages", messages.build_messages_page),
-    ("/messages/new", messages.build_compose_page),
-    ("/messages/{id}", messages.build_messages_page),
-    ("/knowledge", knowledge.build_knowledge_page),
-    ("/knowledge/graph", knowledge.build_graph_page),
-    ("/knowledge/{id}", knowledge.build_insight_page),
-    ("/network", network.build_network_page),
-    ("/tasks", task_list.build_task_list_page),
-    ("/tasks/{id}", tasks.build_task_page),
-    ("/changes/{id}", build_lines_fragment),
-    ("/merge", merging.build_merge_page),
-    ("/plans/{id}", plans.build_plan_page),
-    ("/spending", tasks.build_usage_page),
-)

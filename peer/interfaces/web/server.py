@@ -2,9 +2,9 @@
 
 It listens only on the loopback interface. The host, origin and credential are checked before any
 data is read, and every response forbids third-party scripts and framing. The only credential is a
-session cookie; A2A clients have their own server, `a2a_server`.
+session cookie. These checks also cover every route that an extension adds.
 
-A GET only sets read markers and does the bookkeeping of `peer task show`. Each request opens its
+A GET only sets read markers and records what the user has been shown. Each request opens its
 own `Peer` in the thread that serves it. Forms are idempotent: each has an id and is executed only
 once. Pages are built in `pages`, and forms are handled in `actions`. An open event stream also
 keeps the peer in sync; see `sync`.
@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial
 from socket import socket
@@ -37,14 +37,18 @@ from starlette.responses import (
 from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from peer.extensions.code.web.changes import read_preview
-from peer.extensions.engines.file_names import TRANSCRIPT
-from peer.extensions.tasks.task_paths import LOG, TASKS_DIR
-from peer.extensions.tasks.web import review
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import encode_json
-from peer.interfaces.web import actions, auth, json_api, pages
-from peer.interfaces.web.models import FormHandler, FormResult, PageBuilder, PageRequest
+from peer.interfaces.web import auth, pages
+from peer.interfaces.web.models import (
+    FileHandler,
+    FormHandler,
+    FormResult,
+    JsonHandler,
+    PageBuilder,
+    PageRequest,
+    Pages,
+)
 from peer.interfaces.web.sync import DashboardSync
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.clock import SystemClock, SystemEntropy
@@ -55,7 +59,6 @@ from peer.service.daemon.upgrade import is_installation_replaced
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 
 ADDRESS = "127.0.0.1"
-STATIC = os.path.join(os.path.dirname(__file__), "static")
 MAX_BODY_BYTES = 1 << 20
 _MAX_REMEMBERED_FORMS = 1_000
 _BODY_TOO_LARGE = PlainTextResponse("The request body is too large", 413)
@@ -185,7 +188,7 @@ class AuthMiddleware:
         origins = request.headers.getlist("origin")
         if request.method not in ("GET", "HEAD") and origins != [self._dashboard.origin]:
             return "Forms can only be submitted from the dashboard itself"
-        if request.scope["path"] == "/enter":
+        if request.scope["path"] == "/enter" and request.method in ("GET", "HEAD"):
             return None
         session = request.cookies.get(_COOKIE, "")
         is_known: bool = await run_in_threadpool(self._dashboard.accepts_session, session)
@@ -196,32 +199,31 @@ class AuthMiddleware:
 
 def create_app(dashboard: Dashboard) -> ASGIApp:
     """Create the dashboard's ASGI application, with all routes behind authentication."""
-    page_routes = [
-        Route(path, partial(_handle_page, dashboard, handler), methods=["GET"])
-        for path, handler in pages.PAGE_ROUTES
-    ]
-    api_routes = [
-        Route(f"/api/{path}", partial(_handle_json, dashboard, handler), methods=["GET"])
-        for path, handler in json_api.JSON_ROUTES
-    ]
-    form_routes = [
-        Route(path, partial(_handle_form, dashboard, handler), methods=["POST"])
-        for path, handler in actions.FORM_ROUTES
-    ]
+    routes: list[Route] = []
+    for page_set in reversed(pages.list_page_sets()):
+        routes += _list_routes(dashboard, page_set)
     static_routes = [
-        Route(f"/{name}", partial(_handle_static_file, name), methods=["GET"])
-        for name in ("style.css", "live.js", "review.css", "review.js", "icon.svg")
+        Route(f"/{name}", partial(_handle_static_file, folder, name), methods=["GET"])
+        for folder in pages.list_folders("static")
+        for name in os.listdir(folder)
     ]
     other_routes = [
         Route("/enter", partial(_handle_login, dashboard), methods=["GET"]),
         Route("/logout", partial(_handle_logout, dashboard), methods=["POST"]),
-        Route("/changes/{key}/{side}", partial(_handle_image, dashboard), methods=["GET"]),
         Route("/live", partial(_handle_events, dashboard), methods=["GET"]),
     ]
-    return AuthMiddleware(
-        Starlette(routes=[*other_routes, *static_routes, *api_routes, *page_routes, *form_routes]),
-        dashboard,
-    )
+    return AuthMiddleware(Starlette(routes=[*other_routes, *static_routes, *routes]), dashboard)
+
+
+def _list_routes(dashboard: Dashboard, page_set: Pages) -> Iterator[Route]:
+    for path, build_page in page_set.pages.items():
+        yield Route(path, partial(_handle_page, dashboard, build_page), methods=["GET"])
+    for path, load in page_set.json.items():
+        yield Route(f"/api/{path}", partial(_handle_json, dashboard, load), methods=["GET"])
+    for path, read in page_set.files.items():
+        yield Route(path, partial(_handle_file, dashboard, read), methods=["GET"])
+    for path, submit in page_set.forms.items():
+        yield Route(path, partial(_handle_form, dashboard, submit), methods=["POST"])
 
 
 async def _handle_login(dashboard: Dashboard, request: Request) -> Response:
@@ -258,8 +260,8 @@ async def _handle_events(dashboard: Dashboard, request: Request) -> Response:
     return StreamingResponse(changes, media_type="text/event-stream")
 
 
-async def _handle_static_file(name: str, request: Request) -> Response:
-    return FileResponse(os.path.join(STATIC, name))
+async def _handle_static_file(folder: str, name: str, request: Request) -> Response:
+    return FileResponse(os.path.join(folder, name))
 
 
 async def _handle_page(dashboard: Dashboard, build_page: PageBuilder, request: Request) -> Response:
@@ -279,21 +281,19 @@ async def _handle_page(dashboard: Dashboard, build_page: PageBuilder, request: R
     return await run_in_threadpool(respond)
 
 
-async def _handle_image(dashboard: Dashboard, request: Request) -> Response:
+async def _handle_file(dashboard: Dashboard, read: FileHandler, request: Request) -> Response:
     def respond() -> Response:
         with dashboard.open_peer() as peer:
             try:
-                image, media_type = read_preview(peer, request.query_params, **request.path_params)
+                data, media_type = read(peer, request.query_params, **request.path_params)
             except SomaError as error:
                 return PlainTextResponse(str(error), _get_status_code(error))
-            return Response(image, media_type=media_type)
+            return Response(data, media_type=media_type)
 
     return await run_in_threadpool(respond)
 
 
-async def _handle_json(
-    dashboard: Dashboard, handler: json_api.JsonHandler, request: Request
-) -> Response:
+async def _handle_json(dashboard: Dashboard, handler: JsonHandler, request: Request) -> Response:
     def respond() -> Response:
         with dashboard.open_peer() as peer:
             try:
@@ -332,7 +332,7 @@ async def _handle_form(dashboard: Dashboard, handler: FormHandler, request: Requ
                 )
             except SomaError as error:
                 return HTMLResponse(
-                    pages.render_error_page(peer, error, review.join_typed_text(form)),
+                    pages.render_error_page(peer, error, form),
                     _get_status_code(error),
                 )
             dashboard.store_form_result(form_id, result)
@@ -404,18 +404,19 @@ async def stream_changes(
 ) -> AsyncIterator[str]:
     """Yield a server-sent event immediately, and then whenever the displayed data may have changed.
 
-    That data is in the home, in the databases of the hosted agents and in a task's log.
+    That data is in the home, in the databases of the hosted agents and in the page's live files.
     A browser allows only six connections per host, so a hidden page closes its stream.
 
     Args:
         folder: The identity's directory.
-        page: The path of the open page. For a task's page, its log and transcript are watched too.
+        page: The path of the open page.
         should_stop: Returns True once the stream must end.
         poll_sync: Returns the sync's problem as one line, or "". A change is a `sync` event.
         session: The session cookie with whose logout or expiry the stream ends.
     """
-    task_folder = os.path.join(folder, TASKS_DIR, os.path.basename(page))
-    paths = [os.path.join(task_folder, name) for name in (LOG, TRANSCRIPT)]
+    paths = []
+    for page_set in pages.list_page_sets():
+        paths += page_set.list_live_files(folder, page)
     with closing(open_home_in(folder)) as home:
         previous = None
         sent_problem = ""

@@ -3,25 +3,23 @@
 Each open event stream calls `DashboardSync.poll`, so the work stops with the last page. At most one
 round runs at a time, in a thread, so that a slow folder delays no page. A round ticks if something
 has arrived, and otherwise once a minute. A peer with a daemon leaves the ticks to that daemon.
-A round also requests the live output of the tasks whose pages are visible.
+A round also lets extensions request the data of the visible pages.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from threading import Thread
 
-from peer.extensions.tasks.api import Tasks
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.transfer.live_output import request_output
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.views.hooks import refresh_views
+from peer.interfaces.web.models import PAGES
 from peer.kernel.base import lock
 from peer.kernel.base.clock import Clock
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.text import one_line
 from peer.kernel.mail.mailbox import poll_for_changes
-from soma_protocol.errors import HomeError, NotFoundError, UsageError
+from soma_protocol.errors import HomeError
 
 THREAD_NAME = "dashboard-sync"
 MIN_PAUSE_MS = 2_000
@@ -43,7 +41,7 @@ class DashboardSync:
         self._started_ms = self._round_due_ms = self._tick_due_ms = clock.monotonic_ms()
         self._processed_changes: object = None
         self._problem = ""
-        self._visible_tasks: set[str] = set()
+        self._visible_pages: set[str] = set()
 
     def poll(self, page: str = "") -> str:
         """Start a round if one is due, and return why pages may be out of date, or "".
@@ -51,8 +49,7 @@ class DashboardSync:
         Args:
             page: The path of the visible page.
         """
-        if page.startswith("/tasks/"):
-            self._visible_tasks.add(page.removeprefix("/tasks/"))
+        self._visible_pages.add(page)
         now_ms = self._clock.monotonic_ms()
         if self._thread is not None and self._thread.is_alive():
             if now_ms - self._started_ms > STALLED_ROUND_MS:
@@ -80,11 +77,10 @@ class DashboardSync:
             is_due = self._started_ms >= self._tick_due_ms
             if is_due:
                 self._tick_due_ms = self._started_ms + MAX_PAUSE_MS
-            Tasks(peer).refresh_results()
-            for task_id in self._visible_tasks.copy():
-                self._visible_tasks.discard(task_id)
-                with suppress(NotFoundError, UsageError):
-                    request_output(peer.local, peer.home[TaskStore].get(task_id))
+            refresh_views(peer.local)
+            paths, self._visible_pages = self._visible_pages, set()
+            for page_set in PAGES.load_all():
+                page_set.sync(peer, paths)
             if lock.is_held(peer.folder, lock.DAEMON_LOCK):
                 outage = peer.home.problems.get_outage()
                 return outage.text if outage else ""

@@ -8,8 +8,8 @@ therefore unavailable for an agent of another machine.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
-from peer.extensions.collective.api import Votes
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.status import describe_obstacle
 from peer.interfaces.views.action_items import summarize_action_items
@@ -27,9 +27,16 @@ from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
 
 MAX_CONVERSATIONS = 6
-MAX_DECIDED_VOTES = 5
 MAX_TURNS = 20
 MAX_WARNINGS = 5
+
+
+class ItemLink(NamedTuple):
+    """The heading of an action item, or "", and the path and label of the button that opens it."""
+
+    title: str
+    path: str
+    label: str
 
 
 def load_team(peer: Peer) -> Row:
@@ -38,7 +45,7 @@ def load_team(peer: Peer) -> Row:
 
 
 def _describe_team(peer: Peer, status: Status) -> Row:
-    """Return the `agents`, `conversations`, `goals`, `values`, `votes` and `daily_cost`."""
+    """Return the `agents`, `conversations`, `goals`, `values` and `daily_cost`."""
     conversations = [
         describe_conversation(message) for message in peer.conversations(limit=MAX_CONVERSATIONS)
     ]
@@ -50,13 +57,11 @@ def _describe_team(peer: Peer, status: Status) -> Row:
     # Both parties hold a conversation. The first copy is the user's own, which allows a reply.
     by_thread = {row["thread"]: row for row in reversed(conversations)}
     newest = sorted(by_thread.values(), key=lambda row: row["at"], reverse=True)
-    proposals = sorted(Votes(peer).proposals(), key=lambda proposal: proposal.at, reverse=True)
     return {
         "agents": sorted(agents, key=lambda row: not row["obstacle"]),
         "conversations": newest[:MAX_CONVERSATIONS],
         "goals": [goal.to_json() for goal in status.goals],
         "values": list_values(get_authorization(peer.local).policy.charters),
-        "votes": [proposal.to_json() for proposal in proposals],
         "daily_cost": sum(agent.daily_cost for agent in status.agents),
     }
 
@@ -98,7 +103,6 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
     subjects = {subject for item in items for subject in (item.subject, item.id) if subject}
     since_ms = peer.local.clock.wall_ms() - DAY_MS
     team = _describe_team(peer, status)
-    decided = [vote for vote in team["votes"] if vote["state"] != "open"]
     machines = sorted({agent.machine for agent in status.agents})
     values = {
         "team": team,
@@ -111,16 +115,16 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
         "records": {
             "approval": {approval.request: approval for approval in peer.approvals()},
             "question": {message.id: message for message in peer.inbox(offline=True, limit=50)},
-            "vote": {vote["id"]: vote for vote in team["votes"]},
         },
         "steward": stewards.find_local_steward(peer),
         "activity": [
             entry for entry in peer.activity(since_ms) if not subjects & {entry.id, entry.id[:8]}
         ][::-1],
-        "votes": [vote for vote in team["votes"] if vote not in decided[MAX_DECIDED_VOTES:]],
         "active_count": sum(
             (agent.last_turn_at or "") >= format_timestamp(since_ms) for agent in status.agents
         ),
+        "activity_paths": {"message": "/messages/", "insight": "/knowledge/", "peer": "/network#"},
+        "item_links": {},
         "machines": machines,
         "remote_machines": sorted({agent.machine for agent in status.agents if not agent.is_local}),
     }

@@ -130,3 +130,14 @@ def check_utf8(text: str, label: str) -> None:
         raise UsageError(
             f"{label} is not valid UTF-8; convert it first, e.g. with iconv"
         ) from error
+
+
+def format_label(label: str) -> str:
+    """Convert a stored label to the form that users write."""
+    dimension, _, value = label.partition("/")
+    return f"{dimension}:{value}" if dimension in DIMENSIONS and value else label
+
+
+def select_dimension(labels: Iterable[str], dimension: str) -> list[str]:
+    """Return the stored labels that belong to a dimension."""
+    return [label for label in labels if label.startswith(f"{dimension}/")]

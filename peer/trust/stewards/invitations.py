@@ -296,6 +296,20 @@ def is_only_invited(signing: SigningSession, name: str) -> bool:
     )
 
 
+def cancel_pool(signing: SigningSession, name: str) -> bool:
+    """Sign a roster without a pool, which ends all its leases; return whether there was one."""
+
+    def attempt() -> tuple[None, bool]:
+        current, draft = get_roster_and_draft(signing, signing.load_catalog())
+        if draft.get_pool(name) is not None:
+            pools = tuple(pool for pool in draft.pools or () if pool.name != name)
+            sign_next_roster(signing, current, draft, pools=pools or None)
+            return None, True
+        return None, False
+
+    return signing.retry_on_conflict(attempt)[1]
+
+
 def is_only_pool(signing: SigningSession, name: str) -> bool:
     """Return whether a name is that of a pool, and of neither a member nor a steward."""
     if not name or _is_steward(signing, name):

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from starlette.testclient import TestClient
 
-from peer.extensions.a2a import ledger, rpc
+from peer.extensions.a2a import ledger, rpc, tokens
 from peer.extensions.a2a import server as a2a_server
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.context_files import collect_context_files
@@ -21,8 +21,7 @@ from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.locator import Locator
-from peer.interfaces.web import actions, auth, pages
-from peer.interfaces.web.json_api import JSON_ROUTES
+from peer.interfaces.web import pages
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HomeError
@@ -30,7 +29,7 @@ from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
-from tests.support.web_client import WebClient
+from tests.support.web_client import WebClient, list_get_routes
 
 __all__ = ["cli"]  # A fixture.
 
@@ -53,7 +52,7 @@ class Client:
         self.stranger = TestClient(self.gateway, base_url=f"http://{ADDRESS}")
         self.http = TestClient(self.gateway, base_url=f"http://{ADDRESS}")
         with self.open_peer() as peer:
-            self.token = auth.issue_a2a_token(peer.home, peer.local.clock, peer.local.entropy)
+            self.token = tokens.issue_a2a_token(peer.home, peer.local.clock, peer.local.entropy)
         self.http.headers["authorization"] = f"Bearer {self.token}"
 
     def open_peer(self) -> Peer:
@@ -102,10 +101,9 @@ def list_dashboard_paths() -> tuple[list[str], list[str]]:
         "choice": "yes",
         "decision": "approve",
     }
-    paths = [path for path, _ in pages.PAGE_ROUTES] + [f"/api/{path}" for path, _ in JSON_ROUTES]
     return (
-        [path.format(**values) for path in (*paths, "/live", "/style.css")],
-        [path.format(**values) for path, _ in actions.FORM_ROUTES],
+        [path.format(**values) for path in (*list_get_routes(), "/live", "/style.css")],
+        [path.format(**values) for each in pages.list_page_sets() for path in each.forms],
     )
 
 
@@ -354,7 +352,7 @@ def test_token_is_rejected_once_replaced_or_expired(
     assert waiting.result() == -32603
     assert client.post("ListTasks").status_code == 401
     assert successor.post("ListTasks").status_code == 200
-    expired_ms = successor.gateway.clock.wall_ms() + auth.A2A_TOKEN_TTL_MS
+    expired_ms = successor.gateway.clock.wall_ms() + tokens.A2A_TOKEN_TTL_MS
     successor.gateway.clock.wall_ms = lambda: expired_ms  # type: ignore[method-assign]
     assert successor.post("ListTasks").status_code == 401
 

@@ -23,7 +23,7 @@ from peer.extensions.tasks.policy.user_review import load_reviewed_commits
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.extensions.tasks.tools.task_views import LOG_PAGE_BYTES, format_page
-from peer.interfaces.views.briefing import MAX_TASKS
+from peer.extensions.tasks.view_hooks import MAX_BRIEFED_TASKS
 from peer.kernel.base import lock
 from tests.support.agents.mcp_client import connect_session, run_async
 from tests.support.homes import tasks as homes
@@ -186,7 +186,8 @@ def test_briefing_names_tasks_after_a_restart_before_the_session_is_registered(
     async def scenario() -> None:
         async with connect_session(cli, "core", tmp_path / "shop") as session:
             tasks = [
-                Tasks(session.peer).do(f"Count to {number}.") for number in range(MAX_TASKS + 1)
+                Tasks(session.peer).do(f"Count to {number}.")
+                for number in range(MAX_BRIEFED_TASKS + 1)
             ]
             Tasks(session.peer).cancel_task(tasks[-1].id)
             [section] = [part for part in session.peer.briefing().sections if part.name == "tasks"]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import get_args
 
 import pytest
 
@@ -12,9 +11,9 @@ from peer.extensions.code.merging import merge, refresh
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.views.action_kinds import TASK_KINDS
 from peer.extensions.tasks.worker.methods import reload_settings
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
-from peer.interfaces.views.models import TaskActionKind
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
 from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks
@@ -326,7 +325,7 @@ def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
     (item,) = [
         need
         for need in call(shop, "status", "report")["action_items"]
-        if need["kind"] in get_args(TaskActionKind)
+        if need["kind"] in TASK_KINDS
     ]
     assert "--no-baseline" in item["remedy"]
 

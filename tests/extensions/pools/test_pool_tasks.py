@@ -9,7 +9,7 @@ import pytest
 
 from peer.extensions.pools.insights import select_pool_insights
 from peer.extensions.pools.pool_worker import check_lease, leave_pool
-from peer.extensions.pools.signing import cancel_pool, create_pool
+from peer.extensions.pools.signing import create_pool
 from peer.extensions.pools.views import list_pools
 from peer.extensions.tasks.dispatch.assign import is_eligible_worker
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
@@ -31,7 +31,7 @@ from peer.extensions.tasks.submission.submit import add_task, submit_tasks
 from peer.extensions.tasks.transfer.usage import list_usage_records, receive_late_usage
 from peer.extensions.tasks.wire.task_messages import TaskEvent, UsageRecord, WorkOffer
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.interfaces.views.network import build_peer_rows
+from peer.interfaces.views.network import list_members
 from peer.interfaces.views.spending import collect_usage
 from peer.kernel.base.config import settings
 from peer.kernel.base.departure import DEPARTURE_REASON
@@ -41,6 +41,7 @@ from peer.kernel.delivery.spending import list_usage_by_member
 from peer.kernel.mail.send import build_insight, send_items
 from peer.trust.governance.squads import list_own_machines
 from peer.trust.stewards.halts import sign_halt
+from peer.trust.stewards.invitations import cancel_pool
 from peer.trust.stewards.squads import set_coordinator
 from soma_protocol import DAY_MS
 from soma_protocol.records import replace
@@ -177,7 +178,7 @@ def test_pool_reports_a_silent_coordinator_until_another_is_named(pool: PoolSqua
 
 def test_member_list_has_one_row_for_a_pool(pool: PoolSquad) -> None:
     worker = pool.add_worker()
-    [row] = build_peer_rows(pool["core"], [], [])
+    [row] = [row for row in list_members(pool["core"]).rows if "pool" in row]
     assert (row["name"], row["state"], row["pool"]["workers"]) == ("ci", "alive", [worker.name])
 
 

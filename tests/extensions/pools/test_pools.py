@@ -8,7 +8,7 @@ import pytest
 
 from peer.extensions.pools.pool_leases import MIN_SILENCE_MS
 from peer.extensions.pools.pool_worker import LeaseEndedError, check_lease, leave_pool
-from peer.extensions.pools.signing import cancel_pool, parse_token
+from peer.extensions.pools.signing import parse_token
 from peer.extensions.pools.views import list_pools
 from peer.extensions.tasks.heartbeat.cadence import is_ticking_often
 from peer.extensions.tasks.wire.task_messages import TaskEvent
@@ -22,6 +22,7 @@ from peer.trust.governance.admissions import get_signed_roster
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.membership.tickets import build_request
 from peer.trust.stewards.delegation import revoke_key
+from peer.trust.stewards.invitations import cancel_pool
 from peer.trust.stewards.key_rotation import rotate_cluster_key
 from peer.trust.stewards.squads import set_coordinator
 from soma_protocol import DAY_MS, HOUR_MS, canonical

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.tasks.budgets.cluster import EXHAUSTED_REASON, list_cluster_budgets
 from peer.extensions.tasks.budgets.limits import remaining_micro_usd
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
@@ -23,6 +22,7 @@ from peer.interfaces.views.spending import collect_usage, summarize_spending
 from peer.kernel.base.config import settings
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery import spending
+from peer.kernel.delivery.cluster_budgets import EXHAUSTED_REASON, list_cluster_budgets
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits
 from soma_protocol.governance.documents import Budget
 from soma_protocol.peer_documents import Spending, SpendingGroup

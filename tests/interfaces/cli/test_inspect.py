@@ -43,10 +43,9 @@ def test_inspect_decrypts_the_fields_of_heartbeats_and_charters(peer: PeerCli) -
     [charter] = peer.share.glob("charter/2.charter.*")
     decrypted = peer("network", "inspect", str(charter), "--as", "core").json["decrypted"]
     assert decrypted["goals"][0]["text"] == "Grow."
-    peer("config", "set", "work.worker", "no", "--as", "scout")
     peer("tick", "--as", "scout")
     heartbeat = peer("network", "inspect", "peers/scout/heartbeat.json", "--as", "core").json
-    assert heartbeat["decrypted"]["work"]["worker"] is False
+    assert "witnessed_header" in heartbeat["decrypted"]
 
 
 @pytest.mark.parametrize(

@@ -240,7 +240,6 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
         ("send", *as_core, "librarian"),
         ("knowledge", "ask", *as_core),
         ("knowledge", "add", *as_core),
-        ("task", "announce", *as_core),
         ("message", "alert", *as_core),
         ("message", "reply", "--as", "librarian", note),
     ):

@@ -396,14 +396,3 @@ def _read_until(descriptor: int, marker: bytes, times: int) -> bytes:
         assert ready, f"nothing more after {seen!r}"
         seen += os.read(descriptor, 65536)
     return seen
-
-
-@pytest.mark.integration
-def test_failing_forge_is_not_hidden_by_older_items(peer: PeerCli) -> None:
-    core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
-    with core.home.transaction():
-        for number in range(12):
-            homes.open_problem(core, f"trouble:{number}", "warn", "trouble", "wait", number)
-        homes.open_problem(core, "shop", "warn", "shop is down", "wait", 60_000, kind="forge")
-    core.home.close()
-    assert "shop is down" in peer("status", "--as", "core").stdout

@@ -8,7 +8,7 @@ from peer.interfaces.views.activity import MAX_ENTRIES, summarize_activity
 from peer.kernel.storage.neighbours import HISTORY_SLOTS
 from peer.trust.stewards.halts import sign_halt
 from soma_protocol.messages import Alert, Question
-from tests.support.homes import tasks as homes
+from tests.support import homes
 from tests.support.network import SIX_HOURS_MS, Network, make_insight, make_network
 
 
@@ -75,20 +75,8 @@ def test_activity_summary_groups_events_with_the_same_cause() -> None:
         network.clock.advance(SIX_HOURS_MS)
         network.tick("core")
         network.tick("ada")
-    home = network.peers["core"].home
     now = network.clock.wall_ms()
-    with home.transaction():
-        for index in range(27):
-            homes.add_task(home, f"task{index}", f"text {index}", now)
-            task = homes.claim_task(home, 0, now)
-            assert task is not None
-            homes.apply_task_event(
-                home, task, "failed permanently", now, reason="the limit was reached"
-            )
-    assert summarize(network, since) == [
-        ("scout, smith and warden stopped responding", ""),
-        ("27 tasks failed for the same reason", "the limit was reached"),
-    ]
+    assert summarize(network, since) == [("scout, smith and warden stopped responding", "")]
     network.run_rounds(3)
     assert summarize(network, since)[0] == (
         "scout, smith and warden were temporarily unresponsive",

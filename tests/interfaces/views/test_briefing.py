@@ -14,10 +14,10 @@ from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.briefing import (
     MAX_BUDGET_TOKENS,
     MIN_BUDGET_TOKENS,
-    SECTIONS,
     Briefing,
     BriefingEntry,
     build_briefing,
+    list_sections,
 )
 from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.local_peer import LocalPeer
@@ -40,8 +40,7 @@ from soma_protocol.messages import (
     Retraction,
 )
 from tests.support import homes
-from tests.support.governance.votes import KEY, cast_votes, propose_value
-from tests.support.network import Network, make_network, make_trusting_network
+from tests.support.network import Network, make_network
 from tests.support.peer_cli import make_network as make_cli_network
 
 
@@ -104,7 +103,7 @@ def test_restart_briefing_puts_each_entry_in_its_section_and_orders_sections_by_
 ) -> None:
     populate_network(network)
     result = get_briefing(network)
-    order = [name for name, _, _ in SECTIONS]
+    order = [section.name for section in list_sections()]
     assert [section.name for section in result.sections] == [
         name for name in order if name in {section.name for section in result.sections}
     ]
@@ -266,15 +265,6 @@ def test_briefing_lists_own_pending_approval_requests(network: Network) -> None:
     assert get_entries(mailbox, "approvals") == []
 
 
-def test_restart_briefing_lists_a_proposal_until_the_peer_has_voted_on_it() -> None:
-    network = make_trusting_network()
-    proposal_id = propose_value(network, "scout", "fast")
-    network.run_rounds()
-    assert get_quotes(get_briefing(network), "votes") == [f"{KEY} = fast"]
-    cast_votes(network, ["core"], proposal_id)
-    assert get_entries(get_briefing(network), "votes") == []
-
-
 @pytest.mark.integration
 def test_briefing_reports_joined_dead_recovered_and_removed_members(network: Network) -> None:
     assert get_entries(get_briefing(network), "members") == [], "the first briefing has no baseline"
@@ -378,12 +368,10 @@ def test_briefing_quotes_untrusted_text_on_one_escaped_line(network: Network) ->
 @pytest.mark.integration
 def test_recall_for_restart_command_prints_briefing_within_token_budget(tmp_path: Path) -> None:
     cli = make_cli_network(tmp_path)
-    cli("task", "announce", "--as", "core", "I sort the alloys")
     cli("send", "--as", "scout", "core", "a direct note")
     cli.tick_all()
     text = cli("agent", "briefing", "--as", "core").stdout
     assert "- core, a peer of lab;" in text
-    assert "announced\n| I sort the alloys" in text
     assert "| a direct note" in text
     result = cli("agent", "briefing", "--as", "core", "--max-tokens", "500", "--json").json
     assert result["cursor"] == result["since"]

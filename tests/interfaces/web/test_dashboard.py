@@ -15,20 +15,26 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.tasks.storage.options import TaskOptions
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.api.runtime import RuntimeApi
 from peer.interfaces.views.models import Neighbour, Status
-from peer.interfaces.web import auth, json_api, pages, server, sync
+from peer.interfaces.web import auth, pages, server, sync
 from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
 from peer.kernel.base import lock
 from peer.kernel.base.text import JsonModel
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
-from tests.support.peer_cli import PeerCli, make_network
+from tests.support.peer_cli import PeerCli
 from tests.support.servers.ports import find_free_port
-from tests.support.web_client import ADDRESS, ORIGIN, ParsedPage, WebClient, fill_decision
+from tests.support.web_client import (
+    ADDRESS,
+    ORIGIN,
+    ParsedPage,
+    WebClient,
+    list_get_routes,
+    make_dashboard_network,
+)
 
 HOSTILE = (
     "<script>alert(1)</script>",
@@ -43,12 +49,7 @@ HOSTILE = (
 
 @pytest.fixture
 def cli(tmp_path: Path) -> PeerCli:
-    """Create a network of three peers and their steward's mailbox."""
-    network_cli = make_network(tmp_path)
-    network_cli("join", str(network_cli.share), "--name", "kay")
-    network_cli("member", "admit", "kay", "--steward")
-    network_cli("tick", "--as", "kay")
-    return network_cli
+    return make_dashboard_network(tmp_path)
 
 
 @pytest.fixture
@@ -68,10 +69,6 @@ def tick_peer(cli: PeerCli, name: str = "kay") -> None:
         peer.tick()
 
 
-def get_task_state(cli: PeerCli, task_id: str) -> str:
-    return str(cli("task", "show", task_id, "--as", "kay", "--json").json["state"])
-
-
 def make_path_params(cli: PeerCli) -> dict[str, str]:
     """Return a valid value for each path parameter of the routes."""
     with Peer.open(home=str(cli.home), name="core") as peer:
@@ -82,10 +79,7 @@ def make_path_params(cli: PeerCli) -> dict[str, str]:
 
 def list_get_paths(cli: PeerCli) -> list[str]:
     params = make_path_params(cli)
-    templates = [path for path, _ in pages.PAGE_ROUTES] + [
-        f"/api/{path}" for path, _ in json_api.JSON_ROUTES
-    ]
-    return [path.format(**params) for path in templates]
+    return [path.format(**params) for path in list_get_routes()]
 
 
 @pytest.mark.integration
@@ -204,9 +198,6 @@ def test_dashboard_of_an_empty_network_explains_how_to_add_peers(tmp_path: Path)
     assert "peer member invite server --mine" in page
     for path in ("/messages", "/messages/new", "/knowledge", "/knowledge/graph", "/network"):
         WebClient(cli).log_in().get(path)
-    assert 'id="work"' not in page
-    cli("do", "--wait", "noop")
-    assert 'id="work"' in WebClient(cli).log_in().get("/")
 
 
 def test_large_cluster_lists_its_dead_peers_first_and_the_others_on_request(
@@ -272,14 +263,6 @@ def test_viewing_a_message_marks_it_read_unless_it_is_a_question_or_a_browser_pr
 
 
 @pytest.mark.integration
-def test_pool_appears_on_the_network_page(cli: PeerCli, kay: WebClient) -> None:
-    cli("member", "invite", "burst", "--workers", "2")
-    tick_peer(cli)
-    assert "Pool burst" in kay.get("/network")
-    assert cli("member", "list", "--as", "kay", "--json").json[-1]["pool"]["size"] == 2
-
-
-@pytest.mark.integration
 def test_json_api_matches_cli_json_output(cli: PeerCli, kay: WebClient, core: Peer) -> None:
     core.send("kay", "hello")
     tick_peer(cli)
@@ -301,7 +284,7 @@ def test_json_api_matches_cli_json_output(cli: PeerCli, kay: WebClient, core: Pe
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_text_colours_meet_wcag_contrast_ratio(scheme: str) -> None:
     """WCAG requires a ratio of at least 4.5."""
-    style = (Path(server.STATIC) / "style.css").read_text(encoding="utf-8")
+    style = (Path(server.__file__).parent / "static" / "style.css").read_text(encoding="utf-8")
     light, dark = re.findall(r":root \{(.*?)\}", style, re.DOTALL)[:2]
     colours = dict(re.findall(r"--([\w-]+): #(\w+);", light if scheme == "light" else light + dark))
 
@@ -392,47 +375,6 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
 
 
 @pytest.mark.integration
-def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebClient) -> None:
-    page = kay.get("/tasks")
-    form_id = kay.find_form_id(page, "/do")
-    for _ in range(2):  # Simulate a double click.
-        body = kay.post("/do", form=form_id, text="echo <b>hello</b>", review="on")
-        assert "peer do" in body
-    (task,) = cli("task", "list", "--as", "kay", "--all", "--json").json
-    cli("work", "--as", "kay", env={"PEER_WORK_SLOTS": "1"})
-    assert "1 item needs your attention" in kay.get("/")
-    page = kay.get(f"/tasks/{task['id']}")
-    assert "&lt;b&gt;hello&lt;/b&gt;" in page
-    assert "/accept" in page
-    kay.post(f"/tasks/{task['id']}/accept", 303, form="a", **fill_decision(page))
-    assert get_task_state(cli, task["id"]) == "done"
-    kay.post(f"/tasks/{task['id']}/accept", 400, form="b", **fill_decision(page))
-    kay.post("/do", form="c", text="sleep 600 seconds", every="0 7 1 1 *")
-    later = cli("task", "list", "--as", "kay", "--json").json[0]["id"]
-    kay.post(f"/tasks/{later}/stop", form="d")
-    assert get_task_state(cli, later) == "cancelled"
-    kay.post(f"/tasks/{later}/retry", form="e")
-    assert get_task_state(cli, later) == "scheduled"
-    kay.post(f"/tasks/{later}/stop", form="f")
-    assert "echo" in kay.get("/tasks")
-    assert "$0.00 today" in kay.get("/spending")
-    kay.post("/do", 403, form="g", text="an agent would have to do this")
-
-
-def test_spending_total_counts_a_task_with_several_labels_once(
-    cli: PeerCli, kay: WebClient
-) -> None:
-    with Peer.open(name="kay", home=str(cli.home)) as peer:
-        now_ms = peer.local.clock.wall_ms()
-        options = TaskOptions(labels=("docs", "urgent"))
-        task = homes.add_task(peer.home, "a" * 26, "Write it.", now_ms, options)
-        run_id = homes.start_run(peer.home, task, "claude", now_ms)
-        homes.set_run_usage(peer.home, run_id, tokens=1_111, micro_usd=1)
-    page = kay.get("/spending")
-    assert page.count("1,111 tokens") == 6  # The total, peer, project, engine and two labels.
-
-
-@pytest.mark.integration
 def test_form_submitted_repeatedly_is_executed_once(
     cli: PeerCli, kay: WebClient, core: Peer
 ) -> None:
@@ -464,20 +406,6 @@ def test_dashboard_of_a_non_steward_peer_cannot_sign_with_the_stewards_key(cli: 
         scout.post(path, 403, form=path)
     assert "/peers/core/halt" not in scout.get("/network")
     assert cli("network", "show", "--json").json["halts"] == []
-
-
-def test_dashboard_task_with_check_command_is_refused_unless_shell_tasks_are_enabled(
-    cli: PeerCli, kay: WebClient
-) -> None:
-    """WEB-3."""
-    form = {"text": "tidy up", "check": "true", "every": "0 7 1 1 *"}
-    cli("config", "set", "engines.stub", "true", "--as", "kay")
-    cli("config", "set", "work.normal", "stub", "--as", "kay")
-    kay.post("/do", 403, form="1", **form)
-    assert cli("task", "list", "--as", "kay", "--all", "--json").json == []
-    cli("config", "set", "work.shell", "yes", "--as", "kay")
-    kay.post("/do", 303, form="2", **form)
-    assert len(cli("task", "list", "--as", "kay", "--all", "--json").json) == 1
 
 
 @pytest.mark.integration
@@ -563,7 +491,8 @@ def test_agent_cannot_start_dashboard(cli: PeerCli, environment: dict[str, str])
 def test_json_routes_return_only_json_serializable_models(kay: WebClient) -> None:
     """This keeps their format identical to the `--json` output."""
     with kay.site.open_peer() as peer:
-        results = [handler(peer, {}) for path, handler in json_api.JSON_ROUTES if "{" not in path]
+        routes = [route for page_set in pages.list_page_sets() for route in page_set.json.items()]
+        results = [handler(peer, {}) for path, handler in routes if "{" not in path]
     allowed_types = (JsonModel, str, dict)
     rows = [row for result in results for row in (result if isinstance(result, list) else [result])]
     assert [row for row in rows if not isinstance(row, allowed_types)] == []
@@ -613,8 +542,8 @@ def test_logout_ends_only_its_own_session_and_that_sessions_streams(
         assert await asyncio.wait_for(anext(changes, None), 30) is None
 
     asyncio.run(listen())
-    assert kay.client.get("/api/tasks", headers={"cookie": f"peer={session}"}).status_code == 403
-    other.get("/api/tasks")
+    assert kay.client.get("/api/status", headers={"cookie": f"peer={session}"}).status_code == 403
+    other.get("/api/status")
 
 
 def run_sync_round(client: WebClient) -> str:

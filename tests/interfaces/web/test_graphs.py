@@ -3,28 +3,18 @@
 from __future__ import annotations
 
 import re
-from itertools import combinations
 from pathlib import Path
 
 import pytest
 
-from peer.extensions.collective.regions.report import ClusterStatus
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web.graphs import BOX_HEIGHT, MAX_NODES, Drawing, Edge, Node, draw_graph
+from peer.interfaces.web.graphs import MAX_NODES, Edge, Node, draw_graph
 from peer.interfaces.web.knowledge import MAX_DRAWN_INSIGHTS, trace_insight
-from peer.interfaces.web.network import draw_clusters
 from soma_protocol.messages import Insight
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.peer_cli import make_network
+from tests.support.views import assert_is_legible
 from tests.support.web_client import ParsedPage, WebClient
-
-
-def assert_is_legible(drawing: Drawing) -> None:
-    for box in drawing.boxes:
-        assert 0 <= box.x <= drawing.width - box.width
-        assert 0 <= box.y <= drawing.height - BOX_HEIGHT
-    for first, second in combinations(sorted(drawing.boxes, key=lambda box: box.x), 2):
-        assert second.x > first.x + first.width or abs(second.y - first.y) > BOX_HEIGHT
 
 
 @pytest.mark.parametrize("in_columns", [False, True])
@@ -42,21 +32,6 @@ def test_boxes_never_overlap_and_omissions_are_counted(count: int, in_columns: b
     assert len(drawing.boxes) == min(count, MAX_NODES) == count - drawing.omitted_nodes
     assert len(drawing.arrows) + drawing.omitted_edges == len(edges)
     assert drawing == draw_graph(nodes, edges, in_columns=in_columns)
-
-
-def test_each_link_of_a_mesh_is_drawn_once_and_a_one_sided_link_is_dashed() -> None:
-    names = ("lab", "north", "south")
-    clusters = [
-        ClusterStatus("far", "missing", via=("south",)),
-        ClusterStatus("lab", "local", links=names[1:]),
-        ClusterStatus("north", "current", links=names[::2]),
-        ClusterStatus("south", "current", links=(*names[:2], "far")),
-    ]
-    drawing = draw_clusters([cluster.to_json() for cluster in clusters])
-    assert_is_legible(drawing)
-    assert sorted(tone for tone, _ in drawing.arrows) == ["", "", "", "faint"]
-    columns = {box.label: box.x for box in drawing.boxes}
-    assert columns["lab"] < columns["north"] == columns["south"] < columns["far"]
 
 
 @pytest.mark.integration

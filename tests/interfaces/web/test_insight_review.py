@@ -7,9 +7,6 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.sessions.tools.server import share_insight
-from peer.interfaces.api.peer import Peer
-from peer.kernel.base.caller import Caller
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.web_client import WebClient
 
@@ -41,23 +38,6 @@ def test_author_sees_a_similar_insight_and_supersedes_it(cli: PeerCli) -> None:
     second = share(cli, NEW_PORT, "--supersedes", old)
     assert second["similar"] == []
     assert [(hit["id"], hit["caveats"]) for hit in list_current(cli)] == [(*second["ids"], [])]
-
-
-def test_user_edits_promotes_and_retracts_an_agents_lesson(cli: PeerCli) -> None:
-    with Peer.open(home=str(cli.home), name="core") as peer:
-        peer.caller = Caller(program="claude")
-        [old] = peer.share(OLD_PORT).ids
-        assert old[:8] in "".join(share_insight(peer, NEW_PORT))
-        list(share_insight(peer, NEW_PORT, supersedes=old))
-    client = WebClient(cli, "core").log_in()
-    assert list_current(cli)[0]["id"] in client.get("/knowledge?view=learned")
-    for action in ("edit", "standing", "retract"):
-        [hit] = list_current(cli)
-        path = f"/knowledge/{hit['id']}"
-        form = client.find_form_id(client.get(path), f"{path}/{action}")
-        client.post(f"{path}/{action}", form=form, text="Ask the proxy for the port.")
-    assert (hit["text"], hit["agent"]) == ("Ask the proxy for the port.", None)
-    assert list_current(cli) == []
 
 
 def test_dashboard_lists_a_published_question_until_it_is_retracted(cli: PeerCli) -> None:

@@ -94,24 +94,6 @@ def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Mac
     web.get("/messages?agent=guest", 404)
 
 
-@pytest.mark.integration
-def test_steward_vetoes_a_proposal_of_an_agent_on_the_opening_page(tmp_path: Path) -> None:
-    laptop = Machine(tmp_path)
-    laptop("init", "share", "--as", "kay", "--no-passphrase", "--every", "never")
-    laptop.add_agent("research")
-    laptop.add_agent("writing")
-    laptop("tick")
-    laptop("charter", "vote", "propose", "pace", HOSTILE, "--reason", HOSTILE, "--as", "research")
-    laptop("tick")
-    web = WebClient(laptop).log_in()
-    [vote] = laptop("charter", "vote", "list", "--json").json
-    path = f"/approvals/{vote['id']}/deny"
-    page = web.get("/")
-    assert ParsedPage(page).active_content == []
-    assert path not in web.post(path, form=web.find_form_id(page, path), text="Too slow.")
-    assert [vote["state"] for vote in web.json("team")["votes"]] == ["vetoed"]
-
-
 def test_event_stream_reports_a_turn_of_an_agent_but_not_a_page_view(laptop: Machine) -> None:
     laptop("send", "writing", "Draft a line.")
     laptop("tick")

@@ -15,19 +15,13 @@ from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.findings import escape_path, format_task_command
 from peer.extensions.tasks.lifecycle.merge_records import get_target
 from peer.extensions.tasks.policy.acceptance import Finding, encode_path
-from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.web.tasks import require_shown_result
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Form, FormResult
 from peer.kernel.base.text import Row
-from soma_protocol.errors import HumanNeededError, SomaError, UsageError
-
-
-def identify_result(peer: Peer, task_id: str) -> str:
-    """Return the form value that names a task's current result. Call it before reading the diff."""
-    task = peer.home[TaskStore].get(task_id)
-    return ":".join([str(task.attempt), *list_shown_commits(task)])
+from soma_protocol.errors import HumanNeededError, SomaError
 
 
 def describe_result(peer: Peer, task: TaskSummary, changes: Row | None) -> Row:
@@ -130,7 +124,7 @@ def accept_result(peer: Peer, task_id: str, form: Form) -> str:
         UsageError: The result has changed, or a commit message is invalid.
         HumanNeededError: A finding is not ticked.
     """
-    _require_shown_result(peer, task_id, form)
+    require_shown_result(peer, task_id, form)
     findings = require_ticked_findings(peer, [task_id], form)
     store_messages(peer, [task_id], form)
     return accept_findings(peer, [task_id], findings)
@@ -139,12 +133,7 @@ def accept_result(peer: Peer, task_id: str, form: Form) -> str:
 def save_messages(peer: Peer, form: Form, id: str) -> FormResult:
     """Handle the form that edits a task's commit messages without merging it."""
     task_id = peer.home[TaskStore].get(id).id
-    _require_shown_result(peer, task_id, form)
+    require_shown_result(peer, task_id, form)
     store_messages(peer, [task_id], form)
     command = f"peer task merge {task_id[:8]} --edit"
     return FormResult(f"/tasks/{task_id}", "The message was saved for the merge.", command)
-
-
-def _require_shown_result(peer: Peer, task_id: str, form: Form) -> None:
-    if form.get("result") != identify_result(peer, task_id):
-        raise UsageError("the task has changed since the page was loaded; review it again")

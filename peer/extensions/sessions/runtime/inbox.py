@@ -66,19 +66,6 @@ def list_unread_messages(peer: LocalPeer, session_id: int) -> list[RoutedMessage
     return [message for message in messages if message.id in readable_ids]
 
 
-def find_hidden_ids(peer: LocalPeer) -> set[str]:
-    """Return the ids of the unread messages that a briefing must not show to the caller.
-
-    For an agent, these are the messages of other sessions, and those of untrusted peers.
-    """
-    session_id = peer.caller.session_id
-    if session_id is None:
-        return set()
-    messages = list_unread_messages(peer, session_id)
-    visible_ids = {message.id for message in messages}
-    return {message.id for message in peer.home[AgentSessionStore].list_unread()} - visible_ids
-
-
 def exclude_other_sessions(
     peer: LocalPeer, messages: Iterable[StoredMessage]
 ) -> list[StoredMessage]:

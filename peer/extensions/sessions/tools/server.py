@@ -173,7 +173,7 @@ def status(peer: Peer) -> Iterator[str]:
     """Show machines, open sessions, health and signed orders."""
     sessions = Sessions(peer).list_live()
     peer_status = peer.status()
-    yield from format_status(replace(peer_status, sessions=()))
+    yield from format_status(replace(peer_status, details=peer_status.details | {"sessions": []}))
     yield ""
     yield from _format_sessions(peer, sessions)
     yield from format_signed_documents(peer)

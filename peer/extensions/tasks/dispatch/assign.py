@@ -25,7 +25,7 @@ from peer.extensions.tasks.budgets.limits import (
 from peer.extensions.tasks.budgets.portions import reserve_portion, set_local_portion
 from peer.extensions.tasks.dispatch import assignee, engine_offers
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
-from peer.extensions.tasks.labels import accepts_labels, select_dimension
+from peer.extensions.tasks.labels import accepts_labels
 from peer.extensions.tasks.lifecycle import (
     faults,
     kept_work,
@@ -60,7 +60,7 @@ from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.departure import DEPARTURE_REASON
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import DIMENSIONS, validate_topics
+from peer.kernel.base.validation import DIMENSIONS, select_dimension, validate_topics
 from peer.kernel.health.liveness import evaluate_liveness
 from peer.kernel.mail.recipients import resolve_recipient
 from peer.kernel.storage.neighbours import Neighbour

@@ -23,6 +23,7 @@ from peer.extensions.tasks.tools.outcomes import format_sync_warning
 from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay, request_output
+from peer.extensions.tasks.views.action_kinds import get_task_id
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.results import list_open_results
 from peer.extensions.tasks.views.tasks import list_tasks, summarize_task
@@ -100,7 +101,7 @@ class TaskViewer:
         may_read_results = all(task.id[:ID_CHARS] in ids for task in list_open_results(peer.local))
         items = tuple(
             item
-            if item.task_id in ids
+            if get_task_id(item) in ids
             or item.kind in ("more_tasks", "stalled", "unknown_progress")
             or (item.kind == "merge" and (may_read_results or not item.subject))
             or (item.kind == "unaccepted" and may_read_results)

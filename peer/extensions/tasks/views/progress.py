@@ -15,9 +15,9 @@ from peer.extensions.tasks.progress.assess import (
 )
 from peer.extensions.tasks.progress.model import Progress
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.standby import StandbyEntry
+from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.interfaces.views.models import ActionItem, ActionKind, make_action_item
+from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp, one_line
 from peer.kernel.storage.paths import Identity
@@ -27,13 +27,13 @@ from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 
 # By progress code, the kinds of action items that already tell the user about the cause.
-_EXPLAINING_KINDS: dict[str, tuple[ActionKind, ...]] = {
+_EXPLAINING_KINDS: dict[str, tuple[str, ...]] = {
     "approval": ("approval", "awaiting_approval"),
     "cluster_budget": ("cluster_budget",),
     "stopped_here": ("stopped", "paused"),
 }
 # The same, if the cause is on this machine.
-_LOCAL_KINDS: dict[str, tuple[ActionKind, ...]] = {
+_LOCAL_KINDS: dict[str, tuple[str, ...]] = {
     "access_needed": ("network_access", "tool_approval"),
     "check_access_needed": ("network_access",),
     "check_blocked": ("no_sandbox",),
@@ -112,7 +112,7 @@ def list_standby_items(peer: LocalPeer, entries: Sequence[StandbyEntry]) -> Iter
         yield _make_item(peer, ids, progress)
 
 
-def list_explaining_kinds(peer: LocalPeer, code: str, machine: str) -> tuple[ActionKind, ...]:
+def list_explaining_kinds(peer: LocalPeer, code: str, machine: str) -> tuple[str, ...]:
     """Return the kinds of local action items that have the same cause as a stall on a machine."""
     local_kinds = _LOCAL_KINDS.get(code, ()) if machine == peer.name else ()
     return _EXPLAINING_KINDS.get(code, ()) + local_kinds
@@ -189,3 +189,19 @@ def summarize_incidents(peer: LocalPeer, tasks: Iterable[Task], since_ms: int = 
         if task.id not in row["tasks"]:
             row["tasks"].append(task.id)
     return list(rows.values())
+
+
+def add_progress_items(peer: LocalPeer, items: Sequence[ActionItem]) -> list[ActionItem]:
+    """Return action items with those about progress, which replace warnings about dead machines."""
+    items = [
+        *list_progress_items(peer, list_pending_tasks(peer), items),
+        *items,
+        *list_standby_items(peer, peer.home[StandbyStore].list_active()),
+    ]
+    causes = {item.subject for item in items if item.kind in ("stalled", "unknown_progress")}
+    return [
+        item
+        for item in items
+        if item.kind != "dead_peer"
+        or causes.isdisjoint({f"silent:{item.subject}", f"failover:{item.subject}"})
+    ]

@@ -7,11 +7,14 @@ from collections.abc import Callable, Iterator
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.action_kinds import get_task_id
 from peer.extensions.tasks.workspace.hints import prepend_hints
+from peer.interfaces.views.action_items import redact_untrusted
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.interfaces.views.questions import MAX_QUOTE_CHARS, describe_question
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
+from soma_protocol.records import replace
 
 
 def is_awaiting_user(task: Task) -> bool:
@@ -55,3 +58,14 @@ def _describe_stop(task: Task) -> str:
         # The worker's heading would push the agent's words out of a one-line view.
         message = message.partition("\n\n")[2] or message
     return f'task {task.id[:8]} stopped: "{one_line(message, MAX_QUOTE_CHARS)}"'
+
+
+def restrict_to_caller(peer: LocalPeer, item: ActionItem) -> ActionItem:
+    """Remove an untrusted submitter's words for an agent, and a task's question for a session."""
+    store = peer.home[TaskStore]
+    if peer.caller.is_agent and (task_id := get_task_id(item)) and store.exists(task_id):
+        item = redact_untrusted(peer, item, peer.short_name(store.get(task_id).submitter))
+    if item.kind == "task_question" and peer.caller.session_id is not None:
+        asker = f"task {item.subject}" if item.subject else item.sender
+        return replace(item, text=f"{asker} has a question for the user")
+    return item

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from peer.extensions.tasks.budgets.cluster import ClusterBudget, list_cluster_budgets
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import (
     derive_evidence,
@@ -27,6 +26,7 @@ from peer.extensions.tasks.progress.assess import assess_tasks, lacks_commits
 from peer.extensions.tasks.result_hooks import ResultHooks
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.action_kinds import get_task_id
 from peer.extensions.tasks.views.progress import summarize_incidents
 from peer.extensions.tasks.views.questions import is_awaiting_user
 from peer.extensions.tasks.views.results import (
@@ -54,6 +54,7 @@ from peer.kernel.base.text import (
     format_usd,
     one_line,
 )
+from peer.kernel.delivery.cluster_budgets import ClusterBudget, list_cluster_budgets
 from peer.kernel.extension_points import list_hooks
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import find_home_peers, has_agents, open_home_peer
@@ -147,7 +148,7 @@ class WorkReport(JsonModel):
                 yield "Next: `peer task rebase` has the agents resolve the conflicts"
             else:
                 yield "Next: review with `peer task diff`, then run `peer task merge`"
-        elif remedies := [item.remedy for item in urgent if item.task_id]:
+        elif remedies := [item.remedy for item in urgent if get_task_id(item)]:
             yield ""
             yield f"Next: {one_line(remedies[0], _MAX_REMEDY_CHARS)}"
         elif tasks := self.done or self.open:

@@ -22,7 +22,7 @@ from peer.extensions.tasks.views.tasks import (
 )
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.workspace.hints import prepend_hints
-from peer.interfaces.views.models import ActionItem, ActionKind, make_action_item
+from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
 from peer.trust.governance.squads import is_pool_worker
@@ -75,7 +75,7 @@ def list_task_items(
         short_id = task.id[:8]
         title = one_line(task.text or task.method, 60)
         by_agent = f" ({agent})" if (agent := describe_agent(peer, task)) else ""
-        kind: ActionKind = "review" if task.state == "review" else "failed_task"
+        kind = "review" if task.state == "review" else "failed_task"
         if task.state == "review" and task.method == PLAN:
             kind = "draft"
             text = f"task {short_id}{by_agent} has drafted a plan for you to review: {title}"

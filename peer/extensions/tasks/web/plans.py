@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.drafts import edit_draft
+from peer.extensions.tasks.web.phases import classify_task, describe_state
 from peer.extensions.tasks.web.task_list import build_task_row
-from peer.extensions.tasks.web.tasks import build_task_page
+from peer.extensions.tasks.web.tasks import build_task_page, name_task
 from peer.extensions.tasks.web.timeline import build_timeline
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.interfaces.api.peer import Peer
@@ -31,9 +33,9 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
         Node(
             task.id,
             task.name or task.text,
-            filters.describe_state(task),
+            describe_state(task),
             f"/tasks/{task.id}",
-            f"state-{'review' if task.needs_acceptance else filters.classify_task(task)}",
+            f"state-{'review' if task.needs_acceptance else classify_task(task)}",
         )
         for task in tasks
     ]
@@ -44,13 +46,14 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
         for other in peer.home[TaskStore].list_dependencies(row)
         if other.id in task_ids
     ]
-    counts = Counter(filters.describe_state(task) for task in tasks)
+    counts = Counter(describe_state(task) for task in tasks)
     values = {
         "drawing": draw_graph(nodes, edges, in_columns=False),
         "rows": task_rows,
+        "name_task": partial(name_task, peer),
         "timeline": build_timeline(peer.local, rows),
         "summary": ", ".join(f"{count} {state}" for state, count in counts.items()),
-        "has_unmerged": any(filters.classify_task(task) == "unmerged" for task in tasks),
+        "has_unmerged": any(classify_task(task) == "unmerged" for task in tasks),
         "cost": sum(task.cost for task in tasks),
     }
     done_count = sum(task.state == "done" for task in tasks)

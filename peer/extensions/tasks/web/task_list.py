@@ -8,17 +8,16 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple, get_args
 
-from peer.extensions.code.web import merging
 from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence, describe_evidence
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import list_tasks, summarize_task
+from peer.extensions.tasks.web.phases import classify_task
 from peer.extensions.tasks.web.tasks import list_targets
 from peer.extensions.tasks.wire.task_messages import ChangeStat
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web import filters
 from peer.interfaces.web.models import Page, PageRequest
 from peer.kernel.base.text import format_count
 
@@ -93,7 +92,6 @@ def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
             "evidence": {value: describe_evidence(value) for value in get_args(Evidence)},
         },
         "plans": plans,
-        "run": merging.load_merge_run(peer),
         "targets": list_targets(peer, peer.peers()),
     }
     if any(query):
@@ -113,7 +111,7 @@ def build_task_row(peer: Peer, task: Task) -> TaskRow:
 def _classify_row(task: TaskSummary) -> str:
     if task.progress.is_troubled:
         return task.progress.state
-    phase = "stranded" if task.stranded else filters.classify_task(task)
+    phase = "stranded" if task.stranded else classify_task(task)
     if phase == "unmerged" and (task.needs_acceptance or task.held_by):
         return "unaccepted" if task.needs_acceptance else "held"
     return phase

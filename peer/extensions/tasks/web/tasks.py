@@ -1,44 +1,40 @@
-"""The dashboard's task pages and forms: the task list, task details and spending."""
+"""The dashboard's page and forms for one task."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import cast
 
-from peer.extensions.code.web import decisions, merging
-from peer.extensions.code.web.changes import build_changes
+from peer.extensions.engines.base.transcript import parse_entries, read_transcript
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.wire import Level
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.assignee import holds_attempt
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.overlap import find_overlaps_before_submission
+from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
+from peer.extensions.tasks.transfer.attempt_logs import load_preview, read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay
 from peer.extensions.tasks.views.models import TaskSummary
-from peer.extensions.tasks.web import review
+from peer.extensions.tasks.web.phases import classify_task
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.formatting.spending import describe_budget, describe_member, format_cost
-from peer.interfaces.views import spending
 from peer.interfaces.views.models import Neighbour
-from peer.interfaces.web import charts, filters
+from peer.interfaces.web import filters
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from peer.kernel.base.text import Row
 from peer.kernel.storage.paths import expand_user_path
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad, list_own_machines
-from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 
 MAX_LOG_BYTES = 40_000
-USAGE_DAYS = 30
-MAX_USAGE_ROWS = 20
+MAX_TRANSCRIPT_BYTES = 400_000
 # The actions available for one of the user's tasks in each phase.
 _BUTTONS = {
     "submitted": ("stop",),
@@ -88,34 +84,26 @@ def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str,
 
 
 def build_task_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page of one task, with its question, result, check, diff and transcript."""
-    result_id = decisions.identify_result(peer, request.path["id"])
-    task = Tasks(peer).review_task(request.path["id"])
-    is_being_merged = merging.is_being_merged(peer, task.id)
-    buttons = () if is_being_merged else _list_buttons(peer, task)
-    merge = _plan_merge(peer, task) if "merge" in buttons else None
-    changes = build_changes(peer, {"task": task.id})
-    result = decisions.describe_result(peer, task, changes)
-    if result["error"]:  # Code that the page cannot show cannot be approved on it.
-        buttons = tuple(action for action in buttons if action not in ("accept", "merge"))
-    elif "merge" in buttons and result["needs_acceptance"]:
-        buttons = ("accept", *buttons)
+    """Build the page of one task, with its question, result and transcript."""
+    result_id = identify_result(peer, request.path["id"])
+    return describe_task(peer, Tasks(peer).review_task(request.path["id"]), result_id)
+
+
+def describe_task(peer: Peer, task: TaskSummary, result_id: str) -> Page:
+    """Return the page of a task, given the result of an earlier `identify_result`."""
     plan = peer.home[TaskStore].list_by_plan(task.plan) if task.plan else []
     is_under_way = task.is_own and task.state in ("waiting", "open", "running")
     values = {
         "task": task,
-        "result": result,
         "has_agent": uses_agent(peer.local, task.method),
         "result_id": result_id,
-        "merge": merge,
-        "changes": changes,
         "plan_ids": [member.id for member in plan],
-        "transcript": review.build_transcript(task),
+        "transcript": build_transcript(task),
         "log": read_log_tail(task.details["folder"], MAX_LOG_BYTES),
         "output_delay": describe_delay(peer.local, peer.home[TaskStore].get(task.id)),
-        "buttons": buttons,
+        "buttons": _list_buttons(peer, task),
         "start": assess_start(peer.local, [task.id]) if is_under_way else None,
-        "is_being_merged": is_being_merged,
+        "name_task": partial(name_task, peer),
     }
     title = filters.format_title(task.text.strip().partition("\n")[0] or task.method)
     return Page("task.html", "Tasks", title, values)
@@ -125,7 +113,7 @@ def _list_buttons(peer: Peer, task: TaskSummary) -> tuple[str, ...]:
     """Return the actions that the user can take on a task now."""
     stored = peer.home[TaskStore].get(task.id)
     if task.is_own:
-        phase = filters.classify_task(task)
+        phase = classify_task(task)
         if phase == "needs_input" and stored.is_stopped_short:
             return ("answer", "accept", "stop")
         if phase == "baseline" and task.details["can_repair"]:
@@ -135,55 +123,6 @@ def _list_buttons(peer: Peer, task: TaskSummary) -> tuple[str, ...]:
     if stored.is_finished or (stored.coordinator and not holds_attempt(peer.local, stored)):
         return ()
     return tuple(action for action in _BUTTONS[task.state] if action in ("tell", "stop"))
-
-
-def _plan_merge(peer: Peer, task: TaskSummary) -> Row:
-    """Return the form value that merges a task and the `predecessors` in it, or an `error`."""
-    try:
-        tasks, selection = merging.select_mergeable_tasks(peer, [task.id])
-    except UsageError as error:
-        return {"error": str(error), "selection": "", "predecessors": []}
-    return {
-        "error": "",
-        "selection": selection,
-        "predecessors": [other for other in tasks if other.id != task.id],
-    }
-
-
-def build_usage_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page of all members' spending in the last 30 days."""
-    now_ms = peer.local.clock.wall_ms()
-    members = spending.collect_usage(peer.local, now_ms - USAGE_DAYS * DAY_MS)
-    cost_by_day = Counter[str]()
-    for member in members:
-        for usage in member.entries if member.state != "removed" else ():
-            cost_by_day[filters.format_day(usage.at_ms)] += usage.micro_usd
-    columns = [
-        (filters.format_day(day_ms, short=True), cost_by_day[filters.format_day(day_ms)] / 1e6)
-        for day_ms in _list_day_timestamps(now_ms)
-    ]
-    summaries = {
-        by: spending.summarize_spending(peer.local, members, by)
-        for by in ("project", "model", "label")
-    }
-    total = summaries["model"]
-    values: Row = {
-        "groups": {by: summary["groups"][:MAX_USAGE_ROWS] for by, summary in summaries.items()},
-        "total": total,
-        "days": charts.draw_daily_costs(columns),
-        "format_cost": format_cost,
-        "describe_member": describe_member,
-        "describe_budget": describe_budget,
-    }
-    title = f"${columns[-1][1]:.2f} today, ${total['cost']:.2f} in {USAGE_DAYS} days."
-    if total["unpriced_runs"]:
-        title = f"At least {title}"
-    return Page("spending.html", "Spending", title, values)
-
-
-def _list_day_timestamps(now_ms: int) -> range:
-    """Return one timestamp in each of the last `USAGE_DAYS` days, ending with today."""
-    return range(now_ms - (USAGE_DAYS - 1) * DAY_MS, now_ms + 1, DAY_MS)
 
 
 def submit_task(peer: Peer, form: Form) -> FormResult:
@@ -243,23 +182,35 @@ def _refuse_overlap(peer: Peer, prepared: PreparedTasks) -> None:
         )
 
 
-def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
+def _accept_result(peer: Peer, task_id: str, form: Form) -> str:
+    """Accept the result that a form names, but none of its findings. Return the command."""
+    require_shown_result(peer, task_id, form)
+    Tasks(peer).accept_results([task_id], shown=())
+    return f"peer task accept {task_id[:8]}"
+
+
+def control_task(
+    peer: Peer,
+    form: Form,
+    id: str,
+    action: str,
+    accept: Callable[[Peer, str, Form], str] = _accept_result,
+) -> FormResult:
     """Handle the form that applies a `peer task` subcommand to a task.
 
     Args:
         peer: The local peer.
         form: The submitted fields. `text` is the answer, the note, or the reason for returning a
-            result, which may also have line comments.
+            result.
         id: The task's id.
         action: "answer", "tell", "stop", "retry", "accept", "reject", "repair", or "start" for a
             retry that skips the baseline.
+        accept: Accepts a result, and returns the equivalent command.
     """
     if action not in _ACTION_MESSAGES:
         raise NotFoundError(
             f"unknown task action {action[:20]!r}; choose from {', '.join(_ACTION_MESSAGES)}"
         )
-    if merging.is_being_merged(peer, peer.home[TaskStore].get(id).id):
-        raise UsageError(f"task {id[:8]} is being merged; wait until that has ended")
     verb = {"reject": "reject", "stop": "cancel"}.get(action, action)
     command = f"peer task {verb} {id[:8]}"
     match action:
@@ -268,7 +219,7 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
         case "tell":
             task = Tasks(peer).tell_task(id, require_form_text(form))
         case "reject":
-            task = Tasks(peer).reject_task(id, review.compose_feedback(peer, id, form))
+            task = Tasks(peer).reject_task(id, require_form_text(form))
         case "stop":
             task = Tasks(peer).cancel_task(id)
             command = f"peer task cancel {id[:8]}"
@@ -281,10 +232,55 @@ def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
             task = Tasks(peer).retry_task(id, baseline=False)
             command = f"peer task retry {id[:8]} --no-baseline"
         case _:
-            command = decisions.accept_result(peer, peer.home[TaskStore].get(id).id, form)
+            command = accept(peer, peer.home[TaskStore].get(id).id, form)
             task = Tasks(peer).task(id)
     message = _ACTION_MESSAGES[action]
     if task.pending_action:
         message = f"The command was sent to {task.coordinator}, which coordinates the task."
     text = " TEXT" if action in ("answer", "tell", "reject") else ""
     return FormResult(f"/tasks/{id}", message, command + text)
+
+
+def build_transcript(task: TaskSummary) -> Row:
+    """Return a task's latest transcript `steps`, in which each tool call has its result."""
+    entries, is_truncated = read_transcript(task.details["folder"], MAX_TRANSCRIPT_BYTES)
+    if preview := load_preview(task.details["folder"]):
+        entries += parse_entries(preview.transcript.encode().splitlines())
+    steps: list[Row] = []
+    open_calls: dict[str, Row] = {}
+    for entry in entries:
+        if entry.kind in ("result", "error"):
+            if call := open_calls.pop(entry.call_id, None):
+                call["result"] = entry
+        elif entry.kind == "message" and steps and steps[-1]["kind"] == "message":
+            steps[-1]["text"] += f"\n{entry.text}"
+        elif entry.kind == "call" and entry.call_id in open_calls:
+            open_calls[entry.call_id].update(entry._asdict())  # The engine repeated the call.
+        else:
+            if entry.kind == "session":
+                open_calls.clear()  # An engine may use the same IDs in each session.
+            steps.append(entry._asdict() | {"result": None})
+            if entry.kind == "call":
+                open_calls[entry.call_id] = steps[-1]
+    return {"steps": steps, "is_truncated": is_truncated}
+
+
+def identify_result(peer: Peer, task_id: str) -> str:
+    """Return the form value that names a task's current result. Call it before reading the diff."""
+    task = peer.home[TaskStore].get(task_id)
+    return ":".join([str(task.attempt), *list_shown_commits(task)])
+
+
+def require_shown_result(peer: Peer, task_id: str, form: Form) -> None:
+    """Raise UsageError unless a form names a task's current result."""
+    if form.get("result") != identify_result(peer, task_id):
+        raise UsageError("the task has changed since the page was loaded; review it again")
+
+
+def name_task(peer: Peer, task_id: str) -> str:
+    """Return a task's name or the start of its text, or its short id if it has been deleted."""
+    try:
+        task = peer.home[TaskStore].get(task_id)
+    except (NotFoundError, UsageError):
+        return task_id[:8]
+    return task.name or filters.format_title(task.text or task.method)

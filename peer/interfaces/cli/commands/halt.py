@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import closing
+from collections.abc import Callable, Iterable
 
 import click
 
@@ -12,10 +11,9 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.signing import open_key_ring, open_signing_with_ring, passphrase_option
 from peer.interfaces.formatting import output
-from peer.kernel.base.local_peer import open_peer
 from peer.kernel.base.validation import parse_duration_ms
 from peer.kernel.platform.shell import quote_argument
-from peer.kernel.storage.paths import Identity, list_identities
+from peer.kernel.storage.paths import Identity
 from peer.trust.stewards.halts import covers_linked_clusters, resolve_scope, sign_halt
 from soma_protocol.errors import NotFoundError
 from soma_protocol.names import describe_scope
@@ -40,6 +38,8 @@ def command(
     reason: str,
     duration: str | None,
     passphrase_file: str | None,
+    list_clusters: Callable[[str, Identity], Iterable[str]] = lambda home, steward: (),
+    confirmation_command: str = "",
 ) -> None:
     """Halt SCOPE (a peer, a cluster or a region), or the whole network if it is omitted.
 
@@ -55,9 +55,7 @@ def command(
             f"{error}. To stop this machine's agents without a key, run `peer agent pause --all`"
         ) from error
     signing = open_signing_with_ring(invocation, ring, allow_offline=True)
-    resolved_scope = resolve_scope(
-        signing, scope, _iter_clusters(invocation.home, signing.identity)
-    )
+    resolved_scope = resolve_scope(signing, scope, list_clusters(invocation.home, signing.identity))
     order = sign_halt(signing, resolved_scope, reason, duration_ms)
     value = {
         "order": "halt" if duration_ms is None else "pause",
@@ -77,8 +75,9 @@ def command(
         lines[:2] = [
             f"{subject} {state} as soon as the bridges deliver the order",
             "clusters with another root keep running; only their stewards can halt them",
-            "to see which clusters have confirmed it: peer network clusters",
         ]
+        if confirmation_command:
+            lines.insert(2, f"to see which clusters have confirmed it: {confirmation_command}")
     if signing.is_offline:
         lines[:1] = [
             f"{subject} {state} for the peers of this machine",
@@ -88,18 +87,3 @@ def command(
             ),
         ]
     output.print_committed(invocation, value, lambda: lines)
-
-
-def _iter_clusters(home: str, steward: Identity) -> Iterator[str]:
-    """Yield the clusters of the steward's network that the peers in this home can reach."""
-    # Deferred: a halt must start quickly, and most scopes are resolved without summaries.
-    from peer.extensions.collective.regions.refresh import refresh_summaries
-    from peer.extensions.collective.regions.report import list_network_clusters
-
-    for folder, identity in list_identities(home, "peers", errors=[]):
-        if identity.network == steward.network:
-            peer = open_peer(folder, identity)
-            with closing(peer.home):
-                refresh_summaries(peer)
-                clusters = list_network_clusters(peer)
-            yield from clusters

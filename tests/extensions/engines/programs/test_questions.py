@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.api import Tasks
-from peer.extensions.tasks.web.review import build_transcript
+from peer.extensions.tasks.web.tasks import build_transcript
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import (

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 
 import pytest
 
-from peer.interfaces.views.models import TaskActionKind
+from peer.extensions.tasks.views.action_kinds import TASK_KINDS
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
@@ -53,7 +53,7 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
 
     def count_task_items(name: str) -> int:
         return sum(
-            need["kind"] in get_args(TaskActionKind)
+            need["kind"] in TASK_KINDS
             for need in call("status", "report", name=name)["action_items"]
         )
 

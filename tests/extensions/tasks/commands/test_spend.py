@@ -100,7 +100,7 @@ def test_steward_sees_the_local_and_remote_tasks_of_other_homes(
     printed = kay("status", "spend", "--by", "peer", "--json").json
     with Peer.open(home=kay.env["PEER_HOME"], name="kay") as peer:
         summaries: list[Any] = [peer.spending("peer")]
-        summaries.append(dict(JSON_ROUTES)["spending"](peer, {"by": "peer"}))
+        summaries.append(JSON_ROUTES["spending"](peer, {"by": "peer"}))
     assert [summary["groups"] for summary in summaries] == [printed["groups"]] * 2
     assert all(
         len(line) <= 80 for line in kay("status", "spend", "--by", "peer").stdout.splitlines()

@@ -9,7 +9,6 @@ from typing import Any
 
 import click
 
-from peer.extensions.pools import signing as pools
 from peer.interfaces.api.runtime import RuntimeApi
 from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
 from peer.interfaces.cli.commands.member import group
@@ -17,13 +16,13 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.networks import print_git_notes
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
-from peer.kernel.base.text import format_count, format_timestamp
+from peer.kernel.base.text import format_timestamp
 from peer.kernel.base.validation import parse_duration_ms
 from peer.kernel.platform.shell import quote_argument
-from peer.kernel.platform.terminal import is_terminal, is_world_readable_file
+from peer.kernel.platform.terminal import is_terminal
 from peer.kernel.storage.paths import is_url
 from peer.service.installation.network import is_local_share
-from peer.service.ticks.joins import expect_joiner, expect_workers
+from peer.service.ticks.joins import expect_joiner
 from peer.trust.stewards import invitations
 from peer.trust.stewards.move_network import move_network
 from peer.trust.stewards.signing import SigningSession
@@ -43,21 +42,16 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
         "peer member invite server --mine",
         "peer member invite lee --squad dev",
         "peer member invite guest --for 2h",
-        "peer member invite ci --workers 20 > token",
         "peer member invite --cancel guest",
     ],
 )
 @click.argument("name")
-@click.option(
-    "--for", "time", metavar="TIME", help="Validity  [default: 1d, or 30d with --workers]"
-)
+@click.option("--for", "time", metavar="TIME", help="Validity  [default: 1d]")
 @click.option("--mine", is_flag=True, help="NAME is your own machine: trust it and give it tasks")
 @click.option("--squad", metavar="SQUAD", help="Add NAME and yourself to this squad")
 @click.option(
     "--move-to", metavar="DIR_OR_URL", help="First move the network to this drive or git remote"
 )
-@click.option("--workers", type=int, metavar="N", help="Print a token for a pool of N workers")
-@click.option("--lease", metavar="TIME", help="How long a worker lasts unrenewed  [default: 8h]")
 @click.option("--admitter", metavar="MEMBER", help="Who admits NAME  [default: this machine]")
 @click.option("--cancel", is_flag=True, help="Cancel NAME's unused code, or end the pool NAME")
 @passphrase_option
@@ -69,8 +63,6 @@ def command(
     mine: bool,
     squad: str | None,
     move_to: str | None,
-    workers: int | None,
-    lease: str | None,
     admitter: str | None,
     cancel: bool,
     passphrase_file: str | None,
@@ -85,52 +77,42 @@ def command(
     first such machine coordinates the tasks, so it should stay on. Any other member is a guest,
     whose messages reach only your inbox. With neither option, a terminal asks.
 
-    With --workers, NAME is a pool. Its token is reusable: `peer run --token-file` turns any
-    container or batch job into a worker, which runs your tasks and can do nothing else.
-
     No other machine can reach the local folder that `peer setup` uses by default. A terminal asks
     where to move it, and a script needs --move-to.
     """
     name = parse_name(name)
-    if cancel and (time or squad or mine or move_to or admitter or lease or workers is not None):
+    if cancel and (time or squad or mine or move_to or admitter):
         raise UsageError("the other options apply only to a new code; remove them or --cancel")
     if squad is not None:
         check_squad_name(squad)  # Check before the network is moved.
-    lifetime_ms = parse_duration_ms(time or ("30d" if workers else "1d"), "--for")
-    lease_ms = parse_duration_ms(lease, "--lease") if lease else pools.DEFAULT_LEASE_MS
-    if workers is not None:
-        if mine or admitter:
-            raise UsageError("--mine and --admitter do not apply to a pool; remove them")
-        pools.check_pool_options(name, workers, lease_ms)
-    elif lease:
-        raise UsageError("--lease applies only to a pool; add --workers")
-    _, steward = invocation.steward()
+    parse_duration_ms(time or "1d", "--for")
+    invocation.steward()  # Fail before asking a question.
     if mine and squad:
         raise UsageError("--mine cannot be combined with --squad; remove one")
-    mine = mine or (not (cancel or squad or workers) and _ask_if_mine(invocation, name))
-    if not (cancel or move_to) and is_local_share(invocation.home, steward.share):
+    if cancel:
+        _cancel(invocation, open_signing(invocation, passphrase_file), name)
+        return
+    mine = mine or (not squad and _ask_if_mine(invocation, name))
+    signing = open_reachable_network(invocation, name, move_to, passphrase_file)
+    _invite_member(
+        invocation, signing, name, time or "1d", squad=squad, mine=mine, admitter=admitter
+    )
+
+
+def open_reachable_network(
+    invocation: Invocation, name: str, move_to: str | None, passphrase_file: str | None
+) -> SigningSession:
+    """Open the steward's session, and move the network if the invited `name` cannot reach it."""
+    if not move_to and is_local_share(invocation.home, invocation.steward()[1].share):
         move_to = _ask_for_destination(invocation, name)
     signing = open_signing(invocation, passphrase_file)
     if move_to:
         _move_network(invocation, signing, parse_shared_folder(move_to))
-    if cancel:
-        _cancel(invocation, signing, name)
-    elif workers:
-        _invite_workers(invocation, signing, name, workers, lifetime_ms, lease_ms, squad)
-    else:
-        _invite_member(
-            invocation,
-            signing,
-            name,
-            time or "1d",
-            squad=squad,
-            mine=mine,
-            admitter=admitter,
-        )
+    return signing
 
 
 def _cancel(invocation: Invocation, signing: SigningSession, name: str) -> None:
-    if pools.cancel_pool(signing, name):
+    if invitations.cancel_pool(signing, name):
         summary = f"the token of {name} is cancelled; its workers stop when they next sync"
     else:
         invitations.cancel_invitation(signing, name)
@@ -141,43 +123,6 @@ def _cancel(invocation: Invocation, signing: SigningSession, name: str) -> None:
             )
         summary = f"{name} no longer has a valid invitation code"
     output.print_committed(invocation, {"name": name, "cancelled": True}, lambda: [summary])
-
-
-def _invite_workers(
-    invocation: Invocation,
-    signing: SigningSession,
-    name: str,
-    size: int,
-    lifetime_ms: int,
-    lease_ms: int,
-    squad: str | None,
-) -> None:
-    """Create a pool, and print only its token to standard output."""
-    token = pools.create_pool(signing, name, size, lifetime_ms, lease_ms, squad)
-    roster = include_invited(load_draft_roster(signing))
-    coordinator = roster.get_squad_coordinator(squad or signing.identity.name)
-    assert coordinator is not None
-    expect_workers(invocation.home, coordinator)
-    until = format_timestamp(token.code.expires_ms)
-    tasks = f"the tasks of squad {squad}" if squad else "your tasks"
-    output.print_note(
-        f"up to {format_count(size, 'worker')} at a time can run {tasks} until {until}\n"
-        f"{coordinator} admits and coordinates them, so that machine should stay on\n"
-        "keep the token secret: its holder receives those tasks and their code\n"
-        "save it in a file, and start each worker with `peer run --token-file FILE`"
-    )
-    if is_world_readable_file(sys.stdout):
-        output.print_warning("the token's file is world-readable; run `chmod 600` on it")
-    value = {
-        "name": name,
-        "token": str(token),
-        "until": until,
-        "workers": size,
-        "lease_ms": lease_ms,
-        "squad": squad,
-        "coordinator": coordinator,
-    }
-    output.print_committed(invocation, value, lambda: [output.Verbatim(str(token))])
 
 
 def _invite_member(

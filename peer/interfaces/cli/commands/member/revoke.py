@@ -6,11 +6,8 @@ from collections.abc import Iterator
 
 import click
 
-from peer.extensions.pools.signing import cancel_pool
-from peer.extensions.tasks.transfer.disclosures import Disclosures
 from peer.interfaces.cli.arguments import reason_option, require_single_line
 from peer.interfaces.cli.commands.member import group
-from peer.interfaces.cli.confirmation import shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import (
     open_signing,
@@ -29,7 +26,12 @@ from peer.trust.stewards.catalog import DocumentCatalog
 from peer.trust.stewards.confirmations import describe_confirmations
 from peer.trust.stewards.delegation import list_hosted_agents, resolve_keys, revoke_keys
 from peer.trust.stewards.describe import format_key_fingerprint
-from peer.trust.stewards.invitations import cancel_invitation, is_only_invited, is_only_pool
+from peer.trust.stewards.invitations import (
+    cancel_invitation,
+    cancel_pool,
+    is_only_invited,
+    is_only_pool,
+)
 from peer.trust.stewards.roster_keys import is_encrypted
 from peer.trust.stewards.signing import SigningSession
 from soma_protocol.errors import UsageError
@@ -57,7 +59,7 @@ def command(
     """Revoke the keys of WHO within SCOPE. This cannot be undone.
 
     WHO is a member, a pool, a delegated steward or a key. A member's items still in transit
-    become invalid, and the repositories and copied files that it had received are listed. The
+    become invalid, and the private data that it had received is listed. The
     agents that it hosts are revoked with it.
 
     The documents of a steward become invalid too, except halts, denials, and a
@@ -90,7 +92,7 @@ def command(
         "fingerprints": fingerprints,
         "digests": digests,
         "agents": [agent.name for agent in agents],
-        "received": report.received._asdict() if report.received else None,
+        "received": report.exposure.received if report.exposure else None,
         "unconfirmed": list(report.confirmations.missing),
         "squads_without_coordinator": squads,
         "review": names,
@@ -111,14 +113,15 @@ def command(
     ]
     if is_steward:
         lines.append("some of its changes may remain; if it was stolen, run `peer steward reset`")
-    if report.received:
-        lines += _format_received(report.received)
+    if report.exposure:
+        lines.append("it keeps what it had received, including:")
+        lines.append("  its mail and tasks, and everything published in the cluster so far")
+        lines += report.exposure.data_lines
     host = "at the git host" if is_git_url(signing.identity.share) else "to the shared folder"
     ability = "delete" if is_encrypted(after) else "read and delete"
     lines.append(f"also remove its access {host}, or it can still {ability} files")
-    if report.forges:
-        lines.append("its owner can still instruct your agents while they have write access to:")
-        lines += (f"  {output.sanitize_line(url)}" for url in report.forges)
+    if report.exposure:
+        lines += report.exposure.access_lines
     lines.append(describe_confirmations(report.confirmations))
     if report.confirmations.missing:
         if is_encrypted(after):
@@ -137,19 +140,6 @@ def _format_orphaned_squads(squads: list[str]) -> Iterator[str]:
     for squad in squads:
         yield f"the squad {squad} has lost its coordinator"
         yield f"  name another with `peer squad coordinator {squad} NAME`"
-
-
-def _format_received(received: Disclosures) -> Iterator[str]:
-    yield "it keeps what it had received, including:"
-    yield "  its mail and tasks, and everything published in the cluster so far"
-    for repository, files in received.repositories.items():
-        yield "  " + shorten_paths(f"the repository {repository}, with its history")
-        if files:
-            names = output.sanitize_line(", ".join(files))
-            yield f"    and copies of {names}; replace the secrets in them"
-    if received.has_notification_targets:
-        yield "  your notification URLs and bot token; replace them"
-    yield "repositories and files of other machines' tasks may be missing from this list"
 
 
 def _revoke_invitation(invocation: Invocation, signing: SigningSession, subject: str) -> bool:

@@ -1,10 +1,9 @@
 """Manage squads, whose members run each other's tasks.
 
-`peer do --squad dev TEXT` assigns a task to a free member of the squad dev. Tasks within a
-squad do not need a steward's approval. If the squad has a coordinator, its tasks continue while
-the submitter's machine is off.
+Work within a squad does not need a steward's approval. If the squad has a coordinator, its work
+continues while the submitter's machine is off.
 
-A squad also has an address (`peer send squad:dev TEXT`), its own skills and its own insights
+A squad also has an address (`peer send squad:dev TEXT`) and its own insights
 (`peer knowledge add --squad dev TEXT`).
 """
 

@@ -8,6 +8,6 @@ from peer.interfaces.cli.groups import PackageGroup
 group = PackageGroup(
     __name__,
     __doc__,
-    examples=["peer status", "peer status --watch", "peer status report"],
+    examples=["peer status", "peer status --watch", "peer status attention"],
     default="show",
 )

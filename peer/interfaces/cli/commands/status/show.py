@@ -6,15 +6,16 @@ from contextlib import suppress
 
 import click
 
-from peer.extensions.sessions.api import Sessions
-from peer.extensions.sessions.storage.presence import PresenceStore
-from peer.extensions.tasks.api import Tasks
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.commands.status import group
 from peer.interfaces.cli.invocation import Invocation, fetch_updates
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import format_status
+from peer.interfaces.views.hooks import (
+    ViewHooks,
+)
 from peer.kernel.base.clock import sleep_ms
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.screen import open_screen
 from peer.service.scheduling.select import find_tick_runner
 from soma_protocol.errors import UsageError
@@ -32,7 +33,7 @@ WATCH_INTERVAL_MS = 2_000
 def command(invocation: Invocation, watch: bool) -> None:
     """Show a peer's state on one screen; the first line names any problem.
 
-    New halts, heartbeats, messages and results of your tasks are read from the shared folder first.
+    New halts, heartbeats, messages and results are read from the shared folder first.
     """
     peer = invocation.open_peer()
     fetch_updates(peer)
@@ -59,11 +60,8 @@ def _watch_status(invocation: Invocation, peer: Peer) -> None:
     unscheduled = _is_unscheduled(invocation)
     with suppress(KeyboardInterrupt), open_screen() as screen:
         while True:
-            Tasks(peer).sync_tasks()
-            if peer.home[PresenceStore].list_remote_peers():
-                Sessions(
-                    peer
-                ).list_live()  # Other machines' sessions would otherwise time out between ticks.
+            for hooks in list_hooks(ViewHooks):
+                hooks.fetch_updates(peer, is_repeat=True)
             lines = format_status(peer.status(), unscheduled=unscheduled)
             screen.draw([line if has_colour else click.unstyle(line) for line in lines])
             sleep_ms(WATCH_INTERVAL_MS)

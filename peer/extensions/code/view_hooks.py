@@ -1,0 +1,46 @@
+"""Show the results that wait to be accepted or merged."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
+
+from peer.extensions.tasks.view_hooks import has_tasks
+from peer.interfaces.views.hooks import (
+    KindTraits,
+    ViewHooks,
+)
+from peer.interfaces.views.models import ActionItem
+from peer.kernel.base.local_peer import LocalPeer
+
+if TYPE_CHECKING:
+    pass
+
+_KINDS = dict.fromkeys(("merge", "stranded_tasks"), KindTraits(needs_user=True))
+
+
+class CodeViewHooks(ViewHooks):
+    """The merge state of results."""
+
+    def refresh(self, peer: LocalPeer) -> None:
+        """Make the merge state and the `peer/` branches follow git. Cheap if no ref has moved."""
+        if not peer.home.db.read_cached("SELECT 1 FROM merge_queue LIMIT 1"):
+            return
+        from peer.extensions.code.merging.stamps import has_stale_queue
+
+        if has_stale_queue(peer):
+            from peer.extensions.code.merging.refresh import refresh_queues
+
+            refresh_queues(peer)
+
+    def get_action_kinds(self) -> Mapping[str, KindTraits]:
+        """Return the kinds of items about merging."""
+        return _KINDS
+
+    def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterable[ActionItem]:
+        """Return the items for unaccepted and unmerged results."""
+        if not has_tasks(peer):
+            return ()
+        from peer.extensions.code.views.result_items import list_result_items
+
+        return list_result_items(peer, summarize=summarize)

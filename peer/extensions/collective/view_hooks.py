@@ -1,0 +1,88 @@
+"""Show the open proposals and the agreed values."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from peer.extensions.collective import statistics
+from peer.interfaces.formatting.status import format_fact
+from peer.interfaces.views.hooks import (
+    KindTraits,
+    SectionSpec,
+    StatusPlace,
+    ViewHooks,
+)
+from peer.interfaces.views.models import ActionItem, Status
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row, format_count, one_line
+from peer.trust.governance.authorization import get_authorization
+
+if TYPE_CHECKING:
+    from peer.extensions.collective.voting.proposals import ProposalStatus
+    from peer.interfaces.views.briefing import BriefingEntry
+
+
+def _list_open_proposals(peer: LocalPeer) -> list[ProposalStatus]:
+    if not statistics.has_any_vote(peer.home.db):
+        return []
+    from peer.extensions.collective.voting.proposals import list_proposals
+
+    return [proposal for proposal in list_proposals(peer) if proposal.state == "open"]
+
+
+class VoteViewHooks(ViewHooks):
+    """The votes of the team and of its regions."""
+
+    def get_action_kinds(self) -> Mapping[str, KindTraits]:
+        """Return the kind of the item for a proposal, which has its own section in a briefing."""
+        return {"vote": KindTraits(needs_user=True, in_briefing="nothing")}
+
+    def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterator[ActionItem]:
+        """Yield an item for each proposal that awaits this peer's vote."""
+        for vote in _list_open_proposals(peer):
+            if peer.name in vote.missing:
+                text = f"a proposal by {vote.sender} is open for your vote"
+                remedy = "read it with `peer charter vote list`"
+                yield ActionItem(
+                    "vote", vote.id, "info", text, remedy, vote.at, vote.sender, vote.id
+                )
+
+    def describe_status(self, peer: LocalPeer) -> Row:
+        """Return the `agreed_values`, and the number of `pending_votes`: all for a steward."""
+        if not statistics.has_any_vote(peer.home.db):
+            return {"agreed_values": [], "pending_votes": 0}
+        from peer.extensions.collective.voting.proposals import list_agreed_values
+
+        is_mailbox = get_authorization(peer).is_mailbox
+        count = sum(is_mailbox or peer.name in vote.missing for vote in _list_open_proposals(peer))
+        return {"agreed_values": list_agreed_values(peer), "pending_votes": count}
+
+    def format_status(self, status: Status) -> Mapping[StatusPlace, Iterable[str]]:
+        """Return a line about the agreed values, and one about the open proposals."""
+        lines: dict[StatusPlace, list[str]] = {}
+        if agreed := status.details["agreed_values"]:
+            values = ", ".join(f"{row['key']} = {row['value']}" for row in agreed)
+            lines["charter"] = [format_fact("agreed", values)]
+        if pending := status.details["pending_votes"]:
+            count = format_count(pending, "open proposal")
+            lines["requests"] = [f"  votes      {count}: `peer charter vote list`"]
+        return lines
+
+    def get_briefing_sections(self) -> Mapping[str, SectionSpec]:
+        """Return the section of open proposals."""
+        section = SectionSpec("votes", "Open for your vote", "peer charter vote list")
+        return {"announcements": section}
+
+    def list_briefing_entries(self, peer: LocalPeer) -> Mapping[str, Sequence[BriefingEntry]]:
+        """Return the proposals that await this peer's vote."""
+        from peer.interfaces.views.briefing import BriefingEntry
+        from peer.knowledge.insights.models import MAX_SUMMARY_CHARS
+
+        entries = []
+        for vote in _list_open_proposals(peer):
+            if peer.name in vote.missing:
+                text = f"{vote.id[:8]} proposed by {vote.sender}"
+                quote = one_line(f"{vote.key} = {vote.value}", MAX_SUMMARY_CHARS)
+                entries.append(BriefingEntry(text, vote.id, vote.sender, quote))
+        return {"votes": entries}

@@ -1,0 +1,1 @@
+"""The votes and the clusters on the pages of the dashboard."""

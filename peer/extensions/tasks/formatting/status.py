@@ -1,0 +1,39 @@
+"""Format the line about tasks in `peer status`."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from peer.kernel.base.text import Row, format_usd
+
+
+def format_task_counts(details: Row) -> str:
+    """Format the numbers of unfinished tasks, and the tasks and cost of the last day."""
+    recent = details["recent_tasks"]
+    troubled = details["troubled_tasks"]
+    current: Counter[str] = (
+        Counter(details["tasks"]) - Counter(troubled["stalled"]) - Counter(troubled["unknown"])
+    )
+    cost = f", for about {format_usd(recent['cost'])}" if recent["cost"] else ""
+    failed = f", {recent['failed']} failed" if recent["failed"] else ""
+    # A question or a review of another peer's task is not this user's to deal with.
+    waiting = sum(current.get(state, 0) for state in ("open", "waiting", "needs_input", "review"))
+    waiting -= recent["to_answer"] + recent["to_review"]
+    unfinished = {
+        **{label: sum(counts.values()) for label, counts in troubled.items()},
+        "running": current.get("running", 0),
+        "being checked": current.get("merging", 0),
+        "with a reviewer": current.get("reviewing", 0),
+        "waiting": waiting,
+        "submitted": current.get("submitted", 0),
+        "to answer": recent["to_answer"],
+        "to review": recent["to_review"],
+        "to accept": recent["to_accept"],
+        "held": recent["held"],
+        "to merge": recent["to_merge"],
+    }
+    counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)
+    if remote := ", ".join(f"{count} with {name}" for name, count in recent["by_assignee"].items()):
+        counts = f"{counts}, including {remote}" if counts else remote
+    pending = f"{counts} (`peer task list`)" if counts else "none pending"
+    return f"{pending}; {recent['done']} done{failed} since yesterday{cost}"

@@ -1,0 +1,196 @@
+"""Show tasks in the views. A home without tasks does not load the code for them."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from peer.extensions.tasks.task_hooks import TaskHooks
+from peer.extensions.tasks.task_paths import get_skills_dir
+from peer.extensions.tasks.views.action_kinds import TASK_KINDS
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.status import FACT_INDENT, format_fact
+from peer.interfaces.views.hooks import (
+    Exposure,
+    KindTraits,
+    MemberListing,
+    SectionSpec,
+    StatusPlace,
+    ViewHooks,
+)
+from peer.interfaces.views.models import ActionItem, Status
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row, one_line
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.storage import Home
+from peer.trust.governance.goals import load_effective_charters
+
+if TYPE_CHECKING:
+    from peer.interfaces.api.peer import Peer
+    from peer.interfaces.views.activity import RankedEntry
+    from peer.interfaces.views.briefing import BriefingEntry
+    from peer.kernel.storage.usage import Usage
+
+MAX_BRIEFED_TASKS = 10
+_MAX_TITLE_CHARS = 50
+# An item about one task may quote any worker.
+_KINDS = dict.fromkeys(TASK_KINDS, KindTraits(in_briefing="subject")) | {
+    "stalled": KindTraits(needs_user=True),
+    "unaccepted": KindTraits(needs_user=True, in_briefing="kind"),
+}
+_DAILY_COUNTS = ("to_answer", "to_review", "to_accept", "held", "to_merge", "done", "failed")
+
+
+def has_tasks(peer: LocalPeer) -> bool:
+    """Return whether a home has a task, its own or as a standby, or the usage of a deleted one."""
+    return any(
+        peer.home.db.read_cached(f"SELECT 1 FROM {table} LIMIT 1")
+        for table in ("task", "task_standby", "agent_run")
+    )
+
+
+def _has_added_skills(peer: LocalPeer) -> bool:
+    charters = load_effective_charters(peer.home, peer.identity.network)
+    has_folder = peer.folder is not None and os.path.lexists(get_skills_dir(peer.folder))
+    return has_folder or any(charter.skills for charter in charters)
+
+
+class TaskViewHooks(ViewHooks):
+    """The tasks, the skills, and the work of other members."""
+
+    def fetch_updates(self, peer: Peer, *, is_repeat: bool) -> None:
+        """Tick if tasks on other machines may have changed."""
+        if has_tasks(peer.local):
+            from peer.extensions.tasks.api import Tasks
+
+            Tasks(peer).sync_tasks()
+
+    def get_action_kinds(self) -> Mapping[str, KindTraits]:
+        """Return the kinds of items about tasks."""
+        return _KINDS
+
+    def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterable[ActionItem]:
+        """Return the questions, failures and reviews of tasks."""
+        if not has_tasks(peer):
+            return ()
+        from peer.extensions.tasks.views.task_items import list_task_items
+
+        return list_task_items(peer, summarize=summarize)
+
+    def revise_action_items(self, peer: LocalPeer, items: list[ActionItem]) -> list[ActionItem]:
+        """Add the unusable skills and the stalls that no item explains, and hide untrusted text."""
+        if _has_added_skills(peer):
+            from peer.extensions.tasks.views.skills import list_skill_items
+
+            items = [*items, *list_skill_items(peer)]
+        if not has_tasks(peer):
+            return items
+        from peer.extensions.tasks.views.progress import add_progress_items
+        from peer.extensions.tasks.views.questions import restrict_to_caller
+
+        return [restrict_to_caller(peer, item) for item in add_progress_items(peer, items)]
+
+    def describe_status(self, peer: LocalPeer) -> Row:
+        """Return the fields about tasks.
+
+        Returns:
+            `tasks` counts them by state, and `troubled_tasks` does so for the `stalled` and the
+            `unknown` ones. `may_sleep` is whether work is pending, and all of it is confirmed to
+            run on other machines; `start_summary` explains that, or is None without pending work.
+            `recent_tasks` has the outcomes, tokens and dollars of the last day.
+        """
+        has_duty = any(hooks.describe_duty(peer) for hooks in list_hooks(TaskHooks))
+        if not (has_duty or has_tasks(peer)):
+            counts = dict.fromkeys(_DAILY_COUNTS, 0)
+            return {
+                "tasks": {},
+                "troubled_tasks": {"stalled": {}, "unknown": {}},
+                "may_sleep": False,
+                "start_summary": None,
+                "recent_tasks": {**counts, "tokens": 0, "cost": 0.0, "by_assignee": {}},
+            }
+        from peer.extensions.tasks.progress.start import assess_start
+        from peer.extensions.tasks.storage.store import TaskStore
+        from peer.extensions.tasks.views.progress import count_troubled_tasks
+        from peer.extensions.tasks.views.task_items import summarize_last_day
+
+        start = assess_start(peer)
+        return {
+            "tasks": peer.home[TaskStore].count_by_state(),
+            "troubled_tasks": count_troubled_tasks(peer),
+            "may_sleep": start.may_sleep,
+            "start_summary": None if start.stage == "idle" else start.summary,
+            "recent_tasks": summarize_last_day(peer),
+        }
+
+    def format_status(self, status: Status) -> Mapping[StatusPlace, Iterable[str]]:
+        """Return the numbers of tasks, and whether this machine may sleep."""
+        lines = []
+        if status.details["tasks"]:
+            from peer.extensions.tasks.formatting.status import format_task_counts
+
+            lines.append(format_fact("tasks", format_task_counts(status.details)))
+        if summary := status.details["start_summary"]:
+            lines.append(" " * FACT_INDENT + summary)
+        return {"work": lines}
+
+    def get_briefing_sections(self) -> Mapping[str, SectionSpec]:
+        """Return the section of the caller's tasks."""
+        title = "Your tasks, as of the last sync"
+        section = SectionSpec("tasks", title, "peer task list --all", MAX_BRIEFED_TASKS)
+        return {"action_items": section}
+
+    def list_briefing_entries(self, peer: LocalPeer) -> Mapping[str, Sequence[BriefingEntry]]:
+        """Return the tasks that the calling session holds or has submitted."""
+        if not has_tasks(peer):
+            return {}
+        from peer.extensions.tasks.dispatch.claims import release_orphaned_tasks
+        from peer.extensions.tasks.views.session_tasks import list_session_tasks
+        from peer.interfaces.views.briefing import BriefingEntry
+
+        release_orphaned_tasks(peer)  # No tick may have run since the previous session ended.
+        entries = []
+        for task, state in list_session_tasks(peer):
+            title = one_line(task.text or task.method, _MAX_TITLE_CHARS)
+            entries.append(BriefingEntry(f"{task.id[:8]} {state}", task.id, quote=title))
+        return {"tasks": entries}
+
+    def list_activity(
+        self, peer: LocalPeer, since_ms: int, *, omit_current: bool
+    ) -> Iterable[RankedEntry]:
+        """Return the finished tasks."""
+        from peer.extensions.tasks.views.activity import summarize_finished_tasks
+
+        return () if omit_current else summarize_finished_tasks(peer, since_ms)
+
+    def list_delegated_usage(self, peer: LocalPeer, since_ms: int) -> Iterable[tuple[str, Usage]]:
+        """Return the usage of the user's tasks on other peers."""
+        from peer.extensions.tasks.storage.spending import SpendingStore
+
+        return peer.home[SpendingStore].list_delegated_usage(since_ms, peer.clock.wall_ms())
+
+    def extend_members(self, peer: LocalPeer, listing: MemberListing) -> None:
+        """Add the engines that members offer, and the work that they have announced."""
+        from peer.extensions.tasks.views.members import add_engines_and_work
+
+        add_engines_and_work(peer, listing)
+
+    def extend_exposure(self, homes: Sequence[Home], address: str, exposure: Exposure) -> None:
+        """Add the repositories, files and notification targets that came with tasks."""
+        from peer.extensions.tasks.transfer.disclosures import collect_disclosures
+        from peer.interfaces.cli.confirmation import shorten_paths
+
+        received = collect_disclosures(homes, address)
+        exposure.received.update(received._asdict())
+        lines = exposure.data_lines
+        for repository, files in received.repositories.items():
+            lines.append("  " + shorten_paths(f"the repository {repository}, with its history"))
+            if files:
+                names = output.sanitize_line(", ".join(files))
+                lines.append(f"    and copies of {names}; replace the secrets in them")
+        if received.has_notification_targets:
+            lines.append("  your notification URLs and bot token; replace them")
+        lines.append(
+            "repositories and files of other machines' tasks may be missing from this list"
+        )

@@ -1,0 +1,81 @@
+"""The dashboard's routes for tasks and plans, and the tasks on its opening page."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from contextlib import suppress
+
+from peer.extensions.engines.file_names import TRANSCRIPT
+from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.lifecycle.evidence import describe_evidence
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.task_paths import LOG, TASKS_DIR
+from peer.extensions.tasks.transfer.live_output import request_output
+from peer.extensions.tasks.views.action_kinds import get_task_id
+from peer.extensions.tasks.web import plans, task_list, tasks
+from peer.extensions.tasks.web.phases import classify_task, describe_state
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.web.models import Page, Pages
+from peer.interfaces.web.team import ItemLink
+from soma_protocol.errors import NotFoundError, UsageError
+
+
+def _add_tasks(peer: Peer, page: Page) -> Page:
+    """Add the number of running tasks, and link the action items and the activity to tasks."""
+    status = page.values["status"]
+    links = {}
+    for item in status.action_items:
+        if item.sender != peer.name:
+            continue
+        if task_id := get_task_id(item):
+            path = f"/{'plans' if item.kind == 'draft' else 'tasks'}/{task_id}"
+            links[item] = ItemLink(tasks.name_task(peer, task_id), path, "Open")
+        elif item.kind in ("more_tasks", "unaccepted"):
+            path = "/tasks?state=unaccepted" if item.kind == "unaccepted" else "/tasks"
+            links[item] = ItemLink("", path, "Open")
+    troubled = status.details["troubled_tasks"].values()
+    troubled_count = sum(counts.get("running", 0) for counts in troubled)
+    return page.with_values(
+        running_count=status.details["tasks"].get("running", 0) - troubled_count,
+        item_links=page.values["item_links"] | links,
+        activity_paths=page.values["activity_paths"] | {"task": "/tasks/"},
+    )
+
+
+def _request_live_output(peer: Peer, paths: Collection[str]) -> None:
+    for path in paths:
+        if path.startswith("/tasks/"):
+            with suppress(NotFoundError, UsageError):
+                request_output(peer.local, peer.home[TaskStore].get(path.removeprefix("/tasks/")))
+
+
+def _list_output_files(folder: str, path: str) -> list[str]:
+    task_folder = os.path.join(folder, TASKS_DIR, os.path.basename(path))
+    return [os.path.join(task_folder, name) for name in (LOG, TRANSCRIPT)]
+
+
+PAGES = Pages(
+    folder=os.path.dirname(__file__),
+    menu=(("/tasks", "Tasks"),),
+    pages={
+        "/tasks": task_list.build_task_list_page,
+        "/tasks/{id}": tasks.build_task_page,
+        "/plans/{id}": plans.build_plan_page,
+    },
+    forms={
+        "/do": tasks.submit_task,
+        "/plans/{id}/accept": plans.accept_draft,
+        "/plans/{id}/edit": plans.save_draft,
+        "/tasks/{id}/{action}": tasks.control_task,
+    },
+    json={
+        "tasks": lambda peer, query: Tasks(peer).tasks(everything="all" in query, limit=100),
+        "tasks/{id}": lambda peer, query, id: Tasks(peer).task(id),
+    },
+    filters={"state": describe_state, "evidence": describe_evidence, "phase": classify_task},
+    parts={"team.headline": "team_work.html"},
+    revisions={"team.html": _add_tasks},
+    sync=_request_live_output,
+    list_live_files=_list_output_files,
+)

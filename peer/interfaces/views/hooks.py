@@ -1,0 +1,153 @@
+"""The places at which extensions add to the status, the briefing and the other views.
+
+`peer status` loads every subclass, so their modules import little until they have data to show.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from peer.kernel.extension_points import list_hooks
+
+if TYPE_CHECKING:
+    from peer.interfaces.api.peer import Peer
+    from peer.interfaces.views.activity import RankedEntry
+    from peer.interfaces.views.briefing import BriefingEntry
+    from peer.interfaces.views.models import ActionItem, Status
+    from peer.kernel.base.local_peer import LocalPeer
+    from peer.kernel.base.text import Row
+    from peer.kernel.storage import Home
+    from peer.kernel.storage.usage import Usage
+
+# The first four are among the labelled lines of the status screen. `tables` follows the members.
+StatusPlace = Literal["work", "charter", "requests", "members", "tables"]
+
+
+class KindTraits(NamedTuple):
+    """How the views treat one kind of action item.
+
+    Attributes:
+        needs_user: Whether the user has to act even if the item is not critical.
+        is_prominent: Whether the status screen shows it among the critical items.
+        in_briefing: The most that a briefing shows of it. An item that may quote an untrusted peer
+            is limited to its `subject` or its `kind`.
+    """
+
+    needs_user: bool = False
+    is_prominent: bool = False
+    in_briefing: Literal["text", "subject", "kind", "nothing"] = "text"
+
+
+class SectionSpec(NamedTuple):
+    """A section of the briefing.
+
+    Attributes:
+        name: Its name in JSON.
+        command: The command that lists all entries. NAME stands for the local peer's name.
+    """
+
+    name: str
+    title: str
+    command: str
+    max_entries: int | None = None
+
+
+class MemberListing(NamedTuple):
+    """The output of `peer member list`: its JSON rows, and the lines after the members' table."""
+
+    rows: list[Row]
+    notes: list[str]
+    tables: list[str]
+
+
+class Exposure(NamedTuple):
+    """The private data and the access that a revoked member keeps.
+
+    Attributes:
+        received: The JSON fields about the data.
+        data_lines: The same as text.
+        access_lines: The text about the access that the user has to remove elsewhere.
+    """
+
+    received: Row
+    data_lines: list[str]
+    access_lines: list[str]
+
+
+class ViewHooks:
+    """An extension's part in the views of a peer."""
+
+    def fetch_updates(self, peer: Peer, *, is_repeat: bool) -> None:
+        """Read news from the shared folder for a command, or set `peer.warning`.
+
+        A command then reads the heartbeats, except while it redraws its screen (`is_repeat`).
+        """
+
+    def refresh(self, peer: LocalPeer) -> None:
+        """Store the changes that were made on this machine, but outside peer."""
+
+    def get_action_kinds(self) -> Mapping[str, KindTraits]:
+        """Return the traits of its kinds of action items, where they are not the default."""
+        return {}
+
+    def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterable[ActionItem]:
+        """Return its action items. With `summarize`, one may stand for many similar ones."""
+        return ()
+
+    def revise_action_items(self, peer: LocalPeer, items: list[ActionItem]) -> list[ActionItem]:
+        """Return the complete list with the changes that depend on other items or on the caller."""
+        return items
+
+    def describe_status(self, peer: LocalPeer) -> Row:
+        """Return its JSON fields of `peer status`, which become `Status.details`."""
+        return {}
+
+    def format_status(self, status: Status) -> Mapping[StatusPlace, Iterable[str]]:
+        """Return its lines of the status screen."""
+        return {}
+
+    def get_briefing_sections(self) -> Mapping[str, SectionSpec]:
+        """Return its sections of the briefing, each by the name of the core's section before it."""
+        return {}
+
+    def list_briefing_entries(self, peer: LocalPeer) -> Mapping[str, Sequence[BriefingEntry]]:
+        """Return the entries of its sections, and of `identity`, by section name."""
+        return {}
+
+    def list_activity(
+        self, peer: LocalPeer, since_ms: int, *, omit_current: bool
+    ) -> Iterable[RankedEntry]:
+        """Return its events since a Unix time; see `summarize_activity`."""
+        return ()
+
+    def list_delegated_usage(self, peer: LocalPeer, since_ms: int) -> Iterable[tuple[str, Usage]]:
+        """Return the usage of the work that other peers did for the user, with their addresses."""
+        return ()
+
+    def extend_members(self, peer: LocalPeer, listing: MemberListing) -> None:
+        """Add fields, rows and lines to the list of the other members."""
+
+    def extend_exposure(self, homes: Sequence[Home], address: str, exposure: Exposure) -> None:
+        """Add the data and access that this machine's peers have given to a revoked member."""
+
+
+def get_kind_traits(kind: str) -> KindTraits:
+    """Return the traits of a kind of action item."""
+    for hooks in list_hooks(ViewHooks):
+        if kind in (kinds := hooks.get_action_kinds()):
+            return kinds[kind]
+    return _CORE_KINDS.get(kind, KindTraits())
+
+
+def refresh_views(peer: LocalPeer) -> None:
+    """Let every extension bring the stored state up to date before it is shown."""
+    for hooks in list_hooks(ViewHooks):
+        hooks.refresh(peer)
+
+
+# The briefing has sections for these.
+_CORE_KINDS = {
+    "awaiting_approval": KindTraits(in_briefing="nothing"),
+    "question": KindTraits(needs_user=True, in_briefing="nothing"),
+}
