@@ -12,6 +12,7 @@ from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.task_hooks import can_open_pull_requests
 from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.tools.task_views import TaskViewer, format_page
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
@@ -47,7 +48,8 @@ class DiffViewer(TaskViewer):
             yield f"Your user takes it back with `{task.merge_command}`."
         elif (task.is_unmerged and not task.pull_request) or task.state == "review":
             action = "merge" if task.is_unmerged else "accept"
-            alternative = ", with --pr for a pull request" if task.is_unmerged else ""
+            has_choice = task.is_unmerged and can_open_pull_requests()
+            alternative = ", with --pr for a pull request" if has_choice else ""
             yield (
                 f"Your user reviews it with `peer task diff {short_id}`, then runs "
                 f"`peer task {action} {short_id}`{alternative}."
@@ -62,7 +64,8 @@ class DiffViewer(TaskViewer):
             # Without IDs, the command would also merge the tasks that were not shown.
             merge = "peer task merge" + ("" if len(tasks) == len(ready) else f" {_join_ids(tasks)}")
             yield f"Your user reviews it with `peer task diff`, then runs `{merge}`."
-            yield "With --pr, that opens a pull request instead."
+            if can_open_pull_requests():
+                yield "With --pr, that opens a pull request instead."
         else:
             yield "No task within this session's reach is ready to merge."
         if count := len(ready) - len(tasks):

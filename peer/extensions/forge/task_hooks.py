@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 class ForgeTaskHooks(TaskHooks):
     """The polls, daily budgets and pull requests of repositories on forges."""
 
+    opens_pull_requests = True
+
     def needs_worker(self, peer: LocalPeer) -> bool:
         """Return whether a poll is due."""
         return is_poll_due(peer)

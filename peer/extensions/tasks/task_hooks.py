@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Literal
 
+from peer.kernel.extension_points import list_hooks
+
 if TYPE_CHECKING:
     from peer.extensions.tasks.progress.start import StartStatus
     from peer.extensions.tasks.repository.repositories import RemoteBase
@@ -25,6 +27,8 @@ WorkerStage = Literal["start", "before_tasks", "after_tasks"]
 
 class TaskHooks:
     """The calls from submitters, coordinators and workers to other extensions."""
+
+    opens_pull_requests = False
 
     def needs_worker(self, peer: LocalPeer) -> bool:
         """Return whether a worker has to start for `run_jobs`, even without a task."""
@@ -86,3 +90,8 @@ class TaskHooks:
     def reject_result(self, peer: LocalPeer, task: Task, reason: str) -> Task | None:
         """Return a published result to its agent, or return None if it was not published."""
         return None
+
+
+def can_open_pull_requests() -> bool:
+    """Return whether `--pr` exists, so that a hint may suggest it."""
+    return any(hooks.opens_pull_requests for hooks in list_hooks(TaskHooks))

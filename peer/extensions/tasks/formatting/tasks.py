@@ -12,6 +12,7 @@ from peer.extensions.tasks.lifecycle.evidence import (
     describe_evidence,
     describe_result,
 )
+from peer.extensions.tasks.task_hooks import can_open_pull_requests
 from peer.extensions.tasks.wire.tasks import PLAN, SETTLED_STATES
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import (
@@ -525,7 +526,8 @@ def _describe_delivery(task: TaskSummary) -> str:
     if request := task.pull_request:
         place = sanitize_line(request.url or request.branch or "not opened yet")
         return f"a person merges its pull request: {place}"
-    alternative = "" if task.handoff else "; adding --pr opens a pull request instead"
+    has_choice = not task.handoff and can_open_pull_requests()
+    alternative = "; adding --pr opens a pull request instead" if has_choice else ""
     return f"your user merges it: `{task.merge_command}`{alternative}"
 
 

@@ -234,7 +234,7 @@ class Task(NamedTuple):
 
     @property
     def is_stopped_handoff(self) -> bool:
-        """Whether it was cancelled in a way that keeps its work for `peer handoff back`."""
+        """Whether it was cancelled in a way that keeps its work to be taken back."""
         return (self.state, self.reason_code) == ("cancelled", "taking_back")
 
     @property

@@ -126,8 +126,8 @@ def answer_task(invocation: Invocation, id: str, text: str | None) -> None:
 def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) -> None:
     """Cancel a task, or dismiss one that failed.
 
-    An agent that is running the task is terminated. A running handoff keeps its work for
-    `peer handoff back`; cancel it again to discard that.
+    An agent that is running the task is terminated. A running handoff keeps its work to be taken
+    back; cancel it again to discard that.
     """
     peer = invocation.open_peer()
     if whole_plan:
