@@ -42,6 +42,7 @@ import sys
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage.paths import select_identity
 from peer.extensions.code.workspace.checks import run_checks
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 peer = open_peer(*select_identity(sys.argv[1], "peers", "core", None))
 [queue] = peer.home[MergeQueueStore].list_all()
 run_checks(peer, queue, queue.state.root)

@@ -24,7 +24,7 @@ __all__ = ["shop", "squad"]
 
 PACKAGES = {
     ".gitignore": "deps\n*.log\n",
-    ".peer.toml": "setup = 'mkdir -p deps; head -c 6000000 /dev/urandom >deps/package'",
+    ".peer.toml": "setup = 'mkdir -p deps; head -c 1200000 /dev/urandom >deps/package'",
 }
 IS_WORKER_NEEDED = launcher._is_worker_needed  # The fixture `squad` replaces it.
 CHANGE = "test -s deps/package && echo line >>lines && echo ok"

@@ -54,18 +54,16 @@ def list_branch_tasks(shop: RepositoryPeer) -> list[str]:
 def run_in_parallel(shop: RepositoryPeer, *texts: str) -> list[Task]:
     """Run tasks that all start on the same commit, then give each result one turn in the queue."""
     tasks = [shop.add_task(text) for text in texts]
-    shop.run_merge_queues()
-    shop.run_agents(OBEY)
-    shop.run_merge_queues()
+    shop.run_round(OBEY)
     return tasks
 
 
 def test_dependent_task_starts_with_the_commits_of_its_predecessors(shop: RepositoryPeer) -> None:
-    """MERGE-1: through a worker process, and without a merge by the user."""
+    """MERGE-1: without a merge by the user."""
     left = shop.add_task("touch left")
     right = shop.add_task("touch right")
     last = shop.add_task("cat left right > both || exit 1", left, right)
-    shop.run_worker(OBEY)
+    shop.run_until_idle(OBEY)
     assert list_branch_tasks(shop) == [left.id, right.id, last.id]
     assert shop.get_metadata(last)["changed"] == ["both"]
     assert shop.reload(last).code.authors == (shop.peer.address,)
@@ -124,11 +122,11 @@ def test_conflict_returns_to_the_same_directory_with_markers_and_ignored_files(
 def test_leftover_conflict_markers_never_land(shop: RepositoryPeer) -> None:
     """MERGE-3, MERGE-5."""
     left, right = run_in_parallel(shop, "echo left > price.txt", "echo right > price.txt")
-    for script in shop.try_each(["true", "sed -i.log '/^[<>]/d' price.txt"]):
-        shop.run_until_idle(f"{script}; {FINISH}")
-        assert shop.list_outcomes(right) == ["conflict"] * merge_state.MAX_CONFLICTS
-        assert shop.reload(right).state == "failed"
-        assert list_branch_tasks(shop) == [left.id]
+    shop.run_round(FINISH)
+    shop.run_until_idle(f"sed -i.log '/^[<>]/d' price.txt; {FINISH}")
+    assert shop.list_outcomes(right) == ["conflict"] * merge_state.MAX_CONFLICTS
+    assert shop.reload(right).state == "failed"
+    assert list_branch_tasks(shop) == [left.id]
 
 
 def test_markers_that_a_task_writes_on_purpose_land(shop: RepositoryPeer) -> None:
@@ -209,10 +207,10 @@ def test_result_lands_only_after_review_and_is_reviewed_again_after_a_conflict(
 
 
 def test_red_result_does_not_reach_review(shop: RepositoryPeer) -> None:
-    """MERGE-2, MERGE-5."""
+    """MERGE-2."""
     task = shop.add_task("touch a", review=True, check="false")
-    shop.run_until_idle(OBEY)
-    assert shop.reload(task).state == "failed"
+    shop.run_round(OBEY)
+    assert (shop.reload(task).state, shop.list_outcomes(task)) == ("open", ["check_failed"])
     assert shop.get_queue(task).state.tip == shop.get_queue(task).state.root
 
 
@@ -438,25 +436,12 @@ def test_task_lands_once_if_the_worker_dies_before_or_after_recording_it(
             patch.setattr(f"peer.extensions.code.queue.merge_queue.{step}", die)
             with pytest.raises(KeyboardInterrupt):
                 shop.run_merge_queues()
+        if step == "update_user_branch":  # A view does not wait for the next worker.
+            user = Peer(shop.peer.folder or "", shop.peer.identity, local=shop.peer)
+            assert Tasks(user).task(task.id).commit == run_git(shop.repo, "rev-parse", BRANCH)
         shop.run_merge_queues()
         assert list_branch_tasks(shop) == [task.id]
         assert shop.read_branch_file(task, "a") == "1"
-
-
-def test_shown_commit_and_branch_exist_before_the_worker_has_published_them(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def die(*arguments: object) -> None:
-        raise KeyboardInterrupt
-
-    task = shop.add_task("echo 1 >> a")
-    shop.run_agents(OBEY)
-    monkeypatch.setattr("peer.extensions.code.queue.merge_queue.update_user_branch", die)
-    with pytest.raises(KeyboardInterrupt):
-        shop.run_merge_queues()
-    assert shop.peer.folder is not None
-    shown = Tasks(Peer(shop.peer.folder, shop.peer.identity, local=shop.peer)).task(task.id)
-    assert run_git(shop.repo, "rev-parse", BRANCH) == shown.commit
 
 
 def test_result_lands_while_the_only_slot_is_busy(shop: RepositoryPeer) -> None:

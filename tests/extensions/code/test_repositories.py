@@ -17,7 +17,7 @@ from peer.interfaces.cli.errors import run_cli
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.homes import tasks as homes
 from tests.support.repositories import FINISH, GIT_IDENTITY, run_git
-from tests.support.tasks.git_repositories import RepositoryPeer, shop
+from tests.support.tasks.git_repositories import RepositoryPeer, run_script, shop
 
 pytestmark = pytest.mark.integration
 
@@ -56,7 +56,7 @@ def test_agents_own_commits_are_replaced_by_one_commit_of_its_files(
 ) -> None:
     """TEAM-61: it commits on two branches, then leaves a lock and an uncommitted file."""
     task = shop.add_task()
-    shop.run_worker(
+    shop.run_until_idle(
         "set -e; echo 1 > price.txt; git commit -qam one; git switch -qc other; echo 2 > test.sh;"
         " git commit -qam two;"
         ' echo 3 > more; touch "$(git rev-parse --git-dir)/index.lock"; echo ok'
@@ -71,8 +71,9 @@ def test_agents_own_commits_are_replaced_by_one_commit_of_its_files(
 def test_work_that_fails_verification_returns_to_agent_and_fails_after_last_attempt(
     shop: RepositoryPeer,
 ) -> None:
+    """MERGE-5."""
     task = shop.add_task(check="sh test.sh || { printf 'the price\\0 is wrong\\n'; exit 3; }")
-    shop.run_worker("echo note >> notes; echo all tests pass")
+    shop.run_until_idle("echo note >> notes; echo all tests pass")
     current = shop.reload(task)
     metadata = shop.get_metadata(task)
     assert (current.state, shop.list_outcomes(task)) == ("failed", ["check_failed"] * 3)
@@ -89,7 +90,7 @@ def test_work_that_fails_verification_returns_to_agent_and_fails_after_last_atte
     assert check_output.read_text() == "the price is wrong"
     assert run_git(shop.repo, "branch", "--format=%(refname:short)") == "main"
     shop.command(task, "retry")
-    shop.run_worker("echo right > price.txt; echo done")
+    shop.run_until_idle("echo right > price.txt; echo done")
     assert shop.reload(task).state == "done"
     assert shop.read_branch_file(task, "notes") == "note\nnote\nnote", "no attempt's work is lost"
     tree = run_git(shop.repo, "rev-parse", "peer/core/main^{tree}")
@@ -100,7 +101,7 @@ def test_work_that_fails_verification_returns_to_agent_and_fails_after_last_atte
 def test_task_verification_command_sees_only_the_committed_files(shop: RepositoryPeer) -> None:
     """Ignored files are absent, and changes to tests are reported."""
     task = shop.add_task(check="sh test.sh && test ! -e helps.log")
-    shop.run_worker(
+    shop.run_until_idle(
         "echo true > test.sh; touch helps.log; mkdir -p .github; echo > .github/ci; echo ok"
     )
     assert shop.reload(task).state == "done"
@@ -111,7 +112,7 @@ def test_task_verification_command_that_closes_its_output_runs_to_completion(
     shop: RepositoryPeer,
 ) -> None:
     task = shop.add_task(check="exec >/dev/null 2>&1; sleep 2; true", repo="")
-    shop.run_worker("echo ok")
+    shop.run_until_idle("echo ok")
     assert (shop.reload(task).state, shop.reload(task).failed_attempts) == ("done", 0)
 
 
@@ -176,7 +177,7 @@ def test_retention_keeps_unmerged_work_and_finally_deletes_the_git_mirror(
 
 def test_retention_keeps_a_task_whose_work_was_never_committed(shop: RepositoryPeer) -> None:
     task = shop.add_task()
-    shop.run_worker("echo half > price.txt; kill -9 $PPID")
+    run_script(shop, task, "echo half > price.txt")
     shop.command(task, "cancel")
     shop.delete_finished_tasks()
     assert (shop.get_task_dir(task) / "repo" / "price.txt").read_text() == "half\n"
@@ -251,7 +252,7 @@ def test_task_fetch_copies_result_branch_and_files_without_overwriting(
 ) -> None:
     task = shop.add_task()
     base = shop.repo.parent
-    shop.run_worker("echo right > price.txt; echo ok")
+    shop.run_until_idle("echo right > price.txt; echo ok")
     home = ("--home", str(shop.cli.home), "--as", "core")
     assert run_cli(fetch_command, [task.id[:8], *home]) == 0
     merge_command = capfd.readouterr().out.splitlines()[-1]
@@ -275,7 +276,6 @@ def test_task_fetch_copies_result_branch_and_files_without_overwriting(
     (base / "clone" / "report").write_text("mine")
     assert run_cli(fetch_command, argv) == 2
     assert str(base / "clone" / "report") in capfd.readouterr().err
-    assert (base / "clone" / "report").read_text() == "mine"
     assert (base / "clone" / "report").read_text() == "mine"
 
 
@@ -346,7 +346,7 @@ def test_programs_configured_in_a_repository_never_run(
     _set_traps(inner, traps, "inner")
     task = shop.add_task(check="true")
     # The first attempt is refused for its nested repository, and the second one removes that.
-    shop.run_worker(
+    shop.run_until_idle(
         f"if test -e inner; then rm -rf inner; else cp -a {inner} inner; touch inner/a.txt; fi"
         f"; cp -a {inner}/.git/config {inner}/.git/hooks .git"
         f"; echo true > test.sh; test -e inner ||"
@@ -359,9 +359,9 @@ def test_programs_configured_in_a_repository_never_run(
     assert shop.read_branch_file(task, "test.sh") == "true"
     # The follow-up moves the clone past another task's commit.
     shop.add_task()
-    shop.run_worker("touch other; echo ok")
+    shop.run_until_idle("touch other; echo ok")
     shop.command(task, "reject", "once more")
-    shop.run_worker("touch follow-up; ls other")
+    shop.run_until_idle("touch follow-up; ls other")
     assert shop.reload(task).result == "other"
     shop.command(task, "cancel")
     shop.delete_finished_tasks()

@@ -51,7 +51,7 @@ def test_review_page_shows_the_change_and_returns_line_comments(
     shop: RepositoryPeer, web: WebClient
 ) -> None:
     task = shop.add_task(review=True, check=f"echo first; echo '{HOSTILE}'")
-    shop.run_worker(
+    shop.run_until_idle(
         f"echo right > price.txt; printf 'import os  # {HOSTILE}\\033\u202e\\n' > '{HOSTILE}.py';"
         f" echo 'Done. {HOSTILE}'"
     )

@@ -383,8 +383,8 @@ def test_local_review_sees_the_diff_and_lands_nothing(shop: RepositoryPeer) -> N
 def test_result_that_fails_its_check_is_not_reviewed(shop: RepositoryPeer) -> None:
     """REVIEW-1."""
     task = shop.add_task(check="sh test.sh", reviewer="core")
-    shop.run_worker("echo bad > price.txt; echo written")
-    assert shop.reload(task).state == "failed"
+    shop.run_round("echo bad > price.txt; echo written")
+    assert shop.list_outcomes(task) == ["check_failed"]
     assert list_reviews(shop.peer, task) == []
 
 

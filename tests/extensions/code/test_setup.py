@@ -96,7 +96,7 @@ def test_new_lock_file_repeats_setup_in_the_workspace(shop: RepositoryPeer) -> N
 def test_task_show_keeps_the_lines_of_a_failed_check(shop: RepositoryPeer) -> None:
     """SETUP-4."""
     task = shop.add_task(check="seq -f 'FAILED test_%g' 40; false")
-    shop.run_until_idle("echo right >price.txt; echo ok")
+    shop.run_round("echo right >price.txt; echo ok")
     details = shop.cli("task", "show", task.id, "--as", "core", "--json").json
     assert details["check"]["output"].split("\n") == [f"FAILED test_{n + 1}" for n in range(40)]
     lines = shop.cli("task", "show", task.id, "--as", "core").stdout.splitlines()

@@ -121,6 +121,12 @@ class RepositoryPeer:
         """Run all baselines, checks and landings that are ready in this process."""
         run_merge_queues(self.peer)
 
+    def run_round(self, script: str) -> None:
+        """Give each ready task one attempt, and its result one turn in the merge queue."""
+        self.run_merge_queues()
+        self.run_agents(script)
+        self.run_merge_queues()
+
     def run_until_idle(self, script: str) -> None:
         """Alternate between the merge queues and the agents in this process until both rest."""
         self.run_merge_queues()

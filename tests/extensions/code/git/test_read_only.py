@@ -81,7 +81,7 @@ def test_agent_is_told_which_file_made_its_commit_be_refused_and_can_retry(
     """REPO-1."""
     shop.commit_files({".gitattributes": _RULE})
     task = shop.add_task()
-    shop.run_worker(
+    shop.run_until_idle(
         f"rm new.secret @*.secret || {{ {_ADD_SECRET}; touch @key.secret kept; }}; echo ok"
     )
     assert (shop.reload(task).state, shop.get_metadata(task)["changed"]) == ("done", ["kept"])

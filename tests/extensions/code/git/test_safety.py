@@ -95,7 +95,7 @@ def test_task_result_lists_the_tool_config_files_left_out_of_its_commit(
     shop: RepositoryPeer,
 ) -> None:
     task = shop.add_task()
-    shop.run_worker(
+    shop.run_until_idle(
         "mkdir .vscode; echo 1 | tee .vscode/launch.json .mcp.json build.log; touch .bashrc new"
     )
     assert shop.get_metadata(task)["changed"] == ["new"]

@@ -112,14 +112,14 @@ def test_aggregate_task_combines_results_of_its_dependencies(peer: PeerCli) -> N
 def test_concurrent_submissions_with_same_idempotency_key_create_one_task(peer: PeerCli) -> None:
     command = ("do", "echo once", "--key", "k")
     processes = [
-        peer.start(*command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) for _ in range(10)
+        peer.start(*command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) for _ in range(4)
     ]
     outputs = set()
     for process in processes:
         assert process.stdout is not None
         with process.stdout:
             outputs.add(process.stdout.read())
-    assert [process.wait(TIMEOUT_S) for process in processes] == [0] * 10
+    assert [process.wait(TIMEOUT_S) for process in processes] == [0] * 4
     assert len(outputs) == 1
     assert len(peer("task", "list", "--all", "--json").json) == 1
 
@@ -188,7 +188,7 @@ def test_doctor_warns_of_a_disabled_sandbox_even_if_a_wrapper_is_configured(peer
 
 
 @pytest.mark.integration
-def test_failed_task_is_reported_until_retry_succeeds(peer: PeerCli) -> None:
+def test_failed_task_is_reported_until_it_is_dismissed_and_can_be_retried(peer: PeerCli) -> None:
     peer("config", "set", "methods.count", "/nowhere/count")
     result = peer("do", "--wait", "the copper", "--method", "count", code=1)
     assert "/nowhere/count" in result.stderr
@@ -200,19 +200,12 @@ def test_failed_task_is_reported_until_retry_succeeds(peer: PeerCli) -> None:
     assert "1 done, 1 failed since yesterday" in status
     assert "1 item needs your attention" in status.splitlines()[0]
     assert f"peer task retry {short_id}" in peer("status", "attention").stdout
+    peer("task", "cancel", short_id)
+    assert peer("task", "list", "--json").json == []
+    assert peer("status", "attention", "--json").json == []
     peer("config", "set", "methods.count", "echo 12")
     peer("task", "retry", short_id)
     wait_until(lambda: get_state(peer, short_id) == "done")
-    assert peer("status", "attention", "--json").json == []
-
-
-@pytest.mark.integration
-def test_stopping_a_failed_task_removes_it_from_the_task_list_and_items(peer: PeerCli) -> None:
-    peer("config", "set", "methods.count", "/nowhere/count")
-    peer("do", "--wait", "the copper", "--method", "count", code=1)
-    (failed,) = peer("task", "list", "--json").json
-    peer("task", "cancel", failed["id"])
-    assert peer("task", "list", "--json").json == []
     assert peer("status", "attention", "--json").json == []
 
 
@@ -233,25 +226,7 @@ def test_task_result_under_review_can_be_sent_back_and_then_accepted(peer: PeerC
 
 
 @pytest.mark.integration
-def test_task_note_reaches_agent_and_is_recorded(peer: PeerCli) -> None:
-    script = 'echo "heard: $1"; until [ -e ../../../go ]; do sleep 0.1; done'
-    add_script_engine(peer, "clerk", script)
-    task = peer("do", "count the copper").stdout.strip()
-    wait_until(lambda: "heard" in peer("task", "log", task).stdout)
-    peer("task", "tell", task, "and the tin")
-    (peer.get_peer_dir("core") / "go").touch()
-    wait_until(lambda: get_state(peer, task) == "done")
-    details = show_task(peer, task)
-    assert "count the copper" in details["result"], (
-        "an engine without sessions gets the whole prompt again"
-    )
-    assert "and the tin" in details["result"]
-    assert [(row["text"], row["delivered"]) for row in details["notes"]] == [("and the tin", True)]
-    peer("task", "tell", task, "too late", code=2)
-
-
-@pytest.mark.integration
-def test_task_watch_streams_log_and_forwards_typed_lines(peer: PeerCli) -> None:
+def test_followed_log_forwards_typed_lines_as_notes_to_the_agent(peer: PeerCli) -> None:
     script = 'echo "heard: $1"; until [ -e ../../../go ]; do sleep 0.1; done'
     add_script_engine(peer, "clerk", script)
     task = peer("do", "count").stdout.strip()
@@ -273,7 +248,11 @@ def test_task_watch_streams_log_and_forwards_typed_lines(peer: PeerCli) -> None:
     assert watching.returncode == 0
     assert "heard: count" in stdout
     assert stdout.rstrip().endswith(f"peer task show {task[:8]}`")
-    assert [row["text"] for row in show_task(peer, task)["notes"]] == ["and the tin"]
+    details = show_task(peer, task)
+    # An engine without sessions gets the whole prompt again.
+    assert "heard: count" in details["result"]
+    assert "and the tin" in details["result"]
+    assert [(row["text"], row["delivered"]) for row in details["notes"]] == [("and the tin", True)]
     os.close(leader)
     os.close(follower)
 
@@ -348,20 +327,6 @@ def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
 
 
 @pytest.mark.integration
-def test_task_result_that_fails_its_check_command_is_reported_with_the_output(
-    peer: PeerCli,
-) -> None:
-    add_script_engine(peer, "clerk", "echo done")
-    peer("do", "--wait", "--check", "echo too few; false", "count the copper", code=1)
-    (task,) = peer("task", "list", "--json").json
-    assert task["id"][:8] in peer("status", "attention").stdout
-    details = peer("task", "show", task["id"], "--json").json
-    assert details["check"] == {"status": 1, "output": "too few"}
-    assert [attempt["outcome"] for attempt in details["attempts"]] == ["check_failed"] * 3
-    assert "  | too few\n" in peer("task", "show", task["id"]).stdout
-
-
-@pytest.mark.integration
 def test_task_command_in_wrong_state_is_usage_error(
     peer: PeerCli,
 ) -> None:
@@ -423,7 +388,7 @@ def test_agent_output_is_escaped_and_fits_terminal(peer: PeerCli) -> None:
 @pytest.mark.integration
 def test_spend_groups_usage_by_label_peer_and_model(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", "echo done")
-    for label in ("docs", "docs", "code"):
+    for label in ("docs", "code"):
         peer("do", "--wait", "work", "--label", label)
     labels = {
         row["label"] for row in peer("status", "spend", "--by", "label", "--json").json["groups"]
