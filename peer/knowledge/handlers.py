@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.base.text import prefix_scope
+from peer.knowledge.globs import prefix_scope
 from peer.knowledge.insights.overlap import MAX_OVERLAPS, measure_overlap
 from soma_protocol.effect import Effect, RecordEvidence, Send, StoreKnowledge
 from soma_protocol.expertise import select_experts

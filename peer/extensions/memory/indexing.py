@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING
 
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.storage.vectors import VectorStore
@@ -18,10 +17,6 @@ from peer.kernel.base.tick_report import TickReport
 from peer.kernel.storage import state_keys, statistics
 from peer.kernel.storage.paths import get_home_root, read_private, write_private
 from soma_protocol.errors import HomeError
-
-if TYPE_CHECKING:
-    from peer.extensions.memory.embedding.postgres import SharedIndex
-    from peer.kernel.storage import Home
 
 MARKER_FILE = "embedding-model"
 MAX_EMBEDDINGS_PER_TICK = 250  # About five seconds of work.
@@ -90,22 +85,11 @@ def embed_new_items(peer: LocalPeer, report: TickReport) -> None:
         report.problems.append(f"new items were embedded locally, because {index.source.error}")
 
 
-def apply_deletions(home: Home, shared: SharedIndex | None) -> None:
-    """Delete the items that the home has erased or expired from the shared index (RECALL-9).
-
-    Raises:
-        SharedIndexError: The server failed. The remaining deletions stay queued.
-    """
-    while item_ids := home[VectorStore].list_deletions():
-        if shared is not None:
-            shared.delete(item_ids)
-        home[VectorStore].finish_deletions(item_ids)
-
-
 def _delete_with_backoff(peer: LocalPeer, report: TickReport) -> None:
     now_ms = peer.clock.wall_ms()
     if 0 <= now_ms - peer.home.state.get(state_keys.VECTOR_DELETION_FAILED_AT) < DELETION_RETRY_MS:
         return
+    from peer.extensions.memory.embedding.full_index import apply_deletions
     from peer.extensions.memory.embedding.postgres import SharedIndexError, open_shared_index
 
     shared = open_shared_index(peer.settings[MEMORY].postgres, peer.identity)

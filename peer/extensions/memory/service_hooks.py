@@ -16,7 +16,7 @@ class MemoryServiceHooks(ServiceHooks):
     home_files = (MARKER_FILE,)
 
     def diagnose(self, home: str, identities: Identities) -> Findings:
-        from peer.extensions.memory.embedding.doctor import check_shared_indexes
+        from peer.extensions.memory.doctor import check_shared_indexes
 
         yield from check_shared_indexes(identities)
 

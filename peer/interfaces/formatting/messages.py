@@ -23,7 +23,8 @@ from peer.interfaces.formatting.output import (
 )
 from peer.interfaces.formatting.terminal import wrap_line
 from peer.kernel.base.caller import UNNAMED_AGENT
-from peer.kernel.base.text import format_minute, prefix_scope
+from peer.kernel.base.text import format_minute
+from peer.knowledge.globs import prefix_scope
 
 if TYPE_CHECKING:
     from peer.kernel.mail.message import Message

@@ -5,7 +5,6 @@ Every command that prints something imports this module, so it must stay cheap t
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any, ClassVar, Self
 
 from peer.kernel.platform.dates import format_utc
@@ -13,7 +12,6 @@ from soma_protocol import DAY_MS, HOUR_MS
 
 Row = dict[str, Any]
 UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": HOUR_MS, "d": DAY_MS}
-_MAX_GLOBS_CHARS = 300
 
 
 def format_timestamp(timestamp_ms: int) -> str:
@@ -118,14 +116,3 @@ def _to_json_value(value: Any) -> Any:
     if isinstance(value, JsonModel):
         return value.to_json()
     return [_to_json_value(element) for element in value] if isinstance(value, tuple) else value
-
-
-def describe_globs(globs: Sequence[str]) -> str:
-    """Return untrusted globs as one line, which ends with an ellipsis if it was shortened."""
-    text = " ".join(", ".join(globs).split())
-    return text if len(text) <= _MAX_GLOBS_CHARS else f"{text[: _MAX_GLOBS_CHARS - 1]}…"
-
-
-def prefix_scope(text: str, globs: Sequence[str]) -> str:
-    """Return a rule's text after the globs to which it is limited. Both are untrusted."""
-    return f"[only for {describe_globs(globs)}] {text}" if globs else text

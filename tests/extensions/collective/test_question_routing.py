@@ -18,6 +18,14 @@ from soma_protocol.messages import Answer, Dispute, Insight, Question, Relay, Re
 from soma_protocol.page import ALL
 from soma_registry import layout
 from tests.support import homes
+from tests.support.gossip import (
+    assert_nothing_leaked,
+    list_insight_ids,
+    share,
+    share_invalid_insights,
+    share_many,
+    small_budget,
+)
 from tests.support.links import (
     add_bridge,
     list_holders,
@@ -28,6 +36,8 @@ from tests.support.links import (
     run_all_rounds,
 )
 from tests.support.network import Network
+
+__all__ = ["small_budget"]
 
 pytestmark = pytest.mark.integration
 
@@ -293,3 +303,25 @@ def test_branch_that_delivers_stays_reliable() -> None:
         send_items(hub.peers[asker], [ALL], [QUESTION] * 4)
     hub.run_rounds(CLAIM_DUE_DAYS + 2, hours=24)
     assert not read_branches(hub, plant)["lab"].is_unreliable
+
+
+def test_question_fetches_only_valid_matching_insights_over_two_full_links(
+    small_budget: int,
+) -> None:
+    """LINK-25, QUERY-3."""
+    lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
+    share_many(lab, small_budget + 2)
+    share_many(plant, small_budget + 2)
+    run_all_rounds(networks, 4)
+    share_many(lab, 8, "valves")
+    closest = share(lab, "grease helps against frost", topics=("valves",))
+    share_invalid_insights(lab)
+    run_all_rounds(networks, 2)
+    before = list_insight_ids(plant)
+    del lab.peers["ada"]  # The author need not be running.
+    plant.send("core", ALL, Question(text="who sells kilns?", topics=("kilns",)))
+    [asked] = plant.send("core", ALL, Question(text="what about frost?", topics=("valves",))).ids
+    run_all_rounds(networks, 5)
+    assert list_insight_ids(plant) - before == {closest}
+    assert [node.id for node in homes.list_nodes(lab.peers["core"], "question")] == [asked]
+    assert_nothing_leaked(region)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 
@@ -12,9 +11,17 @@ from peer.kernel.mail.send import send_items
 from peer.knowledge.gossip.alerts import MAX_DAILY_ALERTS_PER_AUTHOR
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.governance.documents import Rule
-from soma_protocol.messages import Alert, Dispute, Endorsement, Insight, Question, Retraction
+from soma_protocol.messages import Alert, Dispute, Endorsement, Question
 from soma_protocol.page import ALL
 from tests.support import homes
+from tests.support.gossip import (
+    assert_nothing_leaked,
+    list_insight_ids,
+    share,
+    share_invalid_insights,
+    share_many,
+    small_budget,
+)
 from tests.support.links import (
     add_bridge,
     list_alert_problems,
@@ -24,23 +31,9 @@ from tests.support.links import (
 )
 from tests.support.network import Network
 
+__all__ = ["small_budget"]
+
 FIRE = Alert(text="the kiln is on fire", severity="critical")
-
-
-def share(network: Network, text: str, author: str = "ada", **fields: Any) -> str:
-    """Publish an insight and return its id."""
-    return network.send(author, ALL, Insight(text=text, **fields)).ids[0]
-
-
-def share_many(network: Network, count: int, topic: str = "noise") -> set[str]:
-    """Publish unendorsed insights and return their ids."""
-    insights = [Insight(text=f"remark {number}", topics=(topic,)) for number in range(count)]
-    return set(send_items(network.peers["ada"], [ALL], insights).ids)
-
-
-def list_insight_ids(network: Network) -> set[str]:
-    """Return the ids of the insights that an ordinary member has."""
-    return {node.id for node in homes.list_nodes(network.peers["core"], "insight")}
 
 
 def count_worst_rounds(networks: list[Network], has_arrived: Callable[[], object]) -> int:
@@ -54,15 +47,6 @@ def count_worst_rounds(networks: list[Network], has_arrived: Callable[[], object
         if has_arrived():
             return number
     pytest.fail("the item never arrived")
-
-
-@pytest.fixture
-def small_budget(monkeypatch: pytest.MonkeyPatch) -> int:
-    """Lower each link's weekly budget, and make its queue span several batches."""
-    monkeypatch.setattr("soma_protocol.limits.link_daily_max", 2)
-    monkeypatch.setattr("peer.knowledge.gossip.selection.BATCH_ITEMS", 4)
-    monkeypatch.setattr("peer.knowledge.gossip.forward.BATCH_ITEMS", 4)
-    return 14
 
 
 @pytest.mark.integration
@@ -184,33 +168,6 @@ def test_alerts_cross_a_full_link_but_one_author_cannot_flood_it(small_budget: i
     assert len(list_alert_problems(region)) == MAX_DAILY_ALERTS_PER_AUTHOR + 1
 
 
-def share_invalid_insights(lab: Network) -> None:
-    """Publish one endorsed insight on valves of each kind that must not leave its cluster."""
-    topics = ("valves",)
-    local_id = share(lab, "secret local", topics=("local", *topics))
-    ids = [
-        share(lab, "secret retracted", topics=topics),
-        share(lab, "secret erased", topics=topics),
-        share(lab, "secret derived", topics=topics, derived_from=(local_id,)),
-        share(lab, "secret squad", topics=topics, squad="red"),
-        share(lab, "secret expired", topics=topics, valid_until=lab.clock.wall_ms() + 2 * DAY_MS),
-        local_id,
-    ]
-    for item_id in ids:
-        lab.send("core", ALL, Endorsement(text="secret opinion"), re=item_id)
-    lab.run_rounds(3)
-    lab.send("ada", ALL, Retraction(reason="secret reason"), re=ids[0])
-    erase_item(lab.peers["ada"], ids[1])
-    lab.run_rounds(hours=48)
-
-
-def assert_nothing_leaked(network: Network) -> None:
-    """Check that a cluster has no text from `share_invalid_insights`."""
-    for kind in ("insight", "answer", "endorsement", "retraction"):
-        nodes = homes.list_nodes(network.peers["core"], kind)
-        assert not [node.text for node in nodes if "secret" in node.text]
-
-
 @pytest.mark.integration
 def test_new_links_backfill_only_valid_insights_and_open_alerts_over_two_hops() -> None:
     """LINK-23."""
@@ -296,26 +253,3 @@ def test_full_link_forwards_the_best_endorsed_first_and_the_rest_later(
         lab.clock.advance(8 * DAY_MS)
         run_all_rounds([lab, region], 1)
     assert list_insight_ids(region) == noise | set(ranking)
-
-
-@pytest.mark.integration
-def test_question_fetches_only_valid_matching_insights_over_two_full_links(
-    small_budget: int,
-) -> None:
-    """LINK-25, QUERY-3."""
-    lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
-    share_many(lab, small_budget + 2)
-    share_many(plant, small_budget + 2)
-    run_all_rounds(networks, 4)
-    share_many(lab, 8, "valves")
-    closest = share(lab, "grease helps against frost", topics=("valves",))
-    share_invalid_insights(lab)
-    run_all_rounds(networks, 2)
-    before = list_insight_ids(plant)
-    del lab.peers["ada"]  # The author need not be running.
-    plant.send("core", ALL, Question(text="who sells kilns?", topics=("kilns",)))
-    [asked] = plant.send("core", ALL, Question(text="what about frost?", topics=("valves",))).ids
-    run_all_rounds(networks, 5)
-    assert list_insight_ids(plant) - before == {closest}
-    assert [node.id for node in homes.list_nodes(lab.peers["core"], "question")] == [asked]
-    assert_nothing_leaked(region)

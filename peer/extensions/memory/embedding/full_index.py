@@ -9,7 +9,6 @@ from typing import NamedTuple
 from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding.postgres import SharedIndex
 from peer.extensions.memory.embedding.semantic import Progress, SemanticIndex
-from peer.extensions.memory.indexing import apply_deletions
 from peer.extensions.memory.storage.vectors import VectorStore
 from peer.kernel.storage import Home
 
@@ -57,3 +56,15 @@ def build_full_index(home: Home, shared: SharedIndex | None, progress: Progress)
     if index.source.error is not None:
         raise index.source.error
     return IndexCounts(pending, index.source.computed, index.source.copied, uploaded)
+
+
+def apply_deletions(home: Home, shared: SharedIndex | None) -> None:
+    """Delete the items that the home has erased or expired from the shared index (RECALL-9).
+
+    Raises:
+        SharedIndexError: The server failed. The remaining deletions stay queued.
+    """
+    while item_ids := home[VectorStore].list_deletions():
+        if shared is not None:
+            shared.delete(item_ids)
+        home[VectorStore].finish_deletions(item_ids)

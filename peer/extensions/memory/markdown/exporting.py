@@ -18,9 +18,10 @@ from contextlib import suppress
 
 from peer.extensions.memory.markdown.sections import format_export_marker
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel, format_timestamp, one_line, prefix_scope
+from peer.kernel.base.text import JsonModel, format_timestamp, one_line
 from peer.kernel.platform.untrusted_files import open_untrusted_file, write_untrusted_file
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.knowledge.globs import prefix_scope
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.models import label_author
 from peer.knowledge.insights.trust import filter_trustworthy
