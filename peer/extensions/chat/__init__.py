@@ -25,6 +25,7 @@ class Extension(Manifest):
     requires = ("code",)
     settings = {"notify": "settings:NOTIFY", "telegram": "settings:TELEGRAM"}
     item_kinds = {"task-notifier": "wire:TaskNotifier"}
+    item_receivers = {"task-notifier": "notifier_exchange:receive_state"}
     secrets = {"telegram": "settings:get_token_source"}
     commands = {"config test-notification": "command:command"}
     hooks = {

@@ -29,6 +29,7 @@ from peer.extensions.chat.wire import (
 from peer.extensions.tasks.lifecycle import leases, updates
 from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.policy.notifiers import is_own_machine, is_steward, is_unowned
+from peer.extensions.tasks.replication.receive import receive_task_message
 from peer.extensions.tasks.transfer.publish import THROTTLE_PAGES
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.config.settings import Settings, load_settings
@@ -47,6 +48,7 @@ from soma_protocol.file_encryption import (
     derive_pairwise_key,
     encrypt_file,
 )
+from soma_protocol.messages import Item
 from soma_protocol.records import replace
 
 # These services act on the machine that calls them, and these parameters name its files.
@@ -121,8 +123,14 @@ def _build_context(peer: LocalPeer, author: str, recipient: str) -> bytes:
     return build_context(peer.identity.network, peer.identity.cluster, label)
 
 
-def receive_state(peer: LocalPeer, author: str, message: TaskNotifier) -> str | None:
-    """Store a member's state inside a transaction, or return the reason to refuse it."""
+def receive_state(peer: LocalPeer, item: Item, audience: str) -> str | None:
+    """Store a member's state inside a transaction, or return the problem if it is refused."""
+    return receive_task_message(peer, item, audience, _store_state)
+
+
+def _store_state(peer: LocalPeer, item: Item) -> str | None:
+    author, message = item.head.author, item.body
+    assert isinstance(message, TaskNotifier)
     if "@" in peer.short_name(author):
         return "notifications are not shared between clusters"
     state = peer.home.state

@@ -75,9 +75,7 @@ class Extension(Manifest):
     decision_subjects = {"run": "dispatch.holds:HeldTasks"}
     caller_checks = {"PEER_TASK": "policy.permissions:check_calling_task"}
     item_traits = {"unscreened": tuple(item_kinds)}
-    item_receivers = dict.fromkeys(
-        (*item_kinds, "task-notifier"), "replication.receive:receive_task_message"
-    )
+    item_receivers = dict.fromkeys(item_kinds, "replication.receive:receive_task_message")
     heartbeat_sections = {
         "tasks": "heartbeat.sections:TasksSection",
         "work": "heartbeat.sections:WorkSection",

@@ -214,12 +214,12 @@ def test_cancel_task_stops_the_task_on_its_peer(cli: PeerCli, client: Client) ->
 def test_list_tasks_filters_and_pages_only_the_clients_requests(client: Client) -> None:
     with client.open_peer() as peer:
         peer.send("core", "typed by the owner")
-    ids = [client.send(text)["id"] for text in "abc"]
+    ids = [client.send("again", messageId=None)["id"] for _ in range(3)]  # Each is a new task.
     client.send("other", "librarian")
     first = client.call("ListTasks", pageSize=2)
     second = client.call("ListTasks", pageSize=2, pageToken=first["nextPageToken"])
     assert sorted(task["id"] for task in first["tasks"] + second["tasks"]) == sorted(ids)
-    assert (second["totalSize"], second["nextPageToken"]) == (3, "")
+    assert (len(set(ids)), second["totalSize"], second["nextPageToken"]) == (3, 3, "")
     assert "artifacts" not in first["tasks"][0]
     assert client.call("ListTasks", contextId=ids[0])["totalSize"] == 1
     assert client.call("ListTasks", status="TASK_STATE_COMPLETED")["tasks"] == []
@@ -250,11 +250,6 @@ def test_repeated_call_sends_no_duplicate_after_a_failure_or_restart(
         assert len(notes) + len(Tasks(peer).tasks(everything=True)) == 2
 
 
-@pytest.mark.integration
-def test_calls_without_a_message_id_create_separate_tasks(client: Client) -> None:
-    assert len({client.send("again", messageId=None)["id"] for _ in range(2)}) == 2
-
-
 def test_public_card_needs_no_token_and_only_the_extended_card_has_topics(
     cli: PeerCli, client: Client
 ) -> None:
@@ -269,20 +264,20 @@ def test_public_card_needs_no_token_and_only_the_extended_card_has_topics(
     assert client.call("GetExtendedAgentCard")["skills"][0]["tags"] == ["metal"]
 
 
-@pytest.mark.parametrize("path", [CARD, f"/team{CARD}", WELL_KNOWN, f"/team{WELL_KNOWN}"])
-def test_card_has_the_public_url_despite_forged_headers(cli: PeerCli, path: str) -> None:
+def test_card_has_the_public_url_despite_forged_headers(cli: PeerCli) -> None:
     """WEB-6."""
     client = Client(cli, public_url=PUBLIC_URL, exposed=["core"])
     names = ("host", "x-forwarded-host", "x-forwarded-prefix", "forwarded")
-    card = client.stranger.get(path, headers=dict.fromkeys(names, "evil.example")).json()
-    assert card["supportedInterfaces"][0]["url"] == f"{PUBLIC_URL}/a2a/core"
+    for path in (CARD, f"/team{CARD}", WELL_KNOWN, f"/team{WELL_KNOWN}"):
+        card = client.stranger.get(path, headers=dict.fromkeys(names, "evil.example")).json()
+        assert card["supportedInterfaces"][0]["url"] == f"{PUBLIC_URL}/a2a/core", path
 
 
-@pytest.mark.parametrize("name", ["all", "core,librarian", "unknown", "scout", "librarian"])
-def test_client_reaches_only_exposed_members(cli: PeerCli, name: str) -> None:
-    client = Client(cli, exposed=["core"] if name == "librarian" else [])
-    assert client.post("SendMessage", name, message=HELLO).status_code == 404
-    assert client.stranger.get(f"/a2a/{name}{WELL_KNOWN}").status_code == 404
+def test_client_reaches_only_exposed_members(cli: PeerCli) -> None:
+    for name in ("all", "core,librarian", "unknown", "scout", "librarian"):
+        client = Client(cli, exposed=["core"] if name == "librarian" else [])
+        assert client.post("SendMessage", name, message=HELLO).status_code == 404, name
+        assert client.stranger.get(f"/a2a/{name}{WELL_KNOWN}").status_code == 404, name
     with client.open_peer() as peer:
         assert (peer.feed("scout"), peer.outbox()) == ([], [])
 

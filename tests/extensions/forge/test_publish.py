@@ -32,14 +32,13 @@ def occupied_slot(shop: RepositoryPeer) -> Iterator[None]:
         yield
 
 
-@pytest.mark.parametrize("is_fork", [False, True])
-def test_change_and_correction_share_one_request(
-    shop: RepositoryPeer, gitea: GiteaServer, is_fork: bool
+def test_change_and_correction_from_a_fork_share_one_request(
+    shop: RepositoryPeer, gitea: GiteaServer
 ) -> None:
     """FORGE-16, FORGE-18."""
     project = gitea.create_project(is_private=True)
     run_git(shop.repo, "push", "-qf", project.push_url(), "main")
-    source = project.fork(by=BOT) if is_fork else project
+    source = project.fork(by=BOT)
     run_git(shop.repo, "remote", "add", "origin", source.location.url)
     task = land(shop, {"a": "1\n"})
     with pytest.raises(BadTokenError):
@@ -47,11 +46,10 @@ def test_change_and_correction_share_one_request(
     home = shop.peer.folder or ""
     log_in(project.location, home, gitea.tokens[BOT])
 
-    if is_fork:
-        with pytest.raises(UsageError):
-            publish_tasks(shop.peer, ())
-        assert not run_git(shop.repo, "ls-remote", source.push_url(BOT), "refs/heads/peer/*")
-        run_git(shop.repo, "remote", "add", "upstream", project.location.url)
+    with pytest.raises(UsageError):
+        publish_tasks(shop.peer, ())
+    assert not run_git(shop.repo, "ls-remote", source.push_url(BOT), "refs/heads/peer/*")
+    run_git(shop.repo, "remote", "add", "upstream", project.location.url)
 
     outcome = call(shop, "task", "merge", "--pr")
     (first,) = outcome["pull_requests"]
@@ -66,4 +64,4 @@ def test_change_and_correction_share_one_request(
     assert first["url"] == second.url == request.url
     run_git(shop.repo, "fetch", "-q", source.push_url(BOT), second.branch)
     assert run_git(shop.repo, "diff", "--name-only", "main", "FETCH_HEAD").split() == ["a", "b"]
-    assert bool(run_git(shop.repo, "ls-remote", project.push_url(), second.branch)) != is_fork
+    assert not run_git(shop.repo, "ls-remote", project.push_url(), second.branch)

@@ -19,7 +19,8 @@ from tests.support.tasks.git_repositories import RepositoryPeer, shop
 
 __all__ = ["shop"]
 
-pytestmark = pytest.mark.integration
+# test_pull_request_queues.py has each round without a server.
+pytestmark = pytest.mark.slow
 
 
 def test_conflict_and_discussion_are_settled_in_one_pull_request(

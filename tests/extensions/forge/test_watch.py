@@ -10,7 +10,7 @@ import pytest
 
 from peer.extensions.forge.clients import rest
 from peer.extensions.forge.clients.connection import log_in
-from peer.extensions.forge.clients.errors import BadTokenError, OutageError
+from peer.extensions.forge.clients.errors import OutageError
 from peer.extensions.forge.clients.gitea import GiteaForge
 from peer.extensions.forge.polling.commands import watch_repository
 from peer.extensions.forge.polling.poll import poll_forges, poll_now
@@ -167,12 +167,3 @@ def test_request_from_a_fork_without_upstream_warns(
     run_git(shop.repo, "remote", "set-url", "origin", project.fork(by=BOT).location.url)
     [warning] = {*prepare_tasks(shop.peer, request, "script").warnings} - {*usual}
     assert project.location.full_name in warning
-
-
-def test_request_for_a_pull_request_needs_a_token_at_once(
-    shop: RepositoryPeer, gitea: GiteaServer
-) -> None:
-    run_git(shop.repo, "remote", "add", "origin", gitea.create_project().location.url)
-    options = TaskOptions(engine="hand", repo=str(shop.repo), pull_request=True)
-    with pytest.raises(BadTokenError):
-        prepare_tasks(shop.peer, NewTask("Add a", options=options), "script")

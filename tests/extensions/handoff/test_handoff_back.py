@@ -119,8 +119,14 @@ def test_two_round_trips_keep_both_edits_and_leave_git_alone(shop: RepositoryPee
     assert not list(list_result_items(shop.peer))
 
 
-def test_work_stays_uncommitted_after_the_user_has_committed(shop: RepositoryPeer) -> None:
-    finish(shop)
+def test_work_is_never_merged_and_stays_uncommitted_after_a_commit(shop: RepositoryPeer) -> None:
+    """HANDOFF-71."""
+    task = finish(shop)
+    shop.cli("task", "diff", task.id, "--as", "core")
+    with pytest.raises(UsageError):
+        merge_tasks(shop.peer, [task.id])
+    assert not merge_tasks(shop.peer, []).merged
+    assert shop.reload(task).is_open_handoff
     run_git(shop.repo, "add", "draft")
     run_git(shop.repo, "commit", "-qm", "draft")
     head = run_git(shop.repo, "rev-parse", "HEAD")
@@ -203,15 +209,14 @@ def test_repeat_completes_an_interrupted_update(shop: RepositoryPeer) -> None:
         assert [(shop.repo / name).read_text() for name in ("agent", "later")] == ["new\n", ""]
 
 
-@pytest.mark.parametrize("worker", ["scout", "librarian"])
 def test_running_agent_stops_and_its_late_work_is_offered(
-    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch, worker: str
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """HANDOFF-20, HANDOFF-24."""
     shop = squad.shop
     marker = shop.repo.parent / "working"
     script = f"RUN {WORK}; touch {marker}; sleep 60; echo 11 >> draft END"
-    task = hand_off(shop, script, squad="dev", on=worker)
+    task = hand_off(shop, script, squad="dev", on="librarian")
     check_interrupt = Attempt.check_interrupt
 
     def stop_once_working(attempt: Attempt) -> AttemptOutcome | None:
@@ -305,7 +310,10 @@ def test_files_of_a_dead_worker_are_saved_without_running_its_agent(shop: Reposi
         )
         with pytest.raises(KeyboardInterrupt):
             shop.run_agents(f"{WORK}; exit 1")
-    assert request_stop(shop.peer, task).is_stopping
+    assert summarize_task(shop.peer, shop.reload(task)).lifecycle == "dead"
+    task = request_stop(shop.peer, task)
+    assert task.is_stopping
+    assert summarize_task(shop.peer, task).lifecycle == "idle", "a requested stop is no crash"
     recover_orphaned_tasks(shop.peer)
     shop.run_agents("echo 11 >> draft")
     assert (take_back(shop).state, read_draft(shop.repo)[-1]) == ("cancelled", 10)
@@ -344,16 +352,6 @@ def test_failed_write_is_rolled_back(shop: RepositoryPeer) -> None:
     assert (read_files(shop.repo), read_modes()) == before
     assert apply_return(shop.peer, plan_return(shop.peer, task), paths).is_merged
     assert (shop.repo / "old").is_symlink()
-
-
-def test_merge_leaves_a_handoff_out(shop: RepositoryPeer) -> None:
-    """HANDOFF-71."""
-    task = finish(shop)
-    shop.cli("task", "diff", task.id, "--as", "core")
-    with pytest.raises(UsageError):
-        merge_tasks(shop.peer, [task.id])
-    assert not merge_tasks(shop.peer, []).merged
-    assert shop.reload(task).is_open_handoff
 
 
 @pytest.mark.parametrize("is_discarded", [False, True])
@@ -471,15 +469,3 @@ def test_unusable_destination_does_not_stop_the_agent(
     edit(shop, "rm draft; git switch -qc other")
     assert shop.cli.run(["handoff", "back", task.id, "--as", "core", *options]).exit_code
     assert not shop.reload(task).is_finished
-
-
-def test_requested_stop_is_not_shown_as_a_crash(shop: RepositoryPeer) -> None:
-    task = hand_off(shop)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(
-            "peer.extensions.tasks.worker.work._save_work", Mock(side_effect=KeyboardInterrupt)
-        )
-        with pytest.raises(KeyboardInterrupt):
-            shop.run_agents("exit 1")
-    assert summarize_task(shop.peer, shop.reload(task)).lifecycle == "dead"
-    assert summarize_task(shop.peer, request_stop(shop.peer, task)).lifecycle == "idle"

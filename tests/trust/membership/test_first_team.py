@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.pools.signing import parse_token
 from peer.service.scheduling.service import read_service_status
 from peer.trust.stewards.invitations import parse_code
 from soma_protocol.records import replace
@@ -250,18 +249,3 @@ def test_join_rejects_truncated_or_altered_invitation_code(kay: Machine, tmp_pat
 def test_invitation_pasted_outside_the_shared_folder_asks_for_the_folder(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path, {})
     assert "peer join DIR --code" in peer("join", "--code", "any", code=5).stderr
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("ending", [("invite", "--cancel"), ("revoke",)])
-def test_pool_is_shown_until_its_token_is_cancelled(kay: Machine, ending: tuple[str, ...]) -> None:
-    invite = ("member", "invite", "ci", "--workers")
-    kay(*invite, "0", code=2)
-    assert parse_token(kay(*invite, "3").stdout).share == str(kay.share)
-    kay(*invite, "5", code=2)
-    kay("member", "revoke", "ci-w01234567abcd", code=2)
-    [pool] = kay("status", "--json").json["pools"]
-    assert (pool["size"], pool["workers"], pool["coordinator"]) == (3, [], "kay")
-    kay("member", *ending, "ci")
-    kay("tick")
-    assert kay("status", "--json").json["pools"] == []

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from peer.extensions.chat import notifier_exchange as notifiers
-from peer.extensions.chat.wire import TaskNotifier
+from collections.abc import Callable
+
 from peer.extensions.tasks.dispatch import assignee, claims
 from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.replication import (
@@ -52,8 +52,20 @@ _REQUEST_HANDLERS = {
 }
 
 
-def receive_task_message(peer: LocalPeer, item: Item, audience: str) -> str | None:
+def receive_task_message(
+    peer: LocalPeer,
+    item: Item,
+    audience: str,
+    apply: Callable[[LocalPeer, Item], str | None] | None = None,
+) -> str | None:
     """Apply a direct submission, record or event. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        item: The message.
+        audience: The audience of its page.
+        apply: Applies another extension's kind once its signer has passed the same checks, and
+            returns the reason for a refusal.
 
     Returns:
         The problem to report if the message was refused, otherwise None.
@@ -64,7 +76,7 @@ def receive_task_message(peer: LocalPeer, item: Item, audience: str) -> str | No
     if reason := _check_signer(peer, item):
         _refuse_message(peer, item, reason)
     else:
-        reason = _route_message(peer, item)
+        reason = (apply or _route_message)(peer, item)
     return None if reason is None else f"task message {item.id[:8]} refused: {reason}"
 
 
@@ -79,8 +91,6 @@ def _route_message(peer: LocalPeer, item: Item) -> str | None:
         return None
     if isinstance(body, TaskState):
         return successors.receive_record(peer, item, body)
-    if isinstance(body, TaskNotifier):
-        return notifiers.receive_state(peer, item.head.author, body)
     if isinstance(body, TaskCommits):
         return commit_transfer.handle_commits_message(peer, item)
     if isinstance(body, TaskEvent):
