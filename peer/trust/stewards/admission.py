@@ -10,6 +10,7 @@ from peer.kernel.base import keys
 from peer.kernel.base.effective_documents import apply_revocations
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.paths import list_identities
+from peer.trust.stewards.applicants import find_vouching_host
 from peer.trust.stewards.catalog import DocumentCatalog
 from peer.trust.stewards.describe import format_key_fingerprint
 from peer.trust.stewards.known_admissions import iter_local_peers
@@ -40,7 +41,6 @@ from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.peer_documents import (
     Card,
     find_predecessor_key,
-    is_endorsed_by_host,
     verify_card,
 )
 from soma_protocol.signing import is_same_fingerprint, normalize_fingerprint
@@ -188,20 +188,6 @@ def admit_peer(
         return draft, False
     changes = {name: updated} | _end_exposed_agents(draft, member, updated)
     return sign_member_changes(signing, current, replace(draft, linked=linked), changes), True
-
-
-def find_vouching_host(roster: Roster, card: Card) -> Member | None:
-    """Return the machine whose active key has vouched for a card's peer as its agent (CARD-6).
-
-    Args:
-        roster: A roster with revocations applied.
-        card: A verified card.
-    """
-    host = roster.get_member(card.host.name) if card.host else None
-    if host is None or host.host or host.pool or host.name == card.name:
-        return None
-    active_keys = (entry.key for entry in host.keys if entry.state == "active")
-    return host if any(is_endorsed_by_host(card, key) for key in active_keys) else None
 
 
 def _verify_host(roster: Roster, card: Card) -> Member | None:

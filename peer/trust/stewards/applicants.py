@@ -8,13 +8,22 @@ and the number of cards examined is limited.
 from __future__ import annotations
 
 from peer.kernel.storage.paths import Identity
-from peer.trust.stewards.admission import find_vouching_host
 from peer.trust.stewards.describe import format_key_fingerprint
 from soma_protocol import canonical, limits
-from soma_protocol.errors import MissingError, RuleError
-from soma_protocol.governance.documents import Roster
+from soma_protocol.errors import (
+    MissingError,
+    RuleError,
+)
+from soma_protocol.governance.documents import (
+    Member,
+    Roster,
+)
 from soma_protocol.names import check_name
-from soma_protocol.peer_documents import verify_card
+from soma_protocol.peer_documents import (
+    Card,
+    is_endorsed_by_host,
+    verify_card,
+)
 from soma_protocol.records import record
 from soma_registry import layout
 from soma_registry.interface import Share
@@ -101,3 +110,17 @@ def _read_unverified_key(data: bytes) -> object:
         return canonical.decode(data)["signed"]["key"]
     except (RuleError, KeyError, TypeError):
         return None
+
+
+def find_vouching_host(roster: Roster, card: Card) -> Member | None:
+    """Return the machine whose active key has vouched for a card's peer as its agent (CARD-6).
+
+    Args:
+        roster: A roster with revocations applied.
+        card: A verified card.
+    """
+    host = roster.get_member(card.host.name) if card.host else None
+    if host is None or host.host or host.pool or host.name == card.name:
+        return None
+    active_keys = (entry.key for entry in host.keys if entry.state == "active")
+    return host if any(is_endorsed_by_host(card, key) for key in active_keys) else None
