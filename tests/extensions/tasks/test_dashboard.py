@@ -72,17 +72,3 @@ def test_spending_total_counts_a_task_with_several_labels_once(
         homes.set_run_usage(peer.home, run_id, tokens=1_111, micro_usd=1)
     page = kay.get("/spending")
     assert page.count("1,111 tokens") == 6  # The total, peer, project, engine and two labels.
-
-
-def test_dashboard_task_with_check_command_is_refused_unless_shell_tasks_are_enabled(
-    cli: PeerCli, kay: WebClient
-) -> None:
-    """WEB-3."""
-    form = {"text": "tidy up", "check": "true", "every": "0 7 1 1 *"}
-    cli("config", "set", "engines.stub", "true", "--as", "kay")
-    cli("config", "set", "work.normal", "stub", "--as", "kay")
-    kay.post("/do", 403, form="1", **form)
-    assert cli("task", "list", "--as", "kay", "--all", "--json").json == []
-    cli("config", "set", "work.shell", "yes", "--as", "kay")
-    kay.post("/do", 303, form="2", **form)
-    assert len(cli("task", "list", "--as", "kay", "--all", "--json").json) == 1

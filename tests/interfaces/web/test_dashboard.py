@@ -24,7 +24,7 @@ from peer.kernel.base import lock
 from peer.kernel.base.text import JsonModel
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
-from tests.support.homes import tasks as homes
+from tests.support import homes
 from tests.support.peer_cli import PeerCli
 from tests.support.servers.ports import find_free_port
 from tests.support.web_client import (
