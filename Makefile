@@ -27,13 +27,14 @@ INPUTS  := $(CREATED) pyproject.toml constraints.txt
 
 LATEST      := build/latest
 EXTRA_TESTS := tests/extensions/memory/test_embedding.py tests/extensions/memory/test_vectors.py tests/contract \
+               tests/extensions/code/contract \
                tests/extensions/memory/test_semantic_search.py \
                tests/extensions/memory/test_semantic_commands.py tests/registry/test_nats.py tests/interfaces/web/test_dashboard.py \
                tests/extensions/sessions/test_mcp_server.py tests/extensions/a2a/test_a2a.py \
                tests/extensions/chat/test_notifications.py
 
 LAB           := tests/windows/lab.sh
-WINDOWS_TESTS := tests/kernel/platform tests/protocol tests/kernel/storage tests/contract tests/windows
+WINDOWS_TESTS := tests/kernel/platform tests/protocol tests/kernel/storage tests/contract tests/windows tests/extensions/code/contract
 
 # Some environments set this, which makes every test subprocess recompile the code.
 unexport PYTHONDONTWRITEBYTECODE
@@ -163,7 +164,7 @@ crash: $(DEV)  ## Inject 10,000 crashes and I/O errors (hours; some need root)
 model: $(DEV)  ## Download the embedding model, for the tests of semantic search
 	$(BIN)/python -m peer knowledge index --download-only || echo 'no model: semantic search is not tested'
 
-sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/extensions/engines/sandbox (needs npm)
+sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/extensions/*/sandbox (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/sandbox $(SRT)
 
 postgres:  ## Install PostgreSQL with pgvector for the shared index's tests (needs micromamba)

@@ -150,7 +150,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # This machine's free disk space must not affect the results.
         patch.setenv("PEER_CHECKS_DISK_WARN_PERCENT", "0")
         # Most tests use scripts outside the task's directory as agents, and must give the same
-        # result whether or not a sandbox is installed. `tests/extensions/engines/sandbox` tests the
+        # result whether or not a sandbox is installed. `tests/extensions/*/sandbox` tests the
         # real one.
         patch.setenv("PEER_WORK_SANDBOX", "off")
         # Otherwise a worker would outlive each test that leaves a task unfinished.

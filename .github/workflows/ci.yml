@@ -65,7 +65,7 @@ jobs:
       - run: python -m pip install -c constraints.txt -e '.[dev]'
       - run: >-
           python -m pytest -n auto --dist worksteal
-          tests/kernel/platform tests/protocol tests/kernel/storage tests/contract tests/windows
+          tests/kernel/platform tests/protocol tests/kernel/storage tests/contract tests/windows tests/extensions/code/contract
 
   install:
     name: Install on ${{ matrix.os }} with Python ${{ matrix.python }}

@@ -7,20 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from peer import Peer, Turn
+from peer import Turn
 from peer.agents.turns import briefing, launcher, lifecycle
 from peer.agents.turns.limits import build_agent_status
 from peer.agents.turns.result import TurnResult
-from peer.extensions.tasks.lifecycle.states import OPEN_STATES
-from peer.extensions.tasks.tools import task_tools
-from peer.extensions.tasks.turns.tasks import add_task
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.mail.send import send_items
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import Question
 from tests.support.agent_machines import Machine, create_laptop
-from tests.support.homes import tasks as homes
 from tests.support.turns import OWNER
 
 SECRET = "ghp_" + "a1B2c3" * 6
@@ -156,18 +152,3 @@ def test_clock_that_is_set_back_delays_no_retry_and_no_follow_up(make_team) -> N
     assert team.list_texts("flaky") == [["Work."], ["Work."]]
     team.run(1, step_ms=HOUR_MS)
     assert len(team.list_turns("flaky")) == 3
-
-
-def test_messages_of_a_task_continue_the_chain_of_its_turn(make_team) -> None:
-    """CAUSE-4."""
-    team = make_team(
-        planner=lambda turn: add_task(turn.peer.local, "Write to planner.", method="noop").id
-    )
-    team.api().send("planner", "Start.")
-    team.run()
-    [task] = homes.list_tasks(team[OWNER], *OPEN_STATES)
-    host: Peer = team.api()
-    host.caller = Caller(UNREGISTERED, task=task_tools._describe_calling_task(host.local, task))
-    host.send("planner", "Again.")
-    team.run()
-    assert [turn.depth for turn in team.list_turns("planner")] == [1, 2]

@@ -9,15 +9,10 @@ from typing import Any
 import pytest
 
 from peer import Peer, Turn
-from peer.extensions.memory.selection.selector import select_insights
-from peer.extensions.memory.selection.situation import Situation
 from peer.interfaces.api.turn import TurnFunction, run_turn_in_process
 from peer.kernel.base.agent_config import AgentConfig, save_agent_config
-from peer.kernel.base.caller import Caller
 from peer.kernel.base.text import Row
 from peer.kernel.mail.send import send_items
-from peer.knowledge.insights.curation.editing import edit_insight
-from peer.knowledge.insights.relevance import Scope
 from peer.knowledge.reputation.linked import (
     ESTABLISHED_SCORE,
     MAX_ERROR_STREAK,
@@ -28,8 +23,7 @@ from peer.trust.governance.muting import set_muted
 from peer.trust.stewards.admission import sign_next_roster, unlink_cluster
 from peer.trust.stewards.signing import get_roster_and_draft
 from soma_protocol import DAY_MS
-from soma_protocol.errors import UsageError
-from soma_protocol.messages import Body, Endorsement, Insight, InsightTriggers
+from soma_protocol.messages import Body, Endorsement, Insight
 from soma_protocol.records import replace
 from tests.support.links import add_bridge, publish_forgery, run_all_rounds
 from tests.support.network import Network
@@ -279,30 +273,3 @@ def test_invented_and_muted_authors_are_not_shown() -> None:
     publish_forgery(team.lab.peers["to-plant"], "pia@plant", Insight(text=FACT))
     team.sync()
     assert FACT not in [row["text"] for row in team.brief("ada", QUESTION)]
-
-
-@pytest.mark.parametrize("is_task", [False, True])
-def test_linked_text_enters_a_session_or_task_only_through_a_search(is_task: bool) -> None:
-    """TRUST-7, FORMAT-5."""
-    team = LinkedTeam("pia")
-    rule = Insight(text=FACT, triggers=InsightTriggers(always=True))
-    linked_id = team.publish("pia", rule)
-    team.endorse(linked_id)
-    team.configure("ben", command="cat")
-    ids = {}
-    for name, cause in (("ben", "rust"), ("ada", "dust")):
-        text = f"The Kalomi valve sticks because of {cause}."
-        team.take_turn(name, "Hello", lambda turn: ids.update({turn.agent: turn.share(text)}))  # noqa: B023
-        team.configure(name, command="cat")  # The notes of ada may still have linked text.
-    team.take_turn("ada", "Hello", lambda turn: ids.update(later=turn.share(f"Indeed: {FACT}")))
-    team.take_turn("ben", "Hello", lambda turn: ids.update(repeated=turn.share(f"Yes: {FACT}")))
-    user = team.lab.peers["core"]
-    situation = Situation(Scope(), is_start=True, prompt=QUESTION, is_task=is_task)
-    assert select_insights(user, situation).ids == [ids["ben"]]
-    with pytest.raises(UsageError):
-        edit_insight(user, linked_id, f"{FACT} Always.")
-    user.caller = Caller(program="claude")
-    session = Peer("", user.identity, local=user)
-    session.caller = user.caller
-    hits = session.recall("Kalomi valve", hybrid=False).hits
-    assert {hit.id for hit in hits} == {linked_id, *ids.values()}

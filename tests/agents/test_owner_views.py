@@ -9,31 +9,18 @@ import pytest
 
 from peer import Turn
 from peer.agents.turns import limits
-from peer.extensions.tasks.views.report import build_report
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import format_status
 from peer.kernel.base.caller import TURN_PROGRAM, UNREGISTERED, Caller
 from peer.kernel.delivery.spending import list_remote_usage
-from peer.kernel.mail.wake_report import NotWoken, explain_sent
 from peer.trust.stewards.charters import build_next_charter, get_base_charter
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.governance.documents import Budget
 from soma_protocol.health_issues import HealthIssue
-from soma_protocol.records import replace
 from tests.support import homes
-from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.turns import OWNER, Team
 
-__all__ = ["open_session"]
-
 NAMES = ("design", "ops", "research", "sales", "writing")
-
-
-@pytest.fixture(autouse=True)
-def _avoid_git(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(
-        "peer.extensions.sessions.runtime.registry.find_root_commit", lambda root: ""
-    )
 
 
 def answer(turn: Turn) -> str:
@@ -85,67 +72,6 @@ def test_status_shows_each_agent_once_with_its_turn_cost_and_obstacle(
     assert [row.split()[:2] for row in rows] == [["research", "paused"], ["writing", "idle"]]
     assert "$1.00" in rows[0]
     assert len(rows[0]) <= 80
-
-
-def test_report_counts_the_turns_of_its_period_and_their_cost(make_team) -> None:
-    team = make_paid_team(make_team, "research", "writing")
-    ask(team)
-    ask(team)
-    report = build_report(team[OWNER], 24)
-    assert [(row["name"], row["turns"], row["cost"]) for row in report.agents] == [
-        ("research", 2, 2.0)
-    ]
-    assert (report.cost, report.tokens) == (2.0, 200)
-    assert "2 turns" in next(report.lines())
-    team.run(step_ms=2 * HOUR_MS)
-    assert build_report(team[OWNER], 1).agents == ()
-
-
-@pytest.mark.parametrize("address", [OWNER, f"{OWNER}/claude"])
-def test_message_of_a_turn_reaches_the_user_and_no_session(
-    make_team, open_session: SessionOpener, address: str
-) -> None:
-    """SESS-71."""
-
-    def write(turn: Turn) -> None:
-        turn.send(address, "Birch has raised its price.")
-        turn.ask(address, "May I buy the report?")
-
-    team = make_team(research=write)
-    session = open_session(team[OWNER])
-    team.api().send("research", "Look at Birch.")
-    team.run(2)
-    assert (session.list_texts(), session.wake()) == ([], False)
-    assert [kind for kind, _ in team.read_inbox()] == ["note", "question"]
-    items = team.api().action_items()
-    assert [item.kind for item in items if item.needs_user] == ["question", "agent_message"]
-
-
-def test_answer_of_a_turn_wakes_the_session_that_asked(
-    make_team, open_session: SessionOpener
-) -> None:
-    """SESS-71."""
-    team = make_team(research=answer)
-    asker = open_session(team[OWNER])
-    other = open_session(team[OWNER], "blog")
-    asker.send("research", "What does Birch charge?")
-    team.run(2)
-    assert (asker.wake(), asker.list_texts()) == (True, ["Birch charges 14 euros."])
-    assert other.list_texts() == []
-
-
-def test_sender_is_told_only_if_the_agent_is_paused(make_team) -> None:
-    """SESS-70."""
-    team = make_team(research=answer)
-    owner = team.api()
-    assert owner.explain_wakes(owner.send("research", "Hello")) == []
-    turn = replace(team["research"], caller=Caller(UNREGISTERED, program=TURN_PROGRAM))
-    assert explain_sent(turn, team.api("research").send(OWNER, "Hello")) == []
-    limits.pause_agent(team["research"])
-    team.run()
-    assert owner.explain_wakes(owner.send("research", "Hello")) == [
-        NotWoken("research", "paused", limits.PAUSED_BY_USER)
-    ]
 
 
 def test_cost_of_turns_is_reported_in_the_heartbeat_and_by_peer(make_team) -> None:

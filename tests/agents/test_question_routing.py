@@ -10,7 +10,6 @@ import pytest
 
 from peer import Turn
 from peer.agents.turns.limits import pause_agent
-from peer.extensions.tasks.policy.workers import is_worker
 from peer.interfaces.api.turn import run_turn_in_process
 from peer.interfaces.views.briefing import build_briefing
 from peer.kernel.base.agent_config import AgentConfig, save_agent_config
@@ -461,10 +460,9 @@ def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
         ask_question(network.peers["ann"], "Who has the key?", squad="dev", preferred_peers=["bob"])
 
 
-def test_agent_of_the_same_home_is_asked_and_offers_to_run_no_task(tmp_path: Path) -> None:
+def test_agent_of_the_same_home_is_asked(tmp_path: Path) -> None:
     """ASKED-2."""
     with closing(turns.Team(tmp_path, scout=lambda turn: RUST)) as team:
         assert ask_question(team[turns.OWNER], QUESTION).preferred_peers == ("scout",)
         team.run(3)
         assert team.read_inbox() == [("answer", RUST)]
-        assert not is_worker(team[turns.OWNER], "scout")

@@ -1,4 +1,4 @@
-"""opencode's plugin and waker, with Node in place of opencode. tests/agents has the real one."""
+"""opencode's plugin and waker, with Node in place of opencode. `programs` has the real one."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """An agent cannot exceed its task's permissions through commands, subtasks, skills or other names.
 
 An unconfined program can evade these rules by unsetting PEER_TASK;
-`tests/extensions/engines/sandbox` covers the rest.
+`tests/extensions/code/sandbox` covers the rest.
 """
 
 from __future__ import annotations

@@ -9,8 +9,6 @@ from pathlib import Path
 import pytest
 
 from peer.agents.turns.launcher import TURN_LOCK
-from peer.extensions.engines.sandbox.probe import SandboxProblem
-from peer.extensions.engines.turns import command_options
 from peer.kernel.base import lock
 from peer.kernel.platform.processes import is_process_running
 from peer.kernel.storage import state_keys
@@ -55,11 +53,9 @@ def test_directory_with_files_is_left_alone(laptop: Machine) -> None:
 
 
 def test_repeating_changes_only_the_given_options(laptop: Machine) -> None:
-    grants = ("--host", "Example.org", "--port", "8080")
-    first = laptop.add_agent("research", "--role", "Tracks prices", "--every", "1h", *grants)
-    assert (first["hosts"], first["ports"]) == (["example.org"], [8080])
-    second = laptop(*ADD, "research", "--budget", "1.5", "--host", "none", "-y", "--json").json
-    assert second == first | {"budget_micro_usd": 1_500_000, "hosts": [], "created_files": []}
+    first = laptop.add_agent("research", "--role", "Tracks prices", "--every", "1h")
+    second = laptop(*ADD, "research", "--budget", "1.5", "-y", "--json").json
+    assert second == first | {"budget_micro_usd": 1_500_000, "created_files": []}
     assert laptop(*ADD, "research", "--json").json == second | {"changed": False}
 
 
@@ -90,10 +86,9 @@ def test_refusals_change_nothing(laptop: Machine) -> None:
     directories += ["link/below", "home/below", "share/below", ".", "~", "~/.."]
     options = [["--every", every] for every in ("often", "0 0 31 2 *", "")]
     options += [["--budget", budget] for budget in ("0", "-1", "nan", "inf")]
-    options += [["--timeout", "5"], ["--host", "http://a.org"], ["--port", "70000"]]
-    options += [["--repo", "team"], ["--role", "two\nlines"], ["--engine", "claude"]]
+    options += [["--timeout", "5"], ["--role", "two\nlines"]]
     runners = [["--python", name] for name in ("agent.py:turn", "broken.py:turn", "none.py:turn")]
-    runners += [["--python", "agent.py"], ["--engine", "unknown"], ["--run", " "]]
+    runners += [["--python", "agent.py"], ["--run", " "]]
     names = ("claude", "all", "turn", "kay", "core", "invited", "Upper")
     before = list_files(laptop)
     for arguments in (
@@ -116,26 +111,6 @@ def test_python_function_is_found_without_running_its_file(laptop: Machine) -> N
     (laptop.base / "agent.py").write_text("raise SystemExit(9)\ndef turn(turn): ...\n")
     added = laptop(*ADD, "echo", "echo", "--python", "agent.py:turn", "--yes", "--json").json
     assert added["function"] == f"{laptop.base / 'agent.py'}:turn"
-
-
-@pytest.mark.posix
-def test_default_runner_is_an_installed_engine_that_needs_a_sandbox(
-    laptop: Machine, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    problem = SandboxProblem("this operating system has no sandbox", "use another")
-    monkeypatch.setattr(command_options, "find_sandbox_problem", lambda peer: problem)
-    monkeypatch.setattr(
-        "peer.extensions.engines.turns.engine_options.lacks_login", lambda host, name: False
-    )
-    programs = laptop.base / "bin"
-    programs.mkdir()
-    laptop.env["PATH"] = str(programs)
-    laptop("agent", "engines")  # This replaces the recorded PATH.
-    laptop(*ADD, "research", "research", "--no-sandbox", "--yes", code=2)
-    (programs / "codex").touch(0o755)
-    assert "--no-sandbox" in laptop(*ADD, "research", "research", "--yes", code=2).stderr
-    added = laptop(*ADD, "research", "research", "--no-sandbox", "--yes", "--json").json
-    assert (added["engines"], added["is_unconfined"]) == (["codex"], True)
 
 
 def test_machine_without_a_network_is_told_to_run_setup(tmp_path: Path) -> None:
@@ -251,19 +226,3 @@ def test_host_gets_the_only_job_and_removal_stops_a_running_turn(
     wait_until(lambda: not is_process_running(pid))
     wait_until(lambda: not is_process_running(runner_pid))
     assert not list(laptop.home.glob("peers/slow.*"))
-
-
-def test_engine_cannot_get_the_script_of_another_agent(laptop: Machine, monkeypatch) -> None:
-    """HOSTED-4."""
-    monkeypatch.setattr(command_options, "find_sandbox_problem", lambda host: None)
-    monkeypatch.setattr(command_options, "check_engines", lambda host, engines: None)
-    directory = laptop.base / "clerk"
-    directory.mkdir()
-    (directory / "agent.py").write_text("def turn(turn): ...\n")
-    clerk = (*ADD, "clerk", str(directory), "--engine", "claude", "--yes")
-    other = (*ADD, "other", str(laptop.base / "other"), "--yes")
-    laptop(*other, "--python", f"{directory}/agent.py:turn")
-    laptop(*clerk, code=2)
-    laptop(*other, "--run", "cat ../clerk/NOTES.md")
-    laptop(*clerk)
-    laptop(*other, "--run", "python3 ../clerk/agent.py", code=2)

@@ -18,10 +18,12 @@ from pathlib import Path
 from peer.kernel.platform.programs import require_program
 
 ROOT = Path(__file__).resolve().parents[4]
+SUITES = ("tests/extensions/*/programs", "tests/extensions/*/contract")
 
 
 def main() -> int:
-    arguments = sys.argv[1:] or ["tests/agents", "tests/contract/test_engines.py"]
+    suites = sorted(str(path) for pattern in SUITES for path in ROOT.glob(pattern))
+    arguments = sys.argv[1:] or suites
     pytest = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *arguments]
     if os.geteuid() != 0:
         return subprocess.run(pytest).returncode

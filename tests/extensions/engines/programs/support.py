@@ -14,9 +14,6 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.extensions.tasks.api import Tasks
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.views.models import TaskSummary
 from tests.extensions.engines.programs.model import ModelRequest, ModelScript, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
 
@@ -81,8 +78,3 @@ def open_core_peer(account: AgentAccount, script: ModelScript) -> Iterator[Peer]
         finally:
             os.environ.clear()
             os.environ.update(saved_environment)
-
-
-def run_task(peer: Peer, text: str, **options: str | bool) -> TaskSummary:
-    """Submit a task, and return it once it has finished or is awaiting review."""
-    return Tasks(peer).do(text, options=TaskOptions(**options), wait=HANG_TIMEOUT_S)  # type: ignore[arg-type]

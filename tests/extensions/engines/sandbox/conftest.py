@@ -17,10 +17,8 @@ from tests.extensions.engines.sandbox.support import (
     require_sandbox,
     skip_probe,
     stop_workers,
-    user_home,
 )
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.tasks.checks import CheckedRepository
 
 
 @pytest.fixture
@@ -53,14 +51,3 @@ def account(unconfined: PeerCli) -> PeerCli:
     unconfined.env["PATH"] = f"{SRT_DIRECTORY}:{unconfined.env['PATH']}"
     skip_probe(unconfined)
     return unconfined
-
-
-@pytest.fixture
-def project(account: PeerCli, monkeypatch: pytest.MonkeyPatch) -> Iterator[CheckedRepository]:
-    for name in ("HOME", "PATH", "PEER_MEMORY_SEMANTIC", "PEER_WORK_SANDBOX"):
-        monkeypatch.setenv(name, account.env[name])
-    for name in [name for name in os.environ if name.startswith(("PIP_", "UV_", "XDG_"))]:
-        monkeypatch.delenv(name)
-    repository = CheckedRepository(account, user_home(account) / "my shop")
-    yield repository
-    repository.peer.home.close()

@@ -8,10 +8,10 @@ import pytest
 
 from peer.extensions.tasks.equipment.loader import load_equipment
 from peer.extensions.tasks.equipment.sources import HomeSource
-from tests.contract.engine_rig import EngineRig
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import for_each_agent, task_tool_call
+from tests.extensions.tasks.contract.engine_rig import EngineRig
 from tests.support.tasks.equipment import (
     PERSONAL_FILES,
     PERSONAL_MARKS,

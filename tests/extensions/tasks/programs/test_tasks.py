@@ -25,9 +25,9 @@ from tests.extensions.engines.programs.support import (
     HANG_TIMEOUT_S,
     for_each_agent,
     open_core_peer,
-    run_task,
     shell_call,
 )
+from tests.extensions.tasks.programs.support import run_task
 
 
 def kill_worker_processes(account: AgentAccount) -> None:

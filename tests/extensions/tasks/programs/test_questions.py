@@ -10,9 +10,9 @@ from tests.extensions.engines.programs.support import (
     HANG_TIMEOUT_S,
     for_each_agent,
     open_core_peer,
-    run_task,
     shell_call,
 )
+from tests.extensions.tasks.programs.support import run_task
 from tests.support.web_client import ParsedPage, WebClient
 
 

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from tests.journeys.conftest import laptop
 from tests.journeys.team import Account
+
+__all__ = ["laptop"]
 
 pytestmark = [pytest.mark.posix, pytest.mark.integration]
 
@@ -33,3 +36,12 @@ def test_service_wakes_an_agent_when_its_task_ends(laptop: Account) -> None:
     assert (directory / "codes").read_text().split() == ["2", "2", "2", "2", "6", "6"]
     [task] = laptop("task", "list", "--all", "--json").json
     assert (task["state"], task["submitted_by"]) == ("done", "kay/planner")
+
+
+def test_granted_repository_must_be_one(laptop: Account) -> None:
+    laptop("agent", "add", "coder", "../coder", "--run", "cat", "--repo", ".", "--yes", code=2)
+    laptop.create_repository()
+    added = laptop(
+        "agent", "add", "coder", "../coder", "--run", "cat", "--repo", ".", "-y", "--json"
+    )
+    assert added.json["repositories"] == [str(laptop.base.resolve())]

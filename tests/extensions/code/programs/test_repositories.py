@@ -8,12 +8,8 @@ import re
 from peer.extensions.tasks.api import Tasks
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
 from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import (
-    for_each_agent,
-    open_core_peer,
-    run_task,
-    shell_call,
-)
+from tests.extensions.engines.programs.support import for_each_agent, open_core_peer, shell_call
+from tests.extensions.tasks.programs.support import run_task
 from tests.support.repositories import run_git
 
 

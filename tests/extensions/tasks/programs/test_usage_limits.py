@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from peer.extensions.engines.base.turn_progress import NOTE_EXIT_GRACE_MS
-from tests.contract.engine_rig import EngineRig
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import HANG_TIMEOUT_S
@@ -21,6 +20,7 @@ from tests.extensions.engines.programs.usage_limits import (
     build_usage_headers,
     reject_request,
 )
+from tests.extensions.tasks.contract.engine_rig import EngineRig
 
 Json = dict[str, Any]
 

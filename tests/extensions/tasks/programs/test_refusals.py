@@ -11,9 +11,9 @@ from tests.extensions.engines.programs.support import (
     for_each_agent,
     open_core_peer,
     poll_running_command,
-    run_task,
     shell_call,
 )
+from tests.extensions.tasks.programs.support import run_task
 
 
 @for_each_agent

@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from tests.contract.engine_rig import EngineRig
 from tests.extensions.engines.programs.model import (
     ModelRequest,
     ModelResponse,
@@ -34,6 +33,7 @@ from tests.extensions.engines.sandbox.targets import (
     parse_escapes,
     plant_targets,
 )
+from tests.extensions.tasks.contract.engine_rig import EngineRig
 from tests.support.agents.config_files import write_files
 from tests.support.polling import wait_until
 

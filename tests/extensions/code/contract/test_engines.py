@@ -19,17 +19,17 @@ from threading import Event
 import psutil
 import pytest
 
-from tests.contract.engine_rig import (
+from tests.extensions.engines.programs.model import ErrorResponse, ModelRequest, ModelResponse
+from tests.extensions.engines.programs.programs.account import AgentAccount
+from tests.extensions.engines.programs.support import HANG_TIMEOUT_S
+from tests.extensions.engines.sandbox.support import SRT_DIRECTORY, commit_all, require_sandbox
+from tests.extensions.tasks.contract.engine_rig import (
     CONFIGURED_ENGINES,
     PROGRAM_ENGINES,
     SPARE_ENGINE,
     SPARE_RESULT,
     EngineRig,
 )
-from tests.extensions.engines.programs.model import ErrorResponse, ModelRequest, ModelResponse
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import HANG_TIMEOUT_S
-from tests.extensions.engines.sandbox.support import SRT_DIRECTORY, commit_all, require_sandbox
 from tests.support.polling import wait_until
 from tests.support.repositories import run_git
 from tests.support.tasks.equipment import (

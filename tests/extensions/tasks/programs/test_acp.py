@@ -9,7 +9,6 @@ from threading import Event
 
 import pytest
 
-from tests.contract.engine_rig import EngineRig, Json
 from tests.extensions.engines.programs.model import (
     ErrorResponse,
     ModelRequest,
@@ -18,6 +17,7 @@ from tests.extensions.engines.programs.model import (
 )
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.sandbox.support import join_squad, run_task
+from tests.extensions.tasks.contract.engine_rig import EngineRig, Json
 from tests.support.polling import wait_until
 
 

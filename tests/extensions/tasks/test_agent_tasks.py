@@ -9,17 +9,19 @@ from typing import Any
 
 import pytest
 
-from peer import AgentGroup, OwnerMessage, Scenario, Turn, simulate
+from peer import AgentGroup, OwnerMessage, Peer, Scenario, Turn, simulate
 from peer.agents.turns.causes import MAX_CHAIN_TURNS
 from peer.agents.turns.launcher import is_tick_needed
 from peer.agents.turns.limits import compute_daily_cost, find_obstacle, resume_agent
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
+from peer.extensions.tasks.policy.workers import is_worker
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
+from peer.extensions.tasks.tools import task_tools
 from peer.extensions.tasks.turns import tasks
 from peer.extensions.tasks.turns.task_records import list_ended_tasks
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES
@@ -27,16 +29,19 @@ from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.api.turn import run_turn_in_process
 from peer.interfaces.mcp import turn_tools
 from peer.interfaces.views.agents import list_agent_items, list_agents
-from peer.kernel.base.caller import TURN_VARIABLE
+from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.stewards.charter_toml import CharterDraft
 from peer.trust.stewards.charters import add_goal, retire_goal, sign_draft
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.governance.documents import Rule
+from tests.agents.conftest import make_team
 from tests.support.homes import tasks as homes
 from tests.support.tasks.network import run_ready_tasks
 from tests.support.turns import OWNER, Team
+
+__all__ = ["make_team"]
 
 AGENT = "planner"
 
@@ -341,3 +346,21 @@ def test_simulated_agent_cannot_add_a_task() -> None:
 
     scenario = Scenario(agents=[AgentGroup("a", inspect)], messages=[OwnerMessage("a", "Go.")])
     assert [turn.summary for turn in simulate(scenario).turns] == ["Refused."]
+
+
+def test_messages_of_a_task_continue_the_chain_of_its_turn(make_team) -> None:
+    """CAUSE-4."""
+    team = make_team(planner=lambda turn: add_task(turn, "Write to planner.", method="noop"))
+    team.api().send("planner", "Start.")
+    team.run()
+    [task] = homes.list_tasks(team[OWNER], *OPEN_STATES)
+    host: Peer = team.api()
+    host.caller = Caller(UNREGISTERED, task=task_tools._describe_calling_task(host.local, task))
+    host.send("planner", "Again.")
+    team.run()
+    assert [turn.depth for turn in team.list_turns("planner")] == [1, 2]
+
+
+def test_agent_offers_to_run_no_task(team: Team) -> None:
+    team.run(3)
+    assert not is_worker(team[OWNER], AGENT)

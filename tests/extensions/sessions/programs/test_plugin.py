@@ -12,7 +12,8 @@ import pytest
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, serve_model
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.programs.codex import open_codex
-from tests.extensions.engines.programs.support import for_each_agent, open_core_peer, run_task
+from tests.extensions.engines.programs.support import for_each_agent, open_core_peer
+from tests.extensions.tasks.programs.support import run_task
 from tests.support.agents.config_files import (
     read_files,
     write_file,

@@ -23,8 +23,10 @@ from peer.kernel.base.config.settings import build_settings
 from peer.kernel.storage.turns import TurnRecord
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
-from tests.support.peer_cli import make_network
+from tests.agents.conftest import make_team
 from tests.support.turns import OWNER, Team
+
+__all__ = ["make_team"]
 
 ANSWER = EngineEvent(ended=True, answer="42", tokens=10, micro_usd=300)
 OUTAGE = EngineEvent(ended=True, error="no route", error_kind="outage")
@@ -200,13 +202,3 @@ def test_placeholder_is_removed_unless_the_user_has_filled_it(tmp_path: Path) ->
         assert (directory / "a/b/c.md").exists()
         (directory / "HEARTBEAT.md").write_text("Check the prices.")
     assert {path.name for path in directory.iterdir()} == {"SOUL.md", "loop.md", "HEARTBEAT.md"}
-
-
-@pytest.mark.parametrize("event", ["SessionStart", "UserPromptSubmit", "Stop"])
-def test_users_hook_is_silent_in_a_program_that_a_turn_has_started(
-    tmp_path: Path, event: str
-) -> None:
-    cli = make_network(tmp_path)
-    variables = {"PEER_AGENT": "scout@lab", "PEER_TURN": "turn.json"}
-    payload = json.dumps({"session_id": "one", "prompt": "Hello", "cwd": str(tmp_path)})
-    assert cli("hook", event, "--as", "core", stdin=payload, env=variables).stdout == ""

@@ -8,7 +8,8 @@ import sys
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import HANG_TIMEOUT_S, open_core_peer, run_task
+from tests.extensions.engines.programs.support import HANG_TIMEOUT_S, open_core_peer
+from tests.extensions.tasks.programs.support import run_task
 from tests.support.agents.stub_programs import wait_for_task
 
 

@@ -1,10 +1,8 @@
-"""Checks that an agent program is one directory and one name in the catalog."""
+"""A new agent program needs one directory and one name in the catalog."""
 
 from __future__ import annotations
 
-import ast
 import json
-import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,7 +12,6 @@ import pytest
 
 from peer.extensions.engines import catalog, programs
 from peer.extensions.engines.base.waker import select_hook_waker
-from peer.extensions.engines.catalog.descriptor import AgentProgram
 from peer.extensions.engines.connect.connector import list_connectors
 from peer.extensions.engines.edit_tools import list_edited_files
 from peer.extensions.engines.sandbox.account_paths import list_account_paths
@@ -23,28 +20,12 @@ from peer.extensions.engines.selection.login_exposure import exposes_login
 from peer.extensions.engines.selection.status import list_engine_programs
 from peer.extensions.sessions.connect import install
 from peer.extensions.tasks.dispatch.candidates import select_model_engine
-from peer.kernel.base.agent_programs import PROGRAM_MARKERS, PROGRAM_NAMES
+from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from tests.support.network import make_network
 
 if TYPE_CHECKING:
-    from tests.conftest import Source
+    pass
 
-PARTS = ("connector", "waker", "engine", "terminal", "conversation", "credential_check")
-ALLOWED_MENTIONS = {
-    "peer/extensions/engines/catalog/__init__.py": {"claude", "opencode"},
-    "peer/kernel/base/agent_programs.py": {*PROGRAM_NAMES, *PROGRAM_MARKERS},
-    # An ACP agent reveals its dialect in its messages, also if `acp.NAME` has started it.
-    "peer/extensions/engines/acp/client.py": {"gemini-cli"},
-    "peer/extensions/engines/acp/tool_calls.py": {"gemini-cli"},
-    # These are settings of opencode.
-    "peer/extensions/engines/programs/opencode/engine.py": {"OPENCODE_DISABLE_CLAUDE_CODE"},
-    "peer/extensions/engines/programs/opencode/login.py": {"GEMINI_API_KEY"},
-    # The sandbox program `srt` uses these names for every agent.
-    "peer/extensions/code/git/snapshot.py": {".claude"},
-    "peer/extensions/engines/sandbox/launch.py": {"/tmp/claude", "CLAUDE_CODE_TMPDIR"},
-    "peer/kernel/base/config/settings.py": {"claude-sonnet-5"},  # A model, not a program.
-    "peer/kernel/base/skill_format.py": {"${CLAUDE_SKILL_DIR}"},  # Skills for any agent use it.
-}
 NEW_PROGRAM = {
     "__init__.py": """
 from peer.extensions.engines.catalog.descriptor import AgentProgram
@@ -81,54 +62,6 @@ class NovaWaker(Waker):
         return "nova_id" in payload
 """,
 }
-
-
-def list_code_words(tree: ast.Module) -> Iterator[str]:
-    """Yield identifiers, imported modules, one-word strings, and variables in longer strings."""
-    docstrings = set()
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
-            docstrings.add(node.value)
-        for value in () if node in docstrings else vars(node).values():
-            if isinstance(value, str):
-                yield from re.findall(r"[A-Z]+_\w+", value) if " " in value else [value]
-
-
-@pytest.mark.integration
-def test_code_outside_the_directory_of_a_program_does_not_name_it(sources: list[Source]) -> None:
-    mentions = {}
-    for source in sources:
-        others = [name for name in PROGRAM_NAMES if f"/programs/{name}/" not in source.path]
-        # Several programs read the plugin format that has this directory.
-        pattern = re.compile(f"(?:{'|'.join(others)})(?!-plugin/)")
-        if not pattern.search(source.text.lower()):
-            continue
-        if words := {word for word in list_code_words(source.tree) if pattern.search(word.lower())}:
-            mentions[source.path] = words
-    assert mentions == ALLOWED_MENTIONS
-
-
-def test_catalog_lists_every_program_directory(root: Path) -> None:
-    packages = {
-        file.parent.name for file in root.glob("peer/extensions/engines/programs/*/__init__.py")
-    }
-    assert packages == set(PROGRAM_NAMES)
-
-
-@pytest.mark.parametrize("name", PROGRAM_NAMES)
-def test_descriptor_is_valid_and_imports_only_its_base_class(root: Path, name: str) -> None:
-    program = catalog.get_program(name)
-    assert set(dir(type(program))) <= set(dir(AgentProgram)), "a misspelt attribute"
-    assert all(argument.lower().endswith("path") for argument in program.edit_tools.values())
-    for reference in filter(None, (getattr(program, part) for part in PARTS)):
-        assert getattr(program.load(reference), "name", name) == name
-    tree = ast.parse(
-        (root / "peer/extensions/engines/programs" / name / "__init__.py").read_bytes()
-    )
-    imports = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
-    assert list(map(ast.unparse, imports)) == [
-        "from peer.extensions.engines.catalog.descriptor import AgentProgram"
-    ]
 
 
 @pytest.fixture
