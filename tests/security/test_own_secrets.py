@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.a2a.tokens import issue_a2a_token
 from peer.extensions.engines.connect.connector import load_connector
 from peer.extensions.engines.connect.environment import repair_forwarded_variables
 from peer.extensions.sessions.hooks.home_guard import touches_home
@@ -38,10 +37,7 @@ def assert_refused(cli: PeerCli, *arguments: str) -> None:
 
 def test_generated_secrets_are_recognised_and_masked_in_logs(cli: PeerCli) -> None:
     home = open_home_in(str(cli.get_peer_dir("core")))
-    secrets = [
-        issue(home, SystemClock(), SystemEntropy())
-        for issue in (issue_a2a_token, issue_login_token)
-    ]
+    secrets = [issue_login_token(home, SystemClock(), SystemEntropy())]
     home.close()
     secrets.append(cli("member", "invite", "guest", "--json").json["code"])
     secrets += [path.read_text() for path in cli.home.glob("*/*/key")]

@@ -24,6 +24,7 @@ from peer.interfaces.locator import Locator
 from peer.interfaces.web import pages
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secret_formats import find_secret
 from soma_protocol.errors import HomeError
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
 from tests.support.homes import tasks as homes
@@ -404,6 +405,7 @@ def test_command_replaces_the_token_of_a_running_server(cli: PeerCli, client: Cl
         printed = cli("web", "--a2a", "--as", "scout", "--json").json
         cli("web", "--a2a", "--as", "scout", "--public-url", PUBLIC_URL, code=2)
     assert set(printed) == {"url", "token", "name"}
+    assert find_secret(printed["token"])
     cli("web", "--a2a", "--as", "scout", "--public-url", "example.org", code=2)
     cli("web", "--a2a", "--as", "scout", "--expose", "unknown", code=3)
     cli("web", "--as", "scout", "--public-url", PUBLIC_URL, code=2)

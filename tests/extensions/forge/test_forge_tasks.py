@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import click
@@ -32,6 +33,7 @@ from peer.kernel.mail.send import build_insight, send_items
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
+from tests.support import peer_cli
 from tests.support.homes import forge as homes
 from tests.support.repositories import FINISH, run_git
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
@@ -285,3 +287,8 @@ def test_check_that_needs_copied_files_is_not_returned_to_the_agent(
     task = shop.reload(task)
     assert (task.state, task.attempt) == ("failed", attempts)
     assert task.code.saved
+
+
+def test_refusal_of_an_agent_keeps_the_option_for_a_pull_request(tmp_path: Path) -> None:
+    peer = peer_cli.make_network(tmp_path)
+    assert "--pr" in peer("task", "merge", "--pr", env={"PEER_AGENT": "core"}, code=6).stderr

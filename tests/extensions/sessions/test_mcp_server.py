@@ -49,6 +49,7 @@ def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
 
 
 @pytest.mark.integration
+@pytest.mark.extensions("handoff")
 def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: PeerCli) -> None:
     """MCP-1: every order is shown with its signer. Only a plan is not a scalar argument."""
     peer("charter", "goal", "add", "clean", "Clean up.")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -15,18 +13,12 @@ from peer.kernel.mail import wake_report
 from peer.trust.membership.join import leave_network
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from tests.support import peer_cli
 from tests.support.network import make_network
 
 
 def test_status_of_the_only_invited_peer_names_the_steward() -> None:
     status = replace(build_status(make_network("core").peers["core"]), stewards=("inviter",))
     assert any("inviter" in line for line in format_status(status))
-
-
-def test_refusal_of_an_agent_keeps_the_option_for_a_pull_request(tmp_path: Path) -> None:
-    peer = peer_cli.make_network(tmp_path)
-    assert "--pr" in peer("task", "merge", "--pr", env={"PEER_AGENT": "core"}, code=6).stderr
 
 
 def test_message_to_a_peer_that_has_left_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
