@@ -159,7 +159,7 @@ drives: $(DEV)  ## Test on every file system that can be mounted (needs root)
 	DRIVES=all $(BIN)/python -m pytest -v tests/drives
 
 crash: $(DEV)  ## Inject 10,000 crashes and I/O errors (hours; some need root)
-	$(BIN)/python -m tests.crash $(if $(KILLS),--kills $(KILLS)) $(if $(SEED),--seed $(SEED))
+	$(BIN)/python -m tests.extensions.collective.crash $(if $(KILLS),--kills $(KILLS)) $(if $(SEED),--seed $(SEED))
 
 model: $(DEV)  ## Download the embedding model, for the tests of semantic search
 	$(BIN)/python -m peer knowledge index --download-only || echo 'no model: semantic search is not tested'

@@ -30,7 +30,7 @@ class Scene(NamedTuple):
     operations: tuple[Operation, ...]
 
 
-def _run_round(world: World, names: tuple[str, ...] = PEERS) -> None:
+def run_round(world: World, names: tuple[str, ...] = PEERS) -> None:
     world.advance_time(QUARTER_DAY_MS)
     world.run_all(*(Operation("", "tick", name) for name in names))
 
@@ -38,9 +38,9 @@ def _run_round(world: World, names: tuple[str, ...] = PEERS) -> None:
 def _set_up_traffic(world: World) -> None:
     """Create a network with messages, insights, questions and receipts in transit."""
     world.set_up_network()
-    _run_round(world)
+    run_round(world)
     world.run_all(Operation("", "share", "scout", (ALL,), "copper conducts"))
-    _run_round(world)
+    run_round(world)
     world.run_all(
         Operation("", "send", "core", ("scout",), "pushed, with a file"),
         Operation("", "ask", "smith", ("scout",), "what conducts?"),
@@ -98,45 +98,39 @@ def _set_up_expiring_data(world: World) -> None:
     """
     _set_up_traffic(world)
     for _ in range(3):
-        _run_round(world)
+        run_round(world)
     world.advance_time(DAY_MS)
-    _run_round(world)
+    run_round(world)
     world.advance_time(267 * DAY_MS)
     world.run_all(Operation("", "share", "core", (ALL,), "a first piece"))
     world.run_all(Operation("", "share", "core", (ALL,), "a second piece"))
-    _run_round(world)
-    _run_round(world)
+    run_round(world)
+    run_round(world)
     world.advance_time(33 * DAY_MS)
     world.run_all(
         Operation("", "send", "core", ("smith",), "smith sleeps, and this expires"),
         Operation("", "send", "core", ("scout",), "scout is awake"),
     )
-    _run_round(world, ("scout", "core"))
+    run_round(world, ("scout", "core"))
     world.advance_time(DAY_MS)
-    _run_round(world, ("core", "scout"))
+    run_round(world, ("core", "scout"))
     world.advance_time(62 * DAY_MS)
 
 
-def _set_up_governance(world: World) -> None:
+def set_up_governance(world: World) -> None:
     """Publish one insight, then require approval for further ones."""
     world.set_up_network()
-    _run_round(world)
+    run_round(world)
     world.run_all(Operation("", "share", "core", (ALL,), "copper conducts"))
-    _run_round(world)
+    run_round(world)
     world.enable_governance()
-    _run_round(world, (*PEERS, MAILBOX))
+    run_round(world, (*PEERS, MAILBOX))
 
 
 def _set_up_approval_request(world: World) -> None:
-    _set_up_governance(world)
+    set_up_governance(world)
     world.run_all(Operation("", "share", "core", (ALL,), "tin melts"))
-    _run_round(world, (*PEERS, MAILBOX))
-
-
-def _set_up_open_vote(world: World) -> None:
-    _set_up_governance(world)
-    world.run_all(Operation("", "propose", "smith", (ALL,), "slow"))
-    _run_round(world)
+    run_round(world, (*PEERS, MAILBOX))
 
 
 SCENES: dict[str, tuple[Scene, ...]] = {
@@ -176,25 +170,15 @@ SCENES: dict[str, tuple[Scene, ...]] = {
     "requests": (
         Scene(
             "governed",
-            _set_up_governance,
+            set_up_governance,
             (Operation("requests", "share", "core", (ALL,), "struck, with a request"),),
         ),
         Scene("asked", _set_up_approval_request, (Operation("requests", "approve", MAILBOX),)),
     ),
-    "votes": (
-        Scene(
-            "proposed",
-            _set_up_open_vote,
-            (
-                Operation("votes", "vote", "core", (ALL,), "slow"),
-                Operation("votes", "tick", "core"),
-            ),
-        ),
-    ),
     "knowledge": (
         Scene(
             "governed",
-            _set_up_governance,
+            set_up_governance,
             (
                 Operation("knowledge", "dispute", "scout", (ALL,), "struck: it does not"),
                 Operation("knowledge", "retract", "core", (ALL,), "struck: it was wrong"),

@@ -30,7 +30,7 @@ def _run_module(module: str, *args: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_short_crash_campaign_finds_no_lost_duplicated_or_corrupt_data() -> None:
-    """Real processes are killed and calls fail in every scene, from sending to voting.
+    """Real processes are killed and calls fail in every scene, from sending to retention.
 
     See TICK-2, TICK-3, SEND-1, SEND-2, SEND-10, EPOCH-4, SHARE-10.
     """

@@ -20,8 +20,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from peer.extensions.collective.voting import proposals
-from peer.extensions.collective.voting.publishing import cast_vote, publish_proposal
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.base import keys
 from peer.kernel.base.clock import Clock, ClockReading, SystemClock
@@ -57,7 +55,6 @@ from tests.support.network import SeededEntropy, make_insight, send_items
 
 PEERS = ("core", "scout", "smith")
 MAILBOX = "kay"
-VOTE_KEY = "pace"
 QUARTER_DAY_MS = DAY_MS // 4
 MAX_RECOVERY_ROUNDS = 10
 _NO_PROCESS = 2**22 + 1
@@ -299,21 +296,6 @@ class World:
             operation, Retraction(reason=operation.text), seed, wrap_share, about="insight"
         )
 
-    def _propose(
-        self, operation: Operation, seed: object, wrap_share: ShareWrapper
-    ) -> dict[str, Any]:
-        peer = self.open_context(operation.peer_name, seed, wrap_share)
-        sent = publish_proposal(peer, VOTE_KEY, operation.text)
-        peer.home.close()
-        return {"ids": sent.ids, "to": sent.to}
-
-    def _vote(self, operation: Operation, seed: object, wrap_share: ShareWrapper) -> dict[str, Any]:
-        peer = self.open_context(operation.peer_name, seed, wrap_share)
-        (proposal,) = proposals.list_proposals(peer)
-        sent = cast_vote(peer, proposal.id, yes=True)
-        peer.home.close()
-        return {"ids": sent.ids, "to": sent.to}
-
     def _approve(
         self, operation: Operation, seed: object, wrap_share: ShareWrapper
     ) -> dict[str, Any]:
@@ -408,16 +390,15 @@ class World:
         return problems
 
     def describe_beliefs(self, name: str) -> str:
-        """Summarise a peer's agreed values and its beliefs about insights, for comparison."""
+        """Summarise a peer's beliefs about insights, for comparison."""
         peer = self.open_context(name)
-        agreed = proposals.list_agreed_values(peer)
         nodes = homes.list_nodes(peer, "insight")
         beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms()).compute_beliefs(nodes)
         peer.home.close()
         states = sorted(
             (item_id, entry.state, entry.doubters) for item_id, entry in beliefs.items()
         )
-        return f"{agreed} {states}"
+        return str(states)
 
     def verify(self, *, strict: bool = True) -> Findings:
         """Check all homes against the ledger; see `verify_homes`."""

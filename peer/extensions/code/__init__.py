@@ -24,6 +24,5 @@ class Extension(Manifest):
         "ServiceHooks": "service_hooks:CodeServiceHooks",
         "ViewHooks": "view_hooks:CodeViewHooks",
     }
-    jobs = {"retention": "jobs:RETENTION"}
     tools = {"session": "tools:add_tools"}
     pages = {"code": "web.pages:PAGES"}

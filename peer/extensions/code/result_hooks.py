@@ -31,6 +31,12 @@ class CommitHooks(ResultHooks):
 
             refresh_queues(peer, may_move=may_move)
 
+    def check_deletion(self, peer: LocalPeer, task: Task) -> None:
+        """Raise SomaError if the working directory has files that are in no commit."""
+        from peer.extensions.code.workspace.leftovers import check_working_directory
+
+        check_working_directory(peer, task)
+
     def publish(self, peer: LocalPeer, tasks: Sequence[Task]) -> None:
         """Bring the tasks' commits into the `peer/` branches of the user's repositories."""
         for queue_id in {task.code.queue for task in tasks if task.code.landed}:

@@ -21,3 +21,4 @@ class Extension(Manifest):
         "task merge": "options:merge_options",
         "task plan": "options:plan_options",
     }
+    jobs = {"retention": "jobs:RETENTION"}

@@ -9,7 +9,6 @@ from peer.extensions.forge.pull_requests.state import has_unpublished_work
 from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -60,9 +59,3 @@ class ForgeMergeHooks(MergeHooks):
                 peer, "merge", short_id, text, remedy, task.since_ms, "info"
             )
         yield from items.values()
-
-    def prune_records(self, peer: LocalPeer) -> None:
-        """Delete the pull requests whose tasks are all gone."""
-        for row in peer.home[PullRequestStore].list_all():
-            if not any(map(peer.home[TaskStore].exists, row.tasks)):
-                peer.home[PullRequestStore].delete(row.branch)

@@ -68,7 +68,7 @@ class Extension(Manifest):
         "StorageHooks": "storage_hooks:TaskStorageHooks",
         "ViewHooks": "view_hooks:TaskViewHooks",
     }
-    jobs = {"sending": "jobs:SENDING", "ended": "jobs:ENDED"}
+    jobs = {"sending": "jobs:SENDING", "ended": "jobs:ENDED", "retention": "jobs:RETENTION"}
     item_refusals = {
         "cancel task": "is a message about a task; stop the task with `peer task cancel ID`"
     }

@@ -1,4 +1,4 @@
-"""The tick's jobs for tasks: budgets, coordination, and starting a worker."""
+"""The tick's jobs for tasks: budgets, coordination, retention, and starting a worker."""
 
 from __future__ import annotations
 
@@ -96,6 +96,12 @@ def _shorten_heartbeat_interval(tick: Tick) -> None:
     shorten_promised_interval(tick.peer)
 
 
+def _delete_old_tasks(tick: Tick) -> None:
+    from peer.extensions.tasks.retention import delete_old_tasks
+
+    delete_old_tasks(tick.peer)
+
+
 def _start_worker(tick: Tick) -> None:
     """Start the worker process if there may be work. It does not need the shared folder."""
     peer = tick.peer
@@ -123,4 +129,5 @@ SENDING = (
     ),
     Job("tasks", _sync_tasks, lambda tick: not is_agent_home(tick.peer.home), acts=False),
 )
+RETENTION = (Job("old tasks", _delete_old_tasks, lambda tick: has_any_task(tick.peer.home.db)),)
 ENDED = (Job("worker", _start_worker, lambda tick: tick.peer.folder, acts=False),)

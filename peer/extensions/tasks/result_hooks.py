@@ -39,3 +39,6 @@ class ResultHooks:
     def get_review_details(self, peer: LocalPeer, task: Task) -> Row:
         """Return further details of an own result that awaits a review or a merge."""
         return {}
+
+    def check_deletion(self, peer: LocalPeer, task: Task) -> None:
+        """Raise SomaError if an old task's directory has files that exist nowhere else."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.code.merging.retention import delete_old_tasks
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.retention import delete_old_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.extensions.code.merging import merge, retention
+from peer.extensions.code.merging import merge
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.code.merging.results import fetch_result
+from peer.extensions.tasks import retention
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.git.rules import GitRules
 from peer.extensions.tasks.replication import takeover

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.settings import WORK
 from peer.kernel.base import lock
 from peer.kernel.base.config import settings, settings_editor
 from tests.support.peer_cli import PeerCli, make_network
@@ -21,7 +20,9 @@ def peer(tmp_path: Path) -> PeerCli:
 
 def test_config_show_reports_source_of_each_value(peer: PeerCli) -> None:
     peer("config", "set", "run.poll_s", "9", "--as", "core")
-    rows = peer("config", "show", "--as", "core", "--json", env={"PEER_WORK_SLOTS": "3"}).json
+    rows = peer(
+        "config", "show", "--as", "core", "--json", env={"PEER_SCHEDULE_SPREAD_S": "3"}
+    ).json
     assert [row["name"] for row in rows] == settings.list_setting_names()
     by_name = {row["name"]: row for row in rows}
     assert by_name["run.poll_s"] == {
@@ -32,7 +33,7 @@ def test_config_show_reports_source_of_each_value(peer: PeerCli) -> None:
         "description": "seconds between polls when polling",
         "environment": "PEER_RUN_POLL_S",
     }
-    assert by_name["work.slots"]["origin"] == "environment"
+    assert by_name["schedule.spread_s"]["origin"] == "environment"
     assert by_name["schedule.cron"]["origin"] == "default"
     stdout = peer("config", "show", "--as", "core").stdout
     assert by_name["run.poll_s"]["description"] in stdout
@@ -64,27 +65,27 @@ def test_concurrent_setting_changes_are_both_saved(peer: PeerCli) -> None:
     folder = str(peer.get_peer_dir("core"))
     with lock.wait_for_lock(folder, settings.SETTINGS_LOCK, lambda: None):
         other = threading.Thread(
-            target=settings_editor.save_setting, args=(folder, "work.slots", 7)
+            target=settings_editor.save_setting, args=(folder, "schedule.spread_s", 7)
         )
         other.start()
         other.join(0.2)  # Long enough to finish if it ignored the lock.
         (peer.get_peer_dir("core") / "settings.toml").write_text("[run]\npoll_s = 9\n")
     other.join()
     loaded = settings.load_settings(folder, {})
-    assert (loaded.run.poll_s, loaded[WORK].slots) == (9, 7)
+    assert (loaded.run.poll_s, loaded.schedule.spread_s) == (9, 7)
 
 
 def test_settings_file_with_bom_and_crlf_is_read_and_preserved(peer: PeerCli) -> None:
 
     file = peer.get_peer_dir("core") / "settings.toml"
-    file.write_bytes(b'\xef\xbb\xbf[work]\r\nworker = "no"\r\nslots = 3\r\n')
+    file.write_bytes(b'\xef\xbb\xbf[schedule]\r\nzone = "UTC"\r\nspread_s = 3\r\n')
     peer("tick", "--as", "core")
-    peer("config", "set", "work.slots", "4", "--as", "core")
-    assert b'worker = "no"\r\n' in file.read_bytes()
+    peer("config", "set", "schedule.spread_s", "4", "--as", "core")
+    assert b'zone = "UTC"\r\n' in file.read_bytes()
     loaded = settings.load_settings(str(peer.get_peer_dir("core")), {})
-    assert (loaded[WORK].worker, loaded[WORK].slots) == ("no", 4)
-    file.write_text('[work]\nworker = "no"\n', encoding="utf-16")
-    assert settings.load_settings(str(peer.get_peer_dir("core")), {})[WORK].worker == "no"
+    assert (loaded.schedule.zone, loaded.schedule.spread_s) == ("UTC", 4)
+    file.write_text('[schedule]\nzone = "UTC"\n', encoding="utf-16")
+    assert settings.load_settings(str(peer.get_peer_dir("core")), {}).schedule.zone == "UTC"
     file.write_text("# café\n", encoding="cp1252")
     assert "UTF-8" in peer("tick", "--as", "core", code=2).stderr
 
@@ -202,9 +203,9 @@ def test_mistyped_environment_variable_warns_without_failing(peer: PeerCli) -> N
         "--as",
         "core",
         "--json",
-        env={"PEER_WORK_SOLTS": "3", "PEER_NAME": "core"},
+        env={"PEER_RUN_PLOL_S": "3", "PEER_NAME": "core"},
     )
     (warning,) = result.stderr.splitlines()
     assert warning.startswith("peer: ")
-    assert re.findall(r"PEER_\w+", warning) == ["PEER_WORK_SOLTS", "PEER_WORK_SLOTS"]
+    assert re.findall(r"PEER_\w+", warning) == ["PEER_RUN_PLOL_S", "PEER_RUN_POLL_S"]
     assert result.json

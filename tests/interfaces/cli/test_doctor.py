@@ -25,8 +25,7 @@ from soma_registry import peer_folder
 from tests.support import homes
 from tests.support.peer_cli import NAMES, ROOT, PeerCli, make_network
 
-# The test network's steward key is not encrypted, and `tests/conftest.py` turns the sandbox off.
-USUAL_WARNINGS = ["steward key", *(f"{name}: sandbox" for name in sorted(NAMES))]
+USUAL_WARNINGS = ["steward key"]  # That of the test network is not encrypted.
 
 
 @pytest.fixture
@@ -34,8 +33,13 @@ def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
+def list_checks(result: Any) -> list[Any]:
+    """Return the checks, except the warnings that `tests/conftest.py` has turned a sandbox off."""
+    return [check for check in result.json["checks"] if not check["check"].endswith(": sandbox")]
+
+
 def list_check_names(result: Any, level: str) -> list[str]:
-    return [check["check"] for check in result.json["checks"] if check["severity"] == level]
+    return [check["check"] for check in list_checks(result) if check["severity"] == level]
 
 
 @pytest.mark.integration
@@ -150,7 +154,7 @@ def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) ->
     assert [path for path in protected if not path.exists()] == []
     assert {path.stat().st_mode & 0o777 for path in core.iterdir()} == {0o600}
     assert core.stat().st_mode & 0o777 == 0o700
-    remaining = [entry for entry in result.json["checks"] if entry["severity"] != "ok"]
+    remaining = [entry for entry in list_checks(result) if entry["severity"] != "ok"]
     assert [entry["check"] for entry in remaining] == [*USUAL_WARNINGS, "core: heartbeat"]
     assert "peer tick" in remaining[-1]["remedy"]
     cli("tick", "--all")
@@ -193,7 +197,7 @@ def test_doctor_fix_rewrites_a_peers_public_key_file_if_it_is_foreign_or_invalid
         home = cli.base / "thief"
         cli("join", str(cli.share), "--name", "core", "--rekey", "--home", str(home))
     warnings = list_check_names(cli("doctor", "--as", "core", "--json"), "warn")
-    assert warnings == ["steward key", "core: sandbox", "core: card"]
+    assert warnings == ["steward key", "core: card"]
     cli("doctor", "--as", "core", "--fix")
     assert json.loads(card.read_bytes())["signed"]["key"] == json.loads(before)["signed"]["key"]
 

@@ -2,24 +2,15 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.sandbox.doctor import check_sandbox
-from peer.extensions.engines.sandbox.probe import update_sandbox_problem
-from peer.extensions.tasks.dispatch import assign
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
-from peer.kernel.storage.paths import list_identities
 from peer.service.scheduling.crontab import is_cron_running
 from soma_protocol.errors import HomeError
-from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.scheduler_tools import FakeSchedulerTools
-from tests.support.tasks.cli import open_local_peer
 
 KAY = ("--as", "kay")
 CORE = ("--as", "core")
@@ -117,19 +108,6 @@ def test_resuming_one_peer_of_a_halted_network_names_the_wider_halt(peer: PeerCl
     assert "wider halt" in peer("resume", "core", code=3).stderr
 
 
-def test_working_sandbox_clears_the_warning_of_every_local_peer(
-    peer: PeerCli, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("PEER_WORK_SANDBOX", "on")
-    monkeypatch.setattr("peer.extensions.engines.sandbox.doctor.find_missing_programs", list)
-    monkeypatch.setattr("peer.extensions.engines.sandbox.doctor.run_probe", lambda peer: None)
-    with open_local_peer(peer, "scout") as scout:
-        update_sandbox_problem(scout, is_restricting=True)
-    assert "no sandbox" in peer("status", "attention", "--as", "scout").stdout
-    list(check_sandbox(list_identities(str(peer.home), "peers")))
-    assert "no sandbox" not in peer("status", "attention", "--as", "scout").stdout
-
-
 @pytest.mark.usefixtures("mailbox")
 def test_join_code_in_wrong_folder_does_not_suggest_creating_network(
     peer: PeerCli, laptop: PeerCli
@@ -150,37 +128,9 @@ def test_network_show_lists_unconfirmed_halt_after_link_add(peer: PeerCli, plant
     assert "not confirmed yet by core" in peer("network", "show").stdout
 
 
-def test_new_squad_accepts_tasks_before_next_tick(peer: PeerCli) -> None:
-    peer("squad", "add", "dev", "librarian", "scout")
-    assert "steward" not in peer("do", "--squad", "dev", "echo one", *CORE).stderr
-    assert "`peer squad add dev core`" in peer("do", "--squad", "dev", "count", *CORE).stderr
-    assert "steward" not in peer("do", "--on", "scout", "count", "--as", "librarian").stderr
-    assert peer("squad").stdout == "dev  librarian, scout\n"
-
-
-def test_remote_task_needing_approval_suggests_squad_add(peer: PeerCli) -> None:
-    stderr = peer("do", "--on", "scout", "count", *CORE).stderr
-    assert "`peer squad add team core scout`" in stderr
-
-
-@pytest.mark.usefixtures("mailbox")
-def test_approval_request_in_inbox_points_to_approvals_command(peer: PeerCli) -> None:
-    rule = '[[policy]]\neffect = "run"\nkind = "echo"\nverdict = "approve"\n'
-    (peer.base / "charter.toml").write_text(f'scope = "*"\nreplaces = 1\n{rule}')
-    peer("charter", "sign", "charter.toml")
-    peer("do", "echo one", *CORE, code=6)
-    peer.tick_all()
-    peer("tick", *KAY)
-    stdout = peer("inbox", *KAY).stdout
-    assert "requests approval to run this task" in stdout
-    assert "echo one" in stdout
-    assert "peer steward approvals" in stdout
-
-
 @pytest.mark.integration
 def test_halted_peer_shows_reason_and_resume_command(peer: PeerCli) -> None:
     peer("halt", "--reason", "smoke")
-    assert "`peer resume`" in peer("do", "echo one", *CORE).stderr
     screen = peer("status", *CORE).stdout
     assert screen.startswith("halted by a steward: the whole network (smoke)\n")
     assert "`peer resume`" in screen
@@ -256,51 +206,10 @@ def test_terminal_wrapping_keeps_commands_whole_and_pipes_unwrapped(peer: PeerCl
     assert long_lines == [command]
 
 
-@pytest.mark.usefixtures("mailbox")
-def test_task_awaiting_approval_is_listed_as_waiting_and_approve_shows_one_hash(
-    peer: PeerCli,
-) -> None:
-    rule = '[[policy]]\neffect = "run"\nkind = "echo"\nverdict = "approve"\n'
-    (peer.base / "charter.toml").write_text(f'scope = "*"\nreplaces = 1\n{rule}')
-    peer("charter", "sign", "charter.toml")
-    peer("do", "echo one", *CORE, code=6)
-    peer.tick_all()
-    peer("tick", *KAY)
-    stderr = peer("steward", "approve", peer("steward", "approvals", "--json").json[0]["id"]).stderr
-    assert len(set(re.findall("[0-9a-f]{64}", stderr))) == 1
-    assert "waits for a steward's approval" in peer("task", "list", *CORE).stdout
-
-
-def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id(
-    peer: PeerCli,
-) -> None:
-    with open_local_peer(peer, "core") as core:  # No worker is started.
-        id_ = submit.add_task(core, "echo one", options=TaskOptions(on="scout")).id[:8]
-        assign.dispatch_pending(core)
-    peer.tick_all()
-    assert id_ in peer("task", "show", id_, "--as", "scout").stdout
-    with open_local_peer(peer, "core") as core:
-        task = homes.get_task(core, id_)
-        run_id = homes.start_run(core, task, "scout@other", core.clock.wall_ms())
-        homes.set_run_usage(core, run_id, 10, 10)
-    assert "unknown, run by scout" in peer("status", "spend", *CORE).stdout
-
-
 def test_squad_without_a_coordinator_suggests_naming_one(peer: PeerCli) -> None:
     assert "peer squad coordinator dev" in peer("squad", "add", "dev", "scout").stdout
     peer("squad", "coordinator", "dev", "scout")
     assert "coordinator" not in peer("squad", "add", "dev", "core").stdout
-
-
-def test_member_first_seen_between_ticks_gets_a_squad_task(peer: PeerCli, laptop: PeerCli) -> None:
-    joined = laptop("join", str(peer.share), "--name", "server", "--json").json
-    peer("member", "admit", "server", "--fingerprint", joined["fingerprint"])
-    peer("squad", "add", "dev", "core", "server")
-    laptop("tick")
-    peer("agent", "sessions", *CORE)
-    with open_local_peer(peer, "core") as core:
-        task = submit.add_task(core, "noop", options=TaskOptions(squad="dev"))
-        assert assign.select_assignee(core, task) == "server"
 
 
 @pytest.mark.integration

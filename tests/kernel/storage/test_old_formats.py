@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.sessions.hooks.fast_hook import can_skip_hook
 from peer.interfaces.locator import Locator
 from peer.kernel.storage.paths import START_AGAIN_REMEDY, OldHomeError
 from peer.trust.governance.verify_documents import verify_network_marker
@@ -15,7 +14,7 @@ from peer.trust.stewards.create_network import check_not_a_network
 from peer.trust.stewards.steward_keys import restore_steward
 from soma_protocol.errors import WrongShareError
 from soma_registry import layout
-from tests.support.tasks.network import make_squad_network
+from tests.support.network import make_network
 
 OLD_FILES = {
     "identity.json": b'{"cluster":"lab","key":"k","name":"kay","network":"abababab","share":"/"}',
@@ -39,7 +38,6 @@ def test_old_home_is_refused_and_unchanged(tmp_path: Path, role: str) -> None:
     folder = write_old_identity(tmp_path / role)
     with pytest.raises(OldHomeError):
         _ = Locator(home=str(tmp_path), environment={}).home
-    assert not can_skip_hook(["hook", "PreToolUse", "--home", str(tmp_path), "--as", "kay"])
     assert {file.name: file.read_bytes() for file in folder.iterdir()} == OLD_FILES
 
 
@@ -72,7 +70,7 @@ def test_selecting_an_old_shared_folder_gives_the_advice(tmp_path: Path) -> None
 
 @pytest.mark.integration
 def test_forged_old_marker_does_not_prevent_the_repair_of_a_remote() -> None:
-    peer = make_squad_network("core").peers["core"]
+    peer = make_network("core").peers["core"]
     marker = peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX)
     peer.share.write(layout.MARKER, OLD_MARKER)
     repair._restore_marker(peer, may_replace_network=False)

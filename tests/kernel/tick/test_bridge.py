@@ -145,7 +145,7 @@ def test_vandalized_linked_folder_does_not_fail_the_tick(
 
 
 def test_invalid_settings_of_the_linked_identity_do_not_fail_the_tick(lab: ClusterCli) -> None:
-    lab("config", "set", "work.reserve", "0", "--as", "lab")
+    lab("config", "set", "run.poll_s", "5", "--as", "lab")
     [path] = lab.home.glob("peers/lab.*/*.toml")
     path.write_bytes(b"[")
     assert lab("tick", "--as", "gate", "--json").json["problems"]

@@ -3,20 +3,9 @@
 from __future__ import annotations
 
 import json
-import shlex
-import subprocess
-from pathlib import Path
 
 import pytest
 
-from peer.extensions.code.queue.merge_queue import run_merge_queues
-from peer.extensions.tasks.lifecycle.states import OPEN_STATES
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
-from peer.extensions.tasks.task_paths import get_task_dir
-from peer.extensions.tasks.worker.loop import run_slot
-from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.config import settings_editor
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.trace import trace_message
@@ -26,19 +15,16 @@ from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import NotFoundError
 from soma_protocol.page import ALL, Stream
 from soma_registry import layout
-from tests.support.homes import tasks as homes
+from tests.support import homes
 from tests.support.network import (
-    FolderNetwork,
     Network,
     deny_access,
     fail_always,
     make_insight,
     make_network,
 )
-from tests.support.repositories import FINISH
 
 HOURS = 24.0
-_GIT_IDENTITY = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
 
 
 def run_days(network: Network, days: int, *only: str) -> None:
@@ -231,9 +217,6 @@ def test_wall_clock_jump_does_not_trigger_retention(reboot: bool) -> None:
     network.send("core", "scout", "waits")
     network.send("core", "all", make_insight("stays"))
     network.run_rounds(1, only=["core", "smith"])
-    core = network.peers["core"]
-    task = submit.add_task(core, "echo what was done")
-    assert run_slot(core, 0, make_task_runner(0)) == 1
     if reboot:
         network.clock.reboot()
     network.clock.shift_wall_clock(3_650 * DAY_MS)
@@ -241,7 +224,6 @@ def test_wall_clock_jump_does_not_trigger_retention(reboot: bool) -> None:
         network.tick("core")
     assert network.list_files("peers/scout/inbox") != []
     assert list_feed_seqs(network, "core") == [1]
-    assert homes.get_task(core, task.id).result == "what was done"
     network.run_rounds(3)
     assert "core: waits" in network.processed("scout")
 
@@ -533,40 +515,3 @@ def test_message_queued_after_newest_rows_were_deleted_is_not_expired() -> None:
     assert [row.state for row in Mailbox(core.home, core.identity).list_unacknowledged()] == [
         "delivered"
     ]
-
-
-@pytest.mark.integration
-def test_old_tasks_are_deleted_unless_they_have_dependents_or_uncommitted_files(
-    tmp_path: Path,
-) -> None:
-
-    network = FolderNetwork(tmp_path, ("core",))
-    peer = network.peers["core"]
-    file = tmp_path / "plan.txt"
-    file.write_text("north")
-    old = submit.add_task(peer, "echo old", files=[str(file)])
-    needed = submit.add_task(peer, "echo needed")
-    shop = tmp_path / "shop"
-    for args in ("init -q shop", "-C shop commit -q --allow-empty -m begun"):
-        subprocess.run(["git", *_GIT_IDENTITY, *args.split()], cwd=tmp_path, check=True)
-    engine_command = shlex.join(["sh", "-c", f"echo left > ignored.log; {FINISH}"])
-    settings_editor.save_setting(peer.folder or "", "engines.hand", engine_command)
-    (shop / ".git" / "info" / "exclude").write_text("*.log\n")
-    submit.add_task(peer, "leave a log", options=TaskOptions(engine="hand", repo=str(shop)))
-    in_review = submit.add_task(peer, "judge me", options=TaskOptions(engine="hand", review=True))
-    submit.add_task(peer, "echo later", after=[needed.id, in_review.id])
-    assert run_slot(peer, 0, make_task_runner(0)) == 4
-    run_merge_queues(peer)
-    folder = Path(get_task_dir(peer, old.id))
-    network.run_rounds(80 * 4)
-    assert (folder / "files" / "plan.txt").is_file()
-    network.run_rounds(12 * 4)
-    assert not folder.exists()
-    assert sorted(task.text for task in homes.list_tasks(peer, *OPEN_STATES, "done")) == [
-        "echo later",
-        "echo needed",
-        "judge me",
-        "leave a log",
-    ]
-    assert any("ignored.log" in problem.text for problem in homes.list_problems(peer))
-    network.close()

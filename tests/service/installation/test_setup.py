@@ -11,9 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.extensions.memory.settings import MEMORY
 from peer.interfaces.cli.commands.setup import format_summary
-from peer.kernel.base.config.settings import load_settings
 from peer.kernel.storage.paths import Identity, list_identities
 from peer.service.findings import finding_warn
 from peer.service.installation.network import NetworkChoice, enter_network
@@ -64,37 +62,6 @@ def test_agent_cannot_set_up_or_uninstall(laptop: PeerCli, command: tuple[str, .
 
 
 @pytest.mark.parametrize(
-    ("options", "answers", "expected"),
-    [
-        (["--yes"], [], "yes"),
-        (["--yes", "--no-learning"], [], "no"),
-        ([], [True, True], "yes"),
-        ([], [True, False], "no"),
-    ],
-)
-def test_decision_on_learning_is_made_once(
-    laptop: PeerCli, options: list[str], answers: list[bool], expected: str
-) -> None:
-    """LEARN-1."""
-    (laptop.base / ".codex").mkdir()
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("click.confirm", Mock(side_effect=answers))
-        for module in ("confirmation", "commands.setup"):
-            patch.setattr(f"peer.interfaces.cli.{module}.is_terminal", Mock(return_value=True))
-        laptop("setup", "--no-passphrase", *options)
-    laptop(*SETUP)
-    [folder] = laptop.home.glob("peers/*")
-    assert load_settings(str(folder), {})[MEMORY].learn == expected
-
-
-def test_missing_prerequisites_are_not_reported_as_working(laptop: PeerCli) -> None:
-    result = laptop(*SETUP).json
-    assert (result["ok"], result["sandbox"], result["agents"]) == (False, False, [])
-    assert {"sandbox", "git"} <= {problem["check"] for problem in result["problems"]}
-    assert not Path(result["share"]).is_relative_to(laptop.home)
-
-
-@pytest.mark.parametrize(
     "step",
     [
         "trust.stewards.create_network.save_identity",
@@ -137,28 +104,12 @@ def test_simultaneous_setups_create_one_network(laptop: PeerCli, step: str) -> N
     assert len(list_identities(home, "stewards")) == len(list_identities(home, "peers")) == 1
 
 
-def test_broken_agent_fails_the_setup_but_not_the_other_agents(laptop: PeerCli) -> None:
-    for name in (".claude", ".codex"):
-        (laptop.base / name).mkdir()
-    (laptop.base / ".claude/settings.json").write_text("{")
-    assert laptop(*SETUP, code=1).json["agents"] == ["codex"]
-    assert laptop(*PURGE, code=1).json["errors"]
-    assert list_identities(str(laptop.home), "stewards")
-    assert not (laptop.base / ".codex/config.toml").exists()
-
-
 def test_local_network_invites_nobody_until_it_has_moved(laptop: PeerCli) -> None:
     share = laptop(*SETUP).json["share"]
     assert not laptop("member", "invite", "server", code=6).stdout
     laptop("member", "invite", "server", "--move-to", str(laptop.base / "no" / "drive"), code=5)
     network = laptop("network", "show", "--json").json
     assert (network["share"], network["members"]) == (share, [])
-
-
-@pytest.mark.usefixtures("invitation")
-def test_unused_invitation_does_not_degrade_the_cluster(laptop: PeerCli) -> None:
-    laptop("tick")
-    assert laptop("network", "clusters", "--json").json["clusters"][0]["health"] == "ok"
 
 
 def test_printed_command_can_be_repeated_after_its_code_is_invalid(

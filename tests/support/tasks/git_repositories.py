@@ -14,10 +14,11 @@ from typing import Any, NamedTuple, TypeVar
 import pytest
 
 from peer.extensions.code.git.snapshot import Confine, run_unconfined
-from peer.extensions.code.merging import gate, retention
+from peer.extensions.code.merging import gate
 from peer.extensions.code.merging.merge import select_tasks
 from peer.extensions.code.queue.merge_queue import run_merge_queues
 from peer.extensions.code.workspace.worktree import mark_unsaved, prepare_workspace, save_workspace
+from peer.extensions.tasks import retention
 from peer.extensions.tasks.git.read_only import ChangeRefusedError
 from peer.extensions.tasks.lifecycle.merge_state import rebase_queue
 from peer.extensions.tasks.repository.repositories import open_mirror, prepare_submission

@@ -4,14 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission.prepare import prepare_tasks
-from peer.extensions.tasks.submission.request import NewTask
 from peer.interfaces.formatting.status import format_status
 from peer.interfaces.views.status import build_status
 from peer.kernel.mail import wake_report
 from peer.trust.membership.join import leave_network
-from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from tests.support.network import make_network
 
@@ -26,13 +22,3 @@ def test_message_to_a_peer_that_has_left_says_so(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(wake_report, "is_trusted_by", lambda *_: True)
     leave_network(network.peers["scout"])
     assert wake_report.predict_reason(network.peers["core"], "scout", "") == "left"
-
-
-def test_task_for_a_peer_that_has_left_is_refused() -> None:
-    network = make_network("core", "scout")
-    request = NewTask("hello", "echo", TaskOptions(on="scout"))
-    prepare_tasks(network.peers["core"], request, "interactive")
-    leave_network(network.peers["scout"])
-    network.tick("core")
-    with pytest.raises(UsageError):
-        prepare_tasks(network.peers["core"], request, "interactive")

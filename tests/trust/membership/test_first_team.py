@@ -193,40 +193,6 @@ def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path
 
 
 @pytest.mark.integration
-def test_messages_survive_folder_outage_and_agent_hook_announces_each_once(
-    kay: Machine, tmp_path: Path
-) -> None:
-    laptop = Machine(tmp_path, "laptop")
-    away = tmp_path / "unplugged"
-
-    def run_hook(event: str) -> str:
-        options = ("--home", str(tmp_path / "laptop"), "--as", "codex")
-        return laptop("hook", event, *options, stdin='{"stop_hook_active": false}').stdout
-
-    laptop("join", str(kay.share), "--code", invite_peer(kay, "codex", "--mine"))
-    for machine in (kay, laptop):
-        machine("tick")
-    kay("send", "codex", "in the evening", "--kind", "question")
-    kay.share.rename(away)
-    for machine, recipient in ((kay, "codex"), (laptop, "kay")):
-        machine("send", recipient, "at night", "--kind", "question")
-        for _ in range(3):
-            machine("tick", code=5)
-    assert f"cannot reach {kay.share}" in run_hook("SessionStart")
-    assert run_hook("PreToolUse") == run_hook("Stop") == ""
-    away.rename(kay.share)
-    assert "1 unread message" in run_hook("Stop")
-    kay("member", "invite", "other")  # This roster also absorbs the admission.
-    for machine in (laptop, kay, laptop):
-        machine("tick")
-    assert "2 unread messages" in run_hook("Stop")
-    assert run_hook("Stop") == "", "each message is announced once"
-    texts = [message["text"] for message in laptop("inbox", "--json").json]
-    assert texts == ["in the evening", "at night"]
-    assert [message["text"] for message in kay("inbox", "--json").json] == ["at night"]
-
-
-@pytest.mark.integration
 def test_join_explains_wrong_folder_or_missing_code_option(kay: Machine, tmp_path: Path) -> None:
     code = invite_peer(kay, "codex")
     laptop = Machine(tmp_path, "laptop")

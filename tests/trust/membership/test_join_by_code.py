@@ -91,14 +91,6 @@ def test_pending_join_says_so_and_the_next_commands_complete_it(team: Team) -> N
     assert not list(team.share.glob("charter/request.*"))
 
 
-@pytest.mark.integration
-def test_coordinator_gets_a_task_that_was_submitted_before_its_first_tick(team: Team) -> None:
-    """JOIN-12: the submitter may then sleep, without another tick."""
-    team.join(team.first, team.invite("server", "--squad", "dev"))
-    task = team.kay("do", "--squad", "dev", "--engine", "stub", "Say hello.", "--json").json
-    assert [row["id"] for row in team.first("task", "list", "--json").json] == [task["id"]]
-
-
 def test_pending_home_does_not_store_the_code(team: Team) -> None:
     team.join(team.first)
     secret = parse_code(team.code).secret
@@ -109,9 +101,8 @@ def test_pending_home_does_not_store_the_code(team: Team) -> None:
 def test_doctor_does_not_claim_the_name_for_a_pending_peer(team: Team) -> None:
     """JOIN-6."""
     team.join(team.first)
-    team.first("config", "set", "work.sandbox", "off")
-    team.first("config", "set", "work.awake", "no")
-    checks = team.first("doctor", "--fix", "--json").json["checks"]
+    no_installation = {"PEER_WORK_SANDBOX": "off", "PEER_WORK_AWAKE": "no"}
+    checks = team.first("doctor", "--fix", "--json", env=no_installation).json["checks"]
     assert "scout: joining" in {check["check"] for check in checks}
     assert not (team.share / "peers" / "scout").exists()
 

@@ -50,6 +50,3 @@ class MergeHooks:
     def list_action_items(self, peer: LocalPeer, accepted: Sequence[Task]) -> Iterable[ActionItem]:
         """Return the items for results that wait for a person; `accepted` can be delivered now."""
         return ()
-
-    def prune_records(self, peer: LocalPeer) -> None:
-        """Delete the records about deleted tasks. This is called inside a transaction."""

@@ -9,24 +9,21 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-from peer.extensions.code.merging.hooks import MergeHooks
-from peer.extensions.code.merging.refresh import refresh_queues
-from peer.extensions.code.workspace import worktree
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.git.mirror import list_mirrors
-from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.kept_work import list_kept_queues
 from peer.extensions.tasks.lifecycle.merge_records import find_pull_request, load_merge_record
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.repository.repositories import open_mirror, release_unused_commits
 from peer.extensions.tasks.repository.repository_data import prune_repository_data
+from peer.extensions.tasks.result_hooks import ResultHooks
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.storage.worker_files import name_merge_lock
-from peer.extensions.tasks.task_paths import OMITTED_DIR, WORKSPACE, get_task_dir
+from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.workspace.in_use import unregister_workspace
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
@@ -51,7 +48,8 @@ def delete_old_tasks(peer: LocalPeer) -> None:
         task.is_own and task.code.merged
         for task in peer.home[TaskStore].list_prunable(day - peer.settings[WORK].keep_days)
     ):
-        refresh_queues(peer, may_move=False)  # After a reset, these may be the only copies.
+        for hooks in list_hooks(ResultHooks):  # After a reset, these may be the only copies.
+            hooks.refresh(peer, may_move=False)
     last_day = day - peer.settings[WORK].keep_days
     overdue = peer.home[TaskStore].list_prunable(last_day - _UNCONFIRMED_MERGE_DAYS)
     blockers = {
@@ -112,8 +110,6 @@ def _delete_unused_records(peer: LocalPeer) -> None:
         for suffix in list(home.state.list_suffixes(family)):
             if suffix not in ids and not home[TaskStore].exists(suffix):
                 home.state.delete(family[suffix])
-    for hooks in list_hooks(MergeHooks):
-        hooks.prune_records(peer)
     home.problems.resolve_all("stranded_tasks", peer.clock.wall_ms(), keep=ids)
 
 
@@ -146,7 +142,10 @@ def _delete_task_files(peer: LocalPeer, task: Task) -> str:
     folder = get_task_dir(peer, task.id)
     try:
         if task.options.repo and task.is_own and not task.code.merged:
-            _check_working_directory(peer, task)
+            if not list_hooks(ResultHooks):
+                return f"{folder} may hold work that never reached your repository"
+            for hooks in list_hooks(ResultHooks):
+                hooks.check_deletion(peer, task)
         delete_tree(folder)
         unregister_workspace(peer, task)
     except SomaError as error:
@@ -154,25 +153,6 @@ def _delete_task_files(peer: LocalPeer, task: Task) -> str:
     except OSError as error:
         return f"cannot delete {folder} ({error.strerror})"
     return ""
-
-
-def _check_working_directory(peer: LocalPeer, task: Task) -> None:
-    """Raise SomaError if a task's working directory has files that exist nowhere else."""
-    folder = get_task_dir(peer, task.id)
-    directory = os.path.join(folder, WORKSPACE)
-    state = worktree.load_state(folder)
-    if state is not None and not state.has_directory:
-        directory = os.path.join(folder, OMITTED_DIR)
-    if state is None or not os.path.lexists(directory):
-        return
-    if state.has_unsaved_work:
-        raise SomaError(f"{directory} may hold work that never reached your repository")
-    config = peer.home[MergeQueueStore].get(task.code.queue).state.config
-    if state.omitted_paths and not (config.setup or config.copy):  # These leave files anyway.
-        paths = [
-            path for path in state.omitted_paths if os.path.lexists(os.path.join(directory, path))
-        ]
-        raise SomaError(f"{directory} has files that are in no commit: {format_paths(paths)}")
 
 
 def _delete_unused_mirrors(peer: LocalPeer, folder: str, deleted_queue_ids: list[str]) -> None:

@@ -1,0 +1,15 @@
+"""The health of a cluster in `peer network clusters`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.support.peer_cli import PeerCli
+
+
+def test_unused_invitation_does_not_degrade_the_cluster(tmp_path: Path) -> None:
+    peer = PeerCli(tmp_path)
+    peer("init", str(peer.share), "--no-passphrase", "--every", "never")
+    peer("member", "invite", "server", "--mine")
+    peer("tick")
+    assert peer("network", "clusters", "--json").json["clusters"][0]["health"] == "ok"

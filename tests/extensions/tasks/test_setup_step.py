@@ -1,0 +1,31 @@
+"""The prerequisites of tasks in `peer setup`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from tests.support.peer_cli import PeerCli
+
+SETUP = ("setup", "--yes", "--no-passphrase", "--json")
+
+
+def make_machine(base: Path) -> PeerCli:
+    base.mkdir()
+    account = dict.fromkeys(("HOME", "PATH", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(base))
+    return PeerCli(base, account | {"LOGNAME": "kay", "PEER_WORK_SANDBOX": "on"})
+
+
+@pytest.fixture
+def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
+    monkeypatch.setattr("peer.service.installation.setup._install_service", Mock())
+    return make_machine(tmp_path / "laptop")
+
+
+def test_missing_prerequisites_are_not_reported_as_working(laptop: PeerCli) -> None:
+    result = laptop(*SETUP).json
+    assert (result["ok"], result["sandbox"], result["agents"]) == (False, False, [])
+    assert {"sandbox", "git"} <= {problem["check"] for problem in result["problems"]}
+    assert not Path(result["share"]).is_relative_to(laptop.home)
