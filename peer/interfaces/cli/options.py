@@ -267,7 +267,7 @@ def _check_agent_access(agent: str, task: str) -> None:
         return
     if is_human_only(command_path):
         # Without that option, the user would merge into their own branch.
-        command = f"peer {command_path}" + (" --pr" if context.params.get("pr") else "")
+        command = f"peer {command_path}" + (" --pr" if context.params.get("pull_request") else "")
         raise HumanNeededError(
             f"the caller is an agent and may not run `{command}`; ask your user to run it"
         )

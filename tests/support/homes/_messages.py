@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from peer.extensions.sessions.storage.events import SessionEventStore
 from peer.kernel.storage.mail.messages import StoredMessage
 from soma_protocol import canonical
 from soma_protocol.messages import Item
@@ -75,7 +74,12 @@ def add_message_event(owner: HomeOwner, item_id: str, event: str, now_ms: int) -
     """Record a session event of a received message, without naming a session."""
     home = _get_home(owner)
     with home.db.atomic():
-        home[SessionEventStore].add(item_id, event, 0, now_ms)
+        home.db.write(
+            "INSERT INTO message_event SELECT id, ?, '', '', ?, author, 1 FROM item WHERE id = ?",
+            event,
+            now_ms,
+            item_id,
+        )
 
 
 def list_inbox(owner: HomeOwner) -> list[StoredMessage]:
