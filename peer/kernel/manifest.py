@@ -50,7 +50,6 @@ class Manifest:
     servers: Mapping[str, str] = {}  # By its kind, a function that runs an MCP server on stdio.
     pages: Mapping[str, str] = {}  # Its `Pages` of the dashboard, under any name.
     options: Mapping[str, str] = {}  # `ExtraOptions` for the commands of others, by their words.
-    vetoes: Mapping[str, str] = {}  # By noun, a lookup of the items that a steward may deny.
 
     def __init__(self, package: str) -> None:
         self.package = package

@@ -15,9 +15,10 @@ import pytest
 from peer.kernel.base import effective_documents
 from peer.kernel.base.effective_documents import load_effective_documents, parse_readable_body
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.decision_subjects import DecisionSubject
 from peer.trust.governance.withheld import find_unknown_heads, record_withheld
 from peer.trust.stewards import catalog as catalog_module
-from peer.trust.stewards.decisions import DecisionSubject, _quote_item, sign_decision
+from peer.trust.stewards.decisions import _quote_item, sign_decision
 from peer.trust.stewards.delegation import delegate_roles, revoke_key
 from soma_protocol import canonical, wire
 from soma_protocol.governance.documents import (

@@ -15,7 +15,6 @@ class Extension(Manifest):
         "StorageHooks": "storage_hooks:VoteStorageHooks",
         "ViewHooks": "view_hooks:VoteViewHooks",
     }
-    vetoes = {"proposal": "voting.vetoes:find_vetoable_proposal"}
     commands = {
         "charter vote": "commands.vote:command",
         "network clusters": "commands.clusters:command",
@@ -37,7 +36,7 @@ class Extension(Manifest):
         "send vote": "cannot be sent directly; use `propose` or `vote`",
         "erase vote": "is a vote and cannot be erased, because other peers have counted it",
     }
-    decision_subjects = {"proposal": "voting.store:ProposalSubjects"}
+    decision_subjects = {"proposal": "voting.vetoes:ProposalSubjects"}
     item_receivers = dict.fromkeys(item_kinds, "voting.receive:count_vote")
     heartbeat_sections = {"summaries": "heartbeat:SummariesSection"}
     item_traits = {"lasting": ("proposal", "vote"), "unscreened": ("vote",), "immediate": ("vote",)}

@@ -8,11 +8,10 @@ displayed as a quotation. The effects of a decision are in
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from operator import itemgetter
 
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import ExtensionPoint
+from peer.trust.governance.decision_subjects import DECISION_SUBJECTS, DecisionSubject
 from peer.trust.governance.document_texts import decrypt_with_own_keys
 from peer.trust.stewards.requests import get_request_state, load_mailbox_requests
 from peer.trust.stewards.signing import SigningSession
@@ -31,34 +30,6 @@ _STANDARD_ITEM_FIELDS = frozenset(
     ("author", "kind", "salt", "at", "auto", "depth", "priority", "attachments", "body")
 )
 _STANDARD_ATTACHMENT_FIELDS = frozenset(("name", "size", "sha256", "key"))
-
-
-@record
-class DecisionSubject:
-    """An approval request, or an extension's item that a steward can veto.
-
-    Attributes:
-        id: The id of the item.
-        hash: The hash that the decision must name.
-        scope: The peer or cluster that the decision applies to.
-        description: A locally generated summary.
-        quoted: The requester's own text, which is untrusted.
-        message_row_id: The database row of the message that carried the request, if any.
-        approval_error: The reason why a steward can only deny it, or "" if it can be approved.
-        is_withdrawn: Whether the request no longer awaits a decision, although it has none.
-    """
-
-    id: str
-    hash: str
-    scope: str
-    description: tuple[str, ...]
-    quoted: tuple[str, ...]
-    message_row_id: int | None = None
-    approval_error: str = ""
-    is_withdrawn: bool = False
-
-
-VETOES = ExtensionPoint[Callable[[LocalPeer, str], DecisionSubject | None]]("vetoes")
 
 
 @record
@@ -177,10 +148,11 @@ def find_decision_subject(peer: LocalPeer, prefix: str) -> DecisionSubject:
     """
     if len(prefix) < MIN_ID_CHARS:
         raise UsageError(f"the id {prefix!r} is too short; give at least {MIN_ID_CHARS} characters")
-    subjects = (find(peer, prefix) for find in (find_request, *VETOES.load_all()))
-    subject = next(filter(None, subjects), None)
+    kinds = [kind(peer) for kind in DECISION_SUBJECTS.load_all()]
+    others = filter(None, (kind.find(prefix) for kind in kinds))
+    subject = find_request(peer, prefix) or next(others, None)
     if subject is None:
-        nouns = " or ".join(["request", *VETOES.list_names()])
+        nouns = " or ".join(["request", *(kind.noun for kind in kinds if kind.noun)])
         raise NotFoundError(
             f"no {nouns} matches {prefix}; fetch new requests with `peer tick --as "
             f"{peer.name}` and list them with `peer steward approvals`"

@@ -155,7 +155,7 @@ def test_guest_can_neither_vote_nor_propose() -> None:
     [fast] = network.send("guest", "all", replace(listed, value="fast")).ids
     network.send("guest", "all", forge_vote(network, "guest", slow, "slow"))
     network.run_rounds(2)
-    assert get_proposal_states(network, "core") == {"slow": "open", "fast": "untrusted"}
+    assert get_proposal_states(network, "scout") == {"slow": "open", "fast": "untrusted"}
     with pytest.raises(SomaError):
         cast_votes(network, ["core"], fast)
 

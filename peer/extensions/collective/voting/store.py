@@ -19,7 +19,6 @@ from peer.extensions.collective.wire.voting import (
     verify_vote,
 )
 from peer.kernel.storage.database import Store
-from peer.trust.governance.decision_subjects import DecisionSubjects
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Item, id_of_hash, item_hash
 
@@ -165,11 +164,3 @@ def store_vote(votes: VoteStore, item: Item, network: str) -> None:
         votes.add_proposal(to_stored_proposal(item))
     elif isinstance(body, Vote):
         votes.add_ballots([verify_vote(body, network)], item.id)
-
-
-class ProposalSubjects(DecisionSubjects):
-    """The proposals, which a steward can veto."""
-
-    def list_hashes(self) -> list[str]:
-        """Return the hashes of the stored proposals."""
-        return [proposal.hash for proposal in self.peer.home[VoteStore].list_proposals()]

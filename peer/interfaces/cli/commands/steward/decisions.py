@@ -10,7 +10,8 @@ from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
 from peer.kernel.platform.shell import quote_argument
-from peer.trust.stewards.decisions import DecisionSubject, find_decision_subject, sign_decision
+from peer.trust.governance.decision_subjects import DecisionSubject
+from peer.trust.stewards.decisions import find_decision_subject, sign_decision
 from soma_protocol.errors import NotFoundError
 
 
