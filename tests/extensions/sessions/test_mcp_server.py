@@ -10,8 +10,6 @@ from pathlib import Path
 import pytest
 from anyio import create_task_group, fail_after, move_on_after
 
-from peer import Peer
-from peer.extensions.tasks.submission import submit
 from peer.interfaces.mcp import runner
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from tests.support.agents.mcp_client import McpClient, connect_mcp, parse_sent_id, run_async
@@ -30,24 +28,6 @@ def extract_cursor(text: str) -> str:
     return text.rpartition("cursor ")[2]
 
 
-def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
-    """TEAM-32: no other agent runs the task meanwhile."""
-    with Peer.open(home=str(peer.home), name="core") as core:  # No worker is started.
-        task = submit.add_task(core.local, "count the copper")
-
-    async def scenario() -> None:
-        async with connect_mcp(peer, "core") as core:
-            details = await core("update_task", action="claim")
-            assert "you are working on this task" in details
-            assert "  | count the copper" in details
-            assert "`peer task list`" in await core("update_task", action="claim", fails=True)
-            assert "done" in await core("update_task", action="done", id=task.id, text="two tons")
-            assert "done" in await core("update_task", action="claim", fails=True, id=task.id)
-
-    run_async(scenario)
-    assert peer("task", "show", task.id, "--as", "core", "--json").json["result"] == "two tons"
-
-
 @pytest.mark.integration
 @pytest.mark.extensions("handoff")
 def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: PeerCli) -> None:
@@ -58,22 +38,6 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
     async def scenario() -> None:
         async with connect_mcp(peer, "core") as core, connect_mcp(peer, "scout") as scout:
             tools = (await core.client.list_tools()).tools
-            assert {tool.name for tool in tools} == {
-                "send_message",
-                "read_tasks",
-                "read_inbox",
-                "read_message",
-                "reply",
-                "read_result",
-                "share_insight",
-                "rate_insight",
-                "recall",
-                "status",
-                "add_task",
-                "submit_plan",
-                "hand_off",
-                "update_task",
-            }
             for tool in tools:
                 assert tool.description
                 kinds = {
@@ -102,8 +66,6 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
             )
             hits = await core("recall", query="which metal conducts")
             assert "  | Copper conducts" in hits
-            added = await core("add_task", text="echo hello", on="scout")
-            assert "read_result" in added
             status = await core("status")
             assert "goal clean, signed by steward kay under root " in status
             assert "  | Clean up." in status
@@ -219,7 +181,6 @@ def test_invalid_tool_arguments_return_actionable_errors(peer: PeerCli) -> None:
                 ("read_inbox", {"limit": 0}, "limit must be from 1 to 50"),
                 ("read_inbox", {"wait_s": "long"}, "wait_s"),
                 ("read_result", {"id": "zzzzzzzz"}, "zzzzzzzz"),
-                ("add_task", {"text": "Look.", "after": "zzzzzzzz"}, "zzzzzzzz"),
                 ("read_message", {"id": "zzzzzzzz"}, "zzzzzzzz"),
                 ("reply", {"id": "zzzzzzzz", "text": "hi"}, "zzzzzzzz"),
                 ("share_insight", {"text": "x", "confidence": 2}, "0 to 1"),

@@ -15,8 +15,6 @@ from peer.extensions.sessions.runtime.waking import (
 )
 from peer.extensions.sessions.runtime.withheld import take_user_notice
 from peer.extensions.sessions.settings import SESSIONS
-from peer.extensions.tasks.storage.session_tasks import mark_tasks_seen, record_submitted_task
-from peer.extensions.tasks.submission.commands import submit_command
 from peer.interfaces.views.briefing import build_briefing
 from peer.kernel.base.config.settings import load_settings
 from peer.kernel.mail.replies import send_reply
@@ -26,12 +24,9 @@ from peer.trust.governance.trusted_peers import is_trusted_peer
 from peer.trust.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.messages import Note, Question
-from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
-from tests.support.homes import tasks as homes
+from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions
 from tests.support.links import queue_forged_item, revoke_key
 from tests.support.network import Network, make_insight, make_network
-
-__all__ = ["open_session"]
 
 
 @pytest.fixture
@@ -361,55 +356,6 @@ def test_unregistered_agent_is_never_woken_and_not_prolonged_for_the_users_repli
     assert not agent.wake(END_OF_TURN, unattended=False)
 
 
-def submit_task(network: Network, agent: FakeAgent, task_id: str) -> None:
-    """Add a task on behalf of a session of core."""
-    homes.add_task(agent.local, task_id, "fix it", network.clock.wall_ms())
-    record_submitted_task(agent.local, task_id)
-
-
-def finish_task(network: Network) -> None:
-    """Run core's next task to its end."""
-    core = network.peers["core"]
-    task = homes.claim_task(core, 0, network.clock.wall_ms())
-    assert task is not None
-    homes.apply_task_event(core, task, "done", network.clock.wall_ms())
-
-
-@pytest.mark.integration
-def test_end_of_a_task_wakes_its_submitter_or_a_successor_once(
-    network: Network, shop: FakeAgent, open_session: SessionOpener
-) -> None:
-    """SESS-7."""
-    api = open_session(network.peers["core"], "api")
-    submit_task(network, shop, "a" * 26)
-    assert not shop.wake()
-    finish_task(network)
-    wake = claim_wake(shop.local, shop.id, "test")
-    assert wake is not None
-    assert contains_wake_notice(wake.notice)
-    confirm_wakes(shop.local, shop.id)
-    assert not shop.wake()
-    shop.kill()
-    assert not api.wake()
-    successor = open_session(network.peers["core"])
-    assert successor.wake()
-    mark_tasks_seen(successor.local, successor.id, ["a" * 26])
-    successor.kill()
-    assert not open_session(network.peers["core"]).wake()
-
-
-@pytest.mark.integration
-def test_session_cannot_keep_itself_awake_with_tasks(network: Network, shop: FakeAgent) -> None:
-    """SESS-9."""
-    configure_sessions(network.peers["core"], max_wake_depth=1)
-    wake_ups = []
-    for letter in "abc":
-        submit_task(network, shop, letter * 26)
-        finish_task(network)
-        wake_ups.append(shop.wake())
-    assert wake_ups == [True, True, False]
-
-
 @pytest.mark.integration
 def test_unchanged_home_is_not_written_to(
     network: Network, shop: FakeAgent, monkeypatch: pytest.MonkeyPatch
@@ -495,25 +441,3 @@ def test_only_the_first_of_simultaneous_untrusted_replies_enters_a_turn(
     network.tick("core")
     assert not shop.wake()
     assert shop.list_texts() == ["first"]
-
-
-@pytest.mark.integration
-def test_session_cannot_keep_itself_awake_by_retrying_one_task(
-    network: Network, shop: FakeAgent
-) -> None:
-    """SESS-9."""
-    core = network.peers["core"]
-    configure_sessions(core, max_wake_depth=1)
-    submit_task(network, shop, "a" * 26)
-
-    def is_woken_by_failure() -> bool:
-        task = homes.claim_task(core, 0, network.clock.wall_ms())
-        assert task is not None
-        homes.apply_task_event(core, task, "failed permanently", network.clock.wall_ms())
-        is_woken = shop.wake()
-        submit_command(core, task, "retry")
-        return is_woken
-
-    assert [is_woken_by_failure() for _ in range(3)] == [True, True, False]
-    record_user_prompt(shop.local, shop.id)
-    assert is_woken_by_failure()

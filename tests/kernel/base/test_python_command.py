@@ -5,10 +5,10 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
-import sysconfig
 import venv
 from pathlib import Path
 
+import click
 import pytest
 
 import peer
@@ -32,7 +32,7 @@ def test_peer_command_does_not_import_python_modules_from_the_current_directory(
     environment = {"HOME": str(tmp_path), "PYTHONUSERBASE": str(tmp_path / "user")}
     site = tmp_path / ("user" if installation == "user" else "venv") / site_packages
     site.mkdir(parents=True, exist_ok=True)
-    (site / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    (site / "dependencies.pth").write_text(str(Path(click.__file__).parents[1]))
     target = tmp_path / "checkout" if installation == "checkout" else site
     for package in (peer, soma_protocol, soma_registry):
         folder = Path(package.__path__[0])

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.settings import MODEL_API, WORK
 from peer.kernel.base.config import settings, settings_editor
 from peer.kernel.base.config.settings_recovery import find_mistyped_variables
 from soma_protocol.errors import UsageError
@@ -44,7 +43,7 @@ def test_environment_overrides_settings_file_and_file_overrides_default(folder: 
         "Europe/Berlin",
         "file",
     )
-    assert (resolved["work.slots"].value, resolved["work.slots"].origin) == (2, "default")
+    assert (resolved["run.watch"].value, resolved["run.watch"].origin) == ("auto", "default")
     assert settings.load_settings(folder, {}).run.poll_s == 5
     assert settings.load_settings(None, {}).schedule.cron == "0 */6 * * *"
     assert set(resolved) == set(settings.list_setting_names())
@@ -55,20 +54,12 @@ def test_editing_a_setting_preserves_rest_of_file(folder: str) -> None:
     assert read_settings_file(folder) == SETTINGS_TEXT.replace('"0 */2 * * *"', '"17 4 * * *"')
     settings_editor.save_setting(folder, "schedule.spread_s", 0)
     assert '"Europe/Berlin"\nspread_s = 0\n\n[run]' in read_settings_file(folder)
-    settings_editor.save_setting(folder, "work.worker", "no")
-    assert read_settings_file(folder).endswith('poll_s = 5\n\n[work]\nworker = "no"\n')
-    settings_editor.unset_setting(folder, "work.worker")
+    settings_editor.save_setting(folder, "messages.attachments_mb", 3)
+    assert read_settings_file(folder).endswith("poll_s = 5\n\n[messages]\nattachments_mb = 3\n")
+    settings_editor.unset_setting(folder, "messages.attachments_mb")
     settings_editor.unset_setting(folder, "schedule.spread_s")
     settings_editor.unset_setting(folder, "messages.attachments_mb")
     assert read_settings_file(folder) == SETTINGS_TEXT.replace('"0 */2 * * *"', '"17 4 * * *"')
-
-
-def test_editing_a_setting_preserves_comment_with_quotes_and_hashes(folder: str) -> None:
-    path = Path(folder) / settings.SETTINGS_FILE
-    path.write_text('[api]\nkey = "/a#b"  # it is "c#d"\n')
-    settings_editor.save_setting(folder, "api.key", 'q"\\#')
-    assert read_settings_file(folder) == '[api]\nkey = "q\\"\\\\#"  # it is "c#d"\n'
-    assert settings.load_settings(folder, {})[MODEL_API].key == 'q"\\#'
 
 
 def test_editing_a_setting_preserves_unicode_line_breaks_in_comments(folder: str) -> None:
@@ -110,7 +101,6 @@ def test_unsetting_a_setting_without_settings_file_creates_no_file(tmp_path: Pat
         ('[nothing]\nx = "y"\n', "`peer config show`"),
         ('[schedule]\nzone = "Mars/Olympus"\n', "unknown time zone"),
         ('[run]\nwatch = "never"\n', "choose from"),
-        ('[api]\nurl = "ftp://x"\n', "use a URL"),
     ],
 )
 def test_invalid_settings_file_error_names_location_and_problem(
@@ -121,7 +111,7 @@ def test_invalid_settings_file_error_names_location_and_problem(
         settings.load_settings(str(tmp_path), {})
     assert str(tmp_path / settings.SETTINGS_FILE) in str(caught.value)
     with pytest.raises(UsageError):
-        settings_editor.save_setting(str(tmp_path), "work.slots", 2)
+        settings_editor.save_setting(str(tmp_path), "run.poll_s", 2)
     assert (tmp_path / settings.SETTINGS_FILE).read_text() == content
 
 
@@ -130,7 +120,7 @@ def test_unreadable_settings_file_raises_instead_of_using_defaults(tmp_path: Pat
     with pytest.raises(UsageError, match=os.strerror(errno.EISDIR)):
         settings.load_settings(str(tmp_path), {})
     (tmp_path / settings.SETTINGS_FILE).rmdir()
-    (tmp_path / settings.SETTINGS_FILE).write_bytes(b'[work]\nworker = "\xff"\n')
+    (tmp_path / settings.SETTINGS_FILE).write_bytes(b'[run]\nwatch = "\xff"\n')
     with pytest.raises(UsageError, match="UTF-8"):
         settings.load_settings(str(tmp_path), {})
 
@@ -145,8 +135,6 @@ def test_invalid_setting_from_environment_or_command_line_is_rejected(tmp_path: 
     for unknown_name in ("schedule.bogus", "nothing.at_all", "schedule"):
         with pytest.raises(UsageError, match="`peer config show`"):
             settings.parse_setting(unknown_name, "3")
-    with pytest.raises(UsageError, match="control characters"):
-        settings_editor.save_setting(str(tmp_path), "api.key", "a\nb")
     with pytest.raises(UsageError, match=r"nothing\.at_all.*`peer config show`"):
         settings_editor.unset_setting(str(tmp_path), "nothing.at_all")
 
@@ -176,8 +164,8 @@ def test_other_settings_can_be_saved_even_if_the_configured_schedule_never_runs(
     folder: str,
 ) -> None:
     (Path(folder) / settings.SETTINGS_FILE).write_text('[schedule]\ncron = "0 9 30 2 *"\n')
-    settings_editor.save_setting(folder, "work.slots", 2)
-    assert settings.load_settings(folder, {})[WORK].slots == 2
+    settings_editor.save_setting(folder, "messages.attachments_mb", 2)
+    assert settings.load_settings(folder, {}).messages.attachments_mb == 2
 
 
 @pytest.mark.parametrize(
@@ -185,12 +173,12 @@ def test_other_settings_can_be_saved_even_if_the_configured_schedule_never_runs(
     [
         ("[run]\npoll_s = 5\n", ""),
         ("# mine\n\n[run]\npoll_s = 5\n", "# mine\n"),
-        ("[run]\n\npoll_s = 5\n\n[work]\nslots = 2\n", "[work]\nslots = 2\n"),
-        ("[work]\nslots = 2\n\n[run]\npoll_s = 5\n", "[work]\nslots = 2\n"),
+        ("[run]\n\npoll_s = 5\n\n[schedule]\nspread_s = 2\n", "[schedule]\nspread_s = 2\n"),
+        ("[schedule]\nspread_s = 2\n\n[run]\npoll_s = 5\n", "[schedule]\nspread_s = 2\n"),
         ("[run] # mine\npoll_s = 5\n", "[run] # mine\n"),
         ("[run]\n# mine\npoll_s = 5\n", "[run]\n# mine\n"),
         ('[run]\nwatch = "auto"\npoll_s = 5\n', '[run]\nwatch = "auto"\n'),
-        ("[run]\n\n[work]\nslots = 2\n", "[run]\n\n[work]\nslots = 2\n"),
+        ("[run]\n\n[schedule]\nspread_s = 2\n", "[run]\n\n[schedule]\nspread_s = 2\n"),
     ],
 )
 def test_unsetting_last_setting_of_a_section_removes_the_section_unless_it_has_comments(
@@ -203,16 +191,16 @@ def test_unsetting_last_setting_of_a_section_removes_the_section_unless_it_has_c
 
 
 def test_environment_variable_similar_to_a_setting_is_reported_as_typo() -> None:
-    legitimate = ("HOME", "NAME", "NETWORK", "PASSPHRASE", "COMPLETE", "WORK_SLOTS", "X")
+    legitimate = ("HOME", "NAME", "NETWORK", "PASSPHRASE", "COMPLETE", "RUN_WATCH", "X")
     assert (
-        find_mistyped_variables({f"PEER_{name}": "" for name in legitimate} | {"WORK_SOLTS": ""})
+        find_mistyped_variables({f"PEER_{name}": "" for name in legitimate} | {"RUN_WACTH": ""})
         == []
     )
     for typo, intended in (
-        ("PEER_WORK_SOLTS", "PEER_WORK_SLOTS"),
+        ("PEER_RUN_WACTH", "PEER_RUN_WATCH"),
         ("PEER_RUN_POLL", "PEER_RUN_POLL_S"),
         ("PEER_SHEDULE_CRON", "PEER_SCHEDULE_CRON"),
-        ("PEER_WORKSLOTS", "PEER_WORK_SLOTS"),
+        ("PEER_RUNWATCH", "PEER_RUN_WATCH"),
     ):
         assert find_mistyped_variables({"PEER_NAME": "core", typo: "3"}) == [(typo, intended)]
 

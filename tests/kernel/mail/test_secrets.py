@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.collective.wire.voting import Proposal
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.base.secret_formats import MASK, find_secret, mask_secrets
 from peer.kernel.mail.attachments import AttachmentSource
@@ -107,7 +106,6 @@ def test_ordinary_text_is_not_flagged(text: str) -> None:
         Alert(text=TOKEN),
         Dispute(reason=TOKEN),
         Retraction(reason=TOKEN),
-        Proposal(key="token", roster=1, version=1, value=TOKEN),
         Note(text=TOKEN),
     ],
     ids=lambda body: body.kind,

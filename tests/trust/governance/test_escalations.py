@@ -6,8 +6,6 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.interfaces.views import status
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.mail.mailbox import Mailbox
@@ -16,7 +14,7 @@ from peer.trust.governance.escalations import MAX_REPORTS
 from peer.trust.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Alert, Escalation, Question
-from tests.support.homes import tasks as homes
+from tests.support import homes
 from tests.support.network import DAY_MS, Network, make_insight, make_network, sign_halt
 
 
@@ -308,22 +306,3 @@ def test_issue_that_recurs_between_ticks_is_escalated_as_new() -> None:
     raise_issue(network)
     network.run_rounds(1)
     assert [entry["report_count"] for entry in list_escalations(network)] == [1, 1]
-
-
-def test_approval_that_blocks_a_remote_check_is_listed_once() -> None:
-    network = make_network_with_mailboxes()
-    kay, core = network.peers["kay"], network.peers["core"]
-    task = submit.add_task(kay, "count", options=TaskOptions(on="core"))
-    advice = "run `peer task allow abc`"
-
-    def list_kinds(reason: str) -> list[str]:
-        homes.update_task(
-            kay, task, state="waiting", reason=reason, reason_code="check_access_needed"
-        )
-        items = list_action_items(kay, offline=True)
-        return [item.kind for item in items if "task allow" in item.text + item.remedy]
-
-    homes.open_problem(core, "network_access", "critical", "hosts", advice, network.clock.wall_ms())
-    network.run_rounds(2)
-    assert list_kinds(f"blocked: {advice} on core") == ["escalation"]
-    assert "stalled" in list_kinds("blocked: run `peer task allow other` on core")

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.interfaces.cli.groups import EXTENSION_COMMANDS
 from tests.support.peer_cli import PeerCli, make_network
 
 pytestmark = pytest.mark.integration
@@ -43,9 +44,8 @@ def hold_item(cli: PeerCli, *command: str) -> str:
 
 
 def run_overview_commands(cli: PeerCli, item_id: str) -> list[dict[str, str]]:
-    """Run every command that lists approvals, and return the approvals of `core`."""
+    """Run every installed command that lists approvals, and return the approvals of `core`."""
     for command in (
-        "status report",
         "agent briefing",
         "status",
         "status attention",
@@ -54,9 +54,12 @@ def run_overview_commands(cli: PeerCli, item_id: str) -> list[dict[str, str]]:
         cli(*command.split(), "--as", "core")
     cli("message", "trace", item_id, "--as", "core")
     cli("steward", "approvals", "--all", "--as", "core")
-    cli("status", "report", "--as", "kay")
-    hook = cli("hook", "SessionStart", "--as", "core", stdin="{}")
-    assert json.loads(hook.stdout)["hookSpecificOutput"]["additionalContext"]
+    if "status report" in EXTENSION_COMMANDS.list_names():
+        for name in ("core", "kay"):
+            cli("status", "report", "--as", name)
+    if "hook" in EXTENSION_COMMANDS.list_names():
+        hook = cli("hook", "SessionStart", "--as", "core", stdin="{}")
+        assert json.loads(hook.stdout)["hookSpecificOutput"]["additionalContext"]
     rows: list[dict[str, str]] = cli("steward", "approvals", "--all", "--as", "core", "--json").json
     return rows
 

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.tasks.policy.workers import is_worker
 from peer.kernel.base import keys
 from peer.kernel.delivery.card import publish_card
 from peer.trust.governance.authorization import get_authorization
@@ -50,7 +49,6 @@ def test_agent_of_the_second_machine_needs_one_command(
     laptop("tick")
     with laptop.open("kay") as kay:
         assert list_own_machines(kay) == ["server"]
-        assert not is_worker(kay, "backup")
 
 
 def test_agents_have_the_trust_of_their_hosts(laptop: Machine) -> None:

@@ -1,0 +1,104 @@
+"""The end of a task wakes the session that has submitted it."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.extensions.sessions.runtime.waking import (
+    claim_wake,
+    confirm_wakes,
+    contains_wake_notice,
+    record_user_prompt,
+)
+from peer.extensions.tasks.storage.session_tasks import mark_tasks_seen, record_submitted_task
+from peer.extensions.tasks.submission.commands import submit_command
+from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions
+from tests.support.homes import tasks as homes
+from tests.support.network import Network, make_network
+
+
+@pytest.fixture
+def network() -> Network:
+    """Return a network in which core shares a squad with scout, but not with smith or warden."""
+    network = make_network("core", "scout", "smith", "warden")
+    network.roles = {"core": ("squad/a",), "scout": ("squad/a",), "smith": ("squad/b",)}
+    network.sign_roster(network.members())
+    network.run_rounds()
+    return network
+
+
+@pytest.fixture
+def shop(network: Network, open_session: SessionOpener) -> FakeAgent:
+    """Return a session of core."""
+    return open_session(network.peers["core"])
+
+
+def submit_task(network: Network, agent: FakeAgent, task_id: str) -> None:
+    """Add a task on behalf of a session of core."""
+    homes.add_task(agent.local, task_id, "fix it", network.clock.wall_ms())
+    record_submitted_task(agent.local, task_id)
+
+
+def finish_task(network: Network) -> None:
+    """Run core's next task to its end."""
+    core = network.peers["core"]
+    task = homes.claim_task(core, 0, network.clock.wall_ms())
+    assert task is not None
+    homes.apply_task_event(core, task, "done", network.clock.wall_ms())
+
+
+@pytest.mark.integration
+def test_end_of_a_task_wakes_its_submitter_or_a_successor_once(
+    network: Network, shop: FakeAgent, open_session: SessionOpener
+) -> None:
+    """SESS-7."""
+    api = open_session(network.peers["core"], "api")
+    submit_task(network, shop, "a" * 26)
+    assert not shop.wake()
+    finish_task(network)
+    wake = claim_wake(shop.local, shop.id, "test")
+    assert wake is not None
+    assert contains_wake_notice(wake.notice)
+    confirm_wakes(shop.local, shop.id)
+    assert not shop.wake()
+    shop.kill()
+    assert not api.wake()
+    successor = open_session(network.peers["core"])
+    assert successor.wake()
+    mark_tasks_seen(successor.local, successor.id, ["a" * 26])
+    successor.kill()
+    assert not open_session(network.peers["core"]).wake()
+
+
+@pytest.mark.integration
+def test_session_cannot_keep_itself_awake_with_tasks(network: Network, shop: FakeAgent) -> None:
+    """SESS-9."""
+    configure_sessions(network.peers["core"], max_wake_depth=1)
+    wake_ups = []
+    for letter in "abc":
+        submit_task(network, shop, letter * 26)
+        finish_task(network)
+        wake_ups.append(shop.wake())
+    assert wake_ups == [True, True, False]
+
+
+@pytest.mark.integration
+def test_session_cannot_keep_itself_awake_by_retrying_one_task(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-9."""
+    core = network.peers["core"]
+    configure_sessions(core, max_wake_depth=1)
+    submit_task(network, shop, "a" * 26)
+
+    def is_woken_by_failure() -> bool:
+        task = homes.claim_task(core, 0, network.clock.wall_ms())
+        assert task is not None
+        homes.apply_task_event(core, task, "failed permanently", network.clock.wall_ms())
+        is_woken = shop.wake()
+        submit_command(core, task, "retry")
+        return is_woken
+
+    assert [is_woken_by_failure() for _ in range(3)] == [True, True, False]
+    record_user_prompt(shop.local, shop.id)
+    assert is_woken_by_failure()
