@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
 
 from peer.extensions.tasks.view_hooks import has_tasks
 from peer.interfaces.views.hooks import (
@@ -12,9 +11,6 @@ from peer.interfaces.views.hooks import (
 )
 from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.local_peer import LocalPeer
-
-if TYPE_CHECKING:
-    pass
 
 _KINDS = dict.fromkeys(("merge", "stranded_tasks"), KindTraits(needs_user=True))
 

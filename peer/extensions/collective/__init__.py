@@ -42,3 +42,4 @@ class Extension(Manifest):
     item_traits = {"lasting": ("proposal", "vote"), "unscreened": ("vote",), "immediate": ("vote",)}
     options = {"halt": "halt_options:options"}
     pages = {"collective": "web.pages:PAGES"}
+    tools = {"turn": "tools:add_tools"}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from peer.extensions.forge.schedule import list_poll_times
 from peer.interfaces.formatting import output
@@ -15,9 +14,6 @@ from peer.interfaces.views.hooks import (
 from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import Home
-
-if TYPE_CHECKING:
-    pass
 
 # Open pull requests wait for days, and must not hide that their forge is failing.
 _KINDS = dict.fromkeys(("forge", "publication"), KindTraits(is_prominent=True))

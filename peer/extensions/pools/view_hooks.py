@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
 
 from peer.interfaces.views.hooks import (
     MemberListing,
@@ -14,9 +13,6 @@ from peer.interfaces.views.models import Neighbour, Status
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row
 from peer.trust.governance.authorization import get_authorization
-
-if TYPE_CHECKING:
-    pass
 
 
 class PoolViewHooks(ViewHooks):

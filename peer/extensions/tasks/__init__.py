@@ -82,6 +82,7 @@ class Extension(Manifest):
     }
     setup_steps = {"git": "setup_step:TaskSetup"}
     tools = {
+        "turn": "tools.turn_tools:add_tools",
         "session": "tools.team_tools:add_tools",
         "task": "tools.task_tools:add_tools",
     }

@@ -8,11 +8,9 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from datetime import timedelta
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from peer.agents.turns.briefing import decode_briefing
-from peer.extensions.collective.api import Votes
-from peer.extensions.tasks.turns import tasks
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.api.turn import Turn
 from peer.interfaces.formatting.output import ID_CHARS
@@ -21,13 +19,11 @@ from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.kernel.base.validation import parse_duration_ms
 
-if TYPE_CHECKING:
-    pass
-
 _MAX_HIT_CHARS = 2_000
 
 
-def _open_turn(peer: Peer) -> Turn:
+def open_turn(peer: Peer) -> Turn:
+    """Return the turn that PEER_TURN names."""
     with open(os.environ[TURN_VARIABLE], "rb") as file:
         return Turn(peer, decode_briefing(file.read()))
 
@@ -39,7 +35,7 @@ def send_message(
 
     kind: question if you need an answer or a result, note if not. The recipient sees only `text`.
     """
-    turn = _open_turn(peer)
+    turn = open_turn(peer)
     if kind == "note":
         yield f"Sent as {turn.send(to, text)[:ID_CHARS]}."
     else:
@@ -51,7 +47,7 @@ def reply(peer: Peer, id: str, text: str, *, fyi: bool = False) -> Iterator[str]
 
     fyi: true if the recipient need not act on it, and so need not be woken.
     """
-    yield f"Sent as {_open_turn(peer).reply(id, text, fyi=fyi)[:ID_CHARS]}."
+    yield f"Sent as {open_turn(peer).reply(id, text, fyi=fyi)[:ID_CHARS]}."
 
 
 def share_insight(
@@ -62,13 +58,13 @@ def share_insight(
     topics: words, separated by spaces. confidence: 0 to 1.
     """
     words = topics.replace(",", " ").split()
-    insight_id = _open_turn(peer).share(text, topics=words, confidence=confidence)
+    insight_id = open_turn(peer).share(text, topics=words, confidence=confidence)
     yield f"Shared as {insight_id[:ID_CHARS]}."
 
 
 def recall(peer: Peer, query: str) -> Iterator[str]:
     """Search the team's knowledge and the summaries of your earlier turns for some words."""
-    hits = _open_turn(peer).search(query)
+    hits = open_turn(peer).search(query)
     yield UNTRUSTED_NOTICE if hits else "Nothing matches."
     for hit in hits:
         score = f" (score {hit['score']:.2f})" if "score" in hit else ""
@@ -83,7 +79,7 @@ def rate_insight(
 
     reason: why it is wrong.
     """
-    _open_turn(peer).rate(id, verdict, reason)
+    open_turn(peer).rate(id, verdict, reason)
     yield "Recorded."
 
 
@@ -91,57 +87,15 @@ def raise_alert(
     peer: Peer, text: str, severity: Literal["critical", "warn"] = "critical"
 ) -> Iterator[str]:
     """Tell everyone about a problem. critical wakes your teammates and notifies your owner."""
-    yield f"Published as {_open_turn(peer).alert(text, severity)[:ID_CHARS]}."
+    yield f"Published as {open_turn(peer).alert(text, severity)[:ID_CHARS]}."
 
 
 def announce_work(peer: Peer, text: str, goal: str = "") -> Iterator[str]:
     """Announce work that spans several turns, to prevent duplicate work. goal: a goal's id."""
-    overlaps = _open_turn(peer).announce(text, goals=goal.split())
+    overlaps = open_turn(peer).announce(text, goals=goal.split())
     yield "Published. Agree with these teammates who does it:" if overlaps else "Published."
     for work in overlaps:
         yield quote_untrusted(f"{work['from']} works on: {work['text']}")
-
-
-def add_task(
-    peer: Peer,
-    text: str,
-    repository: str = "",
-    goal: str = "",
-    method: str = "",
-    budget: float = 0,
-    *,
-    risky: bool = False,
-) -> Iterator[str]:
-    """Give long work or a code change to a background agent, which sees only `text`.
-
-    repository: its path. goal: the id of the goal it serves. method: a skill. budget: dollars.
-    risky: true if it could do lasting harm, so that a person must approve it first.
-    """
-    task_id = tasks.add_task(
-        _open_turn(peer).peer.local,
-        text,
-        repository=repository,
-        method=method,
-        goal=goal,
-        budget=budget,
-        risky=risky,
-    ).id
-    yield f"Added as {task_id[:ID_CHARS]}. Do not wait for it; its end will wake you."
-
-
-def propose(peer: Peer, key: str, value: str, reason: str = "") -> Iterator[str]:
-    """Put a decision on how the team works to its vote. This counts as your yes.
-
-    key: one lower-case word for the subject, such as release-day. value: the decision, one line.
-    """
-    proposal_id = Votes(_open_turn(peer).peer).propose(key, value, reason=reason).ids[0]
-    yield f"Published as {proposal_id[:ID_CHARS]}. End your turn; the result will wake you."
-
-
-def vote(peer: Peer, id: str, ballot: Literal["yes", "no"]) -> Iterator[str]:
-    """Cast a final ballot on a proposal."""
-    Votes(_open_turn(peer).peer).vote(id, ballot == "yes")
-    yield "Recorded."
 
 
 def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
@@ -150,7 +104,7 @@ def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
     follow_up: a delay such as 30m, 2h or 1d, if you must be woken again without a message.
     """
     delay_ms = parse_duration_ms(follow_up, "follow_up") if follow_up else None
-    _open_turn(peer).finish(summary, None if delay_ms is None else timedelta(milliseconds=delay_ms))
+    open_turn(peer).finish(summary, None if delay_ms is None else timedelta(milliseconds=delay_ms))
     yield "Recorded. End your turn now, with your answer if you still owe one."
 
 
@@ -162,8 +116,5 @@ HANDLERS = (
     rate_insight,
     raise_alert,
     announce_work,
-    propose,
-    vote,
-    add_task,
     finish,
 )

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from peer.interfaces.views.hooks import (
     get_kind_traits,
 )
@@ -11,9 +9,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp
 from soma_protocol.messages import Severity
 from soma_protocol.records import record
-
-if TYPE_CHECKING:
-    pass
 
 
 @record

@@ -23,9 +23,11 @@ from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Endorsement
 from soma_protocol.records import replace
 from tests.support import peer_cli
-from tests.support.agents.sessions import SessionOpener
+from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.homes import tasks as homes
 from tests.support.network import Network, make_network
+
+__all__ = ["open_session"]
 
 
 @pytest.fixture

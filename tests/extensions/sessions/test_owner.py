@@ -19,8 +19,10 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.records import replace
 from tests.docs.reference import walk_commands
-from tests.support.agents.sessions import SessionOpener
+from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.network import Network, make_network
+
+__all__ = ["open_session"]
 
 
 @pytest.fixture

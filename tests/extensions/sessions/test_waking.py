@@ -24,9 +24,11 @@ from peer.trust.governance.trusted_peers import is_trusted_peer
 from peer.trust.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.messages import Note, Question
-from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions
+from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
 from tests.support.links import queue_forged_item, revoke_key
 from tests.support.network import Network, make_insight, make_network
+
+__all__ = ["open_session"]
 
 
 @pytest.fixture

@@ -21,13 +21,12 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
-from peer.extensions.tasks.tools import task_tools
+from peer.extensions.tasks.tools import task_tools, turn_tools
 from peer.extensions.tasks.turns import tasks
 from peer.extensions.tasks.turns.task_records import list_ended_tasks
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.api.turn import run_turn_in_process
-from peer.interfaces.mcp import turn_tools
 from peer.interfaces.views.agents import list_agent_items, list_agents
 from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer

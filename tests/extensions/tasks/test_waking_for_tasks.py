@@ -12,9 +12,11 @@ from peer.extensions.sessions.runtime.waking import (
 )
 from peer.extensions.tasks.storage.session_tasks import mark_tasks_seen, record_submitted_task
 from peer.extensions.tasks.submission.commands import submit_command
-from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions
+from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
 from tests.support.homes import tasks as homes
 from tests.support.network import Network, make_network
+
+__all__ = ["open_session"]
 
 
 @pytest.fixture
