@@ -286,6 +286,7 @@ def test_task_lease_does_not_expire_while_the_assigning_peer_is_asleep(squad: Sq
     assert list_task_items(core) == []
 
 
+@pytest.mark.extensions("code")
 def test_task_with_a_check_is_not_listed_for_peers_to_claim(squad: Squad) -> None:
     """TEAM-30: a claimant can submit only text."""
     core = squad.peers["core"]

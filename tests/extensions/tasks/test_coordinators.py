@@ -335,6 +335,7 @@ def send_commit(night: Night, task: Task, action: str, commit: str) -> None:
     commands.submit_command(night["core"], task, action, data={"queue": wire.dump(state)})
 
 
+@pytest.mark.extensions("code")
 def test_task_moves_away_from_its_submitter_on_the_last_merged_commit(
     night: Night, repository_task: Task
 ) -> None:
@@ -348,6 +349,7 @@ def test_task_moves_away_from_its_submitter_on_the_last_merged_commit(
 
 
 @pytest.mark.integration
+@pytest.mark.extensions("code")
 def test_unconfirmed_rebase_does_not_set_a_moved_task_back(
     night: Night, repository_task: Task
 ) -> None:

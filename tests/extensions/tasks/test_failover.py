@@ -189,6 +189,7 @@ def test_move_voids_the_earlier_succession_and_spares_the_dead_machine(squad: Sq
     assert squad.list_coordinators(tasks[0]) == ["second"]
 
 
+@pytest.mark.extensions("code")
 def test_checkpoint_cannot_add_or_redefine_a_task(squad: Squad) -> None:
     """FAILOVER-2."""
     task = squad.start()

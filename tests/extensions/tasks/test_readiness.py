@@ -71,6 +71,7 @@ def assess(network: Network, *tasks: Task) -> tuple[str, bool]:
 
 
 @pytest.mark.parametrize("check", ["make test", ""])
+@pytest.mark.extensions("code")
 def test_sleep_needs_acceptance_commits_and_baseline_of_all_work(
     network: Network, check: str
 ) -> None:
@@ -89,6 +90,7 @@ def test_sleep_needs_acceptance_commits_and_baseline_of_all_work(
 
 
 @pytest.mark.parametrize(("failure", "stage"), [(None, "ready"), (FAILED, "baseline_failed")])
+@pytest.mark.extensions("code")
 def test_baseline_of_a_new_commit_does_not_wait_for_a_running_predecessor(
     network: Network, failure: CheckSummary | None, stage: str
 ) -> None:
@@ -103,6 +105,7 @@ def test_baseline_of_a_new_commit_does_not_wait_for_a_running_predecessor(
 
 
 @pytest.mark.parametrize("stage", ["repairing", "untried"])
+@pytest.mark.extensions("code")
 def test_red_baseline_never_permits_sleep(network: Network, stage: str) -> None:
     core = network.peers["core"]
     first = submit(network, check="make")
@@ -128,6 +131,7 @@ def test_red_baseline_never_permits_sleep(network: Network, stage: str) -> None:
         (CheckSummary(status=124), "timeout"),
     ],
 )
+@pytest.mark.extensions("code")
 def test_repair_is_suggested_only_for_failed_tests(
     network: Network, check: CheckSummary, cause: str
 ) -> None:
@@ -138,6 +142,7 @@ def test_repair_is_suggested_only_for_failed_tests(
     assert ("--repair" in assess_start(core).remedy.splitlines()[0]) == (cause == "tests")
 
 
+@pytest.mark.extensions("code")
 def test_guessed_refusal_does_not_displace_the_repair(network: Network) -> None:
     core = network.peers["core"]
     task = submit(network, check="pytest")
@@ -173,6 +178,7 @@ def test_refused_task_has_failed(network: Network) -> None:
     assert assess(network, task) == assess(network) == ("failed", False)
 
 
+@pytest.mark.extensions("code")
 def test_silent_coordinator_is_offline(network: Network) -> None:
     task = submit(network)
     network.clock.advance(DAY_MS)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hashlib
+import importlib
+import inspect
 import os
 import re
 import subprocess
@@ -29,6 +31,7 @@ from peer import (
     UsageError,
     WrongShareError,
 )
+from peer.kernel.extension_points import list_manifests
 from peer.kernel.mail.message import Message
 from peer.kernel.tick.routing import HANDLERS
 from soma_protocol import limits
@@ -524,17 +527,20 @@ def test_erasing_a_published_item_returns_its_id_and_erased_state(peers: PeersBy
 
 def test_every_public_method_has_docstring_and_appears_in_guide() -> None:
     text = (ROOT / "docs" / "guides" / "python.md").read_text(encoding="utf-8")
-    calls = [
-        name
-        for name in dir(Peer)
-        if callable(getattr(Peer, name))
-        and not name.startswith("_")
-        and name not in ("open", "close")
-    ]
-    assert [name for name in calls if f"`{name}" not in text] == []
-    assert [
-        method.__doc__ for method in (getattr(Peer, name) for name in calls) if not method.__doc__
-    ] == []
+    classes: list[type] = [Peer]
+    for manifest in list_manifests():
+        if Path(manifest.get_path("api.py")).exists():
+            module = importlib.import_module(f"{manifest.package}.api")
+            members = inspect.getmembers(module, inspect.isclass)
+            classes += [cls for _, cls in members if cls.__module__ == module.__name__]
+    methods = {
+        (name, method)
+        for cls in classes
+        for name, method in inspect.getmembers(cls, callable)
+        if not name.startswith("_") and name not in ("open", "close")
+    }
+    assert [name for name, _ in methods if f"`{name}" not in text and f".{name}`" not in text] == []
+    assert [name for name, method in methods if not method.__doc__] == []
 
 
 def test_search_finds_published_item_until_it_is_erased(peers: PeersByName) -> None:

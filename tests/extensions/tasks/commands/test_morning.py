@@ -27,6 +27,7 @@ esac
 """
 
 
+@pytest.mark.extensions("code")
 def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     tmp_path: Path, repo: Path
 ) -> None:

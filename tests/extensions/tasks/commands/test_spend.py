@@ -74,6 +74,7 @@ def sign_budget(kay: PeerCli, dollars: int, per: str = "1d", code: int = 0) -> N
     kay("charter", "sign", str(draft), code=code)
 
 
+@pytest.mark.extensions("code")
 def test_steward_sees_the_local_and_remote_tasks_of_other_homes(
     team: tuple[PeerCli, PeerCli, PeerCli], tmp_path: Path
 ) -> None:
