@@ -88,14 +88,6 @@ class TurnHooks:
         """Return the tokens and micro-USD that the peer has used outside turns since a time."""
         return 0, 0
 
-    def list_remaining_budgets(self, peer: LocalPeer) -> Iterable[int]:
-        """Return the unspent micro-USD of the budgets that the agent shares with others."""
-        return ()
-
-    def find_exhausted_budget(self, peer: LocalPeer) -> str:
-        """Return which of the charter's shared budgets is used up, or ""."""
-        return ""
-
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
         """Act in a turn's process after the turn has ended."""
 

@@ -10,13 +10,14 @@ from peer.agents.turns.hooks import TurnHooks
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_usd, one_line
+from peer.kernel.delivery.cluster_budgets import find_exhausted_reason, list_remaining_micro_usd
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.turns import Cause
+from peer.kernel.storage.usage import UsageStore
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import NotFoundError
-from soma_protocol.governance.documents import CLUSTER_RESOURCES
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import AgentStatus
 
@@ -34,49 +35,33 @@ def compute_daily_cost(peer: LocalPeer) -> int:
 def compute_remaining_budget(peer: LocalPeer) -> int:
     """Return how much the agent may still spend today, in millionths of a dollar."""
     remaining = load_agent_config(peer.home).budget_micro_usd - compute_daily_cost(peer)
-    shared = _list_charter_remainders(peer, "money")
-    for hooks in list_hooks(TurnHooks):
-        shared += hooks.list_remaining_budgets(peer)
+    shared = [*_list_charter_remainders(peer, "money"), *list_remaining_micro_usd(peer)]
     return max(min([remaining, *shared]), 0)
 
 
 def _list_charter_remainders(peer: LocalPeer, resource: str) -> list[int]:
-    """Return each of the charter's budgets of `tokens` or `money`, less the peer's own usage.
-
-    The cluster's budgets are included, so that they limit an agent even if no extension counts the
-    usage of the other members.
-    """
-    policy = get_authorization(peer).policy
-    budgets = [*policy.get_budgets(resource)]
-    budgets += [
-        budget
-        for budget in policy.list_cluster_budgets()
-        if CLUSTER_RESOURCES[budget.resource] == resource
-    ]
-    return [budget.amount - _sum_usage(peer, resource, budget.window_ms) for budget in budgets]
-
-
-def _sum_usage(peer: LocalPeer, resource: str, window_ms: int) -> int:
+    """Return the unspent part of each of the charter's budgets of `tokens` or `money` per peer."""
     now_ms = peer.clock.wall_ms()
-    since_ms = now_ms - window_ms
-    usage = [hooks.sum_usage(peer, since_ms) for hooks in list_hooks(TurnHooks)]
-    usage += [
-        (turn.tokens, turn.micro_usd)
-        for turn in peer.home.turns.list_turns_since(since_ms - DAY_MS)
-        if since_ms <= (turn.ended_at or turn.started_at) <= now_ms + DAY_MS
+    return [
+        budget.amount - sum_own_usage(peer, now_ms - budget.window_ms)[resource == "money"]
+        for budget in get_authorization(peer).policy.get_budgets(resource)
     ]
-    return sum(entry[resource == "money"] for entry in usage)
+
+
+def sum_own_usage(peer: LocalPeer, since_ms: int) -> tuple[int, int]:
+    """Return the tokens and micro-USD since a local time for the charter's budgets per peer."""
+    turns = peer.home[UsageStore].list_turn_usage(since_ms, peer.clock.wall_ms())
+    amounts = [(usage.tokens, usage.micro_usd) for usage in turns]
+    amounts += [hooks.sum_usage(peer, since_ms) for hooks in list_hooks(TurnHooks)]
+    return sum(tokens for tokens, _ in amounts), sum(micro_usd for _, micro_usd in amounts)
 
 
 def _find_exhausted_charter_budget(peer: LocalPeer) -> str:
     """Return which of the charter's budgets is used up, or ""."""
-    for hooks in list_hooks(TurnHooks):
-        if reason := hooks.find_exhausted_budget(peer):
-            return reason
     for resource in ("money", "tokens"):
         if min(_list_charter_remainders(peer, resource), default=1) <= 0:
             return f"the charter's budget of {resource} is exhausted"
-    return ""
+    return find_exhausted_reason(peer)
 
 
 def count_remaining_turns(peer: LocalPeer) -> int:

@@ -7,7 +7,6 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING
 
 from peer.agents.turns.hooks import BriefingSection, TurnHooks
-from peer.extensions.tasks.budgets import cluster
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.turns.task_records import compute_task_cost, list_ended_tasks
 from peer.kernel.base.agent_config import load_agent_config
@@ -55,14 +54,6 @@ class TaskTurnHooks(TurnHooks):
     def sum_usage(self, peer: LocalPeer, since_ms: int) -> tuple[int, int]:
         """Return the usage of the runs in the peer's own database."""
         return peer.home[TaskStore].sum_usage(since_ms)
-
-    def list_remaining_budgets(self, peer: LocalPeer) -> list[int]:
-        """Return the remainders of the cluster's budgets."""
-        return cluster.list_remaining_micro_usd(peer)
-
-    def find_exhausted_budget(self, peer: LocalPeer) -> str:
-        """Return which of the cluster's budgets is used up, or ""."""
-        return cluster.find_exhausted_reason(peer)
 
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
         """Start a worker, because one that the turn had started would have ended with it."""

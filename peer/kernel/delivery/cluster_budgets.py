@@ -1,5 +1,9 @@
 """Compare the usage that all members report with the charter's budgets for the whole cluster.
 
+There is no central account. Each member adds its own usage to the reports in the others' latest
+heartbeats (`peer.kernel.delivery.spending`), and starts no agent while the total has reached a
+budget. Nothing is reserved, so agents that run at the same time can each spend the same remainder.
+
 A report cannot be verified. The state of a budget therefore names the member that reports the
 most, and revoking a member's key removes its report (SPEND-4).
 """
@@ -74,3 +78,18 @@ def list_cluster_budgets(peer: LocalPeer) -> list[ClusterBudget]:
     """Return the state of each budget that the charters set for the whole cluster."""
     budgets = get_authorization(peer).policy.list_cluster_budgets()
     return [_evaluate_budget(peer, budget) for budget in budgets]
+
+
+def find_exhausted_reason(peer: LocalPeer) -> str:
+    """Return why the cluster's budgets let no agent run, or "" if agents may run."""
+    exhausted = (budget for budget in list_cluster_budgets(peer) if budget.exhausted)
+    return next((f"{EXHAUSTED_REASON} ({budget.describe_limit()})" for budget in exhausted), "")
+
+
+def list_remaining_micro_usd(peer: LocalPeer) -> list[int]:
+    """Return the remainder of each money budget. It is at least 1, because 0 means no limit."""
+    return [
+        max(round((budget.amount - budget.spent) * MICRO_USD_PER_DOLLAR), 1)
+        for budget in list_cluster_budgets(peer)
+        if budget.resource == "money"
+    ]

@@ -20,12 +20,12 @@ class AnnouncedWork:
     """Work that another peer has announced. `text` is untrusted.
 
     Attributes:
-        id: The id of the task, or of the item.
+        id: The id of the item, or of the work in a heartbeat.
         peer: The short name of the announcing peer.
         submitter: The full address of the peer that asked for the work, according to `peer`.
-        text: The task's first line, or the text of the item.
-        state: `queued`, `running` or `done` for a task, or `announced` for an item.
-        topics: The task's labels, or the item's topics.
+        text: The first line of its description.
+        state: `queued`, `running` or `done` in a heartbeat, or `announced` for an item.
+        topics: Its topics or labels.
         repository: A hash of the repository's identifier, or None if that is unknown.
     """
 

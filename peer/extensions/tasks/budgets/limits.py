@@ -18,8 +18,9 @@ from collections.abc import Iterator, Sequence
 from fractions import Fraction
 from math import ceil
 
+from peer.agents.turns.limits import sum_own_usage
 from peer.extensions.engines.settings import WORK
-from peer.extensions.tasks.budgets import cluster, daily, escrow, unsettled
+from peer.extensions.tasks.budgets import daily, escrow, unsettled
 from peer.extensions.tasks.budgets.portions import (
     Portion,
     has_local_portion,
@@ -35,6 +36,7 @@ from peer.extensions.tasks.wire.task_messages import Carryover
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL, ReasonCode
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_usd
+from peer.kernel.delivery.cluster_budgets import find_exhausted_reason, list_remaining_micro_usd
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
@@ -80,7 +82,7 @@ class Budget:
 def find_exhausted_budget(peer: LocalPeer, task: Task) -> Budget | None:
     """Return an exhausted budget that blocks a task's agent, or None if the agent may run."""
     exhausted = [budget for budget in _list_budgets(peer, task) if budget.remaining <= 0]
-    if reason := cluster.find_exhausted_reason(peer):
+    if reason := find_exhausted_reason(peer):
         exhausted.insert(0, Budget("money", 0, reason, refills=True, reason_code="cluster_budget"))
     return min(exhausted, key=lambda budget: (budget.refills, not budget.reason_code), default=None)
 
@@ -88,7 +90,7 @@ def find_exhausted_budget(peer: LocalPeer, task: Task) -> Budget | None:
 def remaining_micro_usd(peer: LocalPeer, task: Task) -> int:
     """Return how much a task's agent may still spend, in millionths of a dollar; 0 if unlimited."""
     amounts = [each.remaining for each in _list_budgets(peer, task) if each.resource == "money"]
-    return min([*amounts, *cluster.list_remaining_micro_usd(peer)], default=0)
+    return min([*amounts, *list_remaining_micro_usd(peer)], default=0)
 
 
 def compute_portion(peer: LocalPeer, task: Task) -> Amounts:
@@ -259,7 +261,7 @@ def list_charter_budgets(peer: LocalPeer, coordinator: str = "") -> Iterator[Bud
         for budget in get_authorization(peer).policy.get_budgets(resource):
             since_ms = peer.clock.wall_ms() - budget.window_ms
             reserved = _sum_reserved(peer, index, since_ms, coordinator)
-            remaining = budget.amount - cluster.sum_own_usage(peer, since_ms)[index] - reserved
+            remaining = budget.amount - sum_own_usage(peer, since_ms)[index] - reserved
             reason = f"the charter's budget of {resource} is exhausted"
             if reserved:
                 reason += " or reserved for other peers"

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from peer.extensions.tasks.budgets.cluster import find_exhausted_reason
 from peer.extensions.tasks.lifecycle import baselines, faults, leases
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.methods import uses_agent
@@ -39,6 +38,7 @@ from peer.kernel.base import lock
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_duration
+from peer.kernel.delivery.cluster_budgets import find_exhausted_reason
 from peer.kernel.delivery.heartbeat_age import estimate_silence_ms
 from peer.kernel.storage import state_keys
 from peer.trust.governance.squads import is_pool_worker

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from peer.extensions.engines.selection.status import get_cooldown, list_installed_engines
-from peer.extensions.tasks.budgets.cluster import find_exhausted_reason
 from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.dispatch.engine_offers import describe_missing_engine, list_peer_engines
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
@@ -15,6 +14,7 @@ from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, Task
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_minute, format_timestamp, one_line
+from peer.kernel.delivery.cluster_budgets import find_exhausted_reason
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_squad_workers
 from soma_protocol import limits

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import get_args
 
 from peer.extensions.engines.selection.candidate import Candidate
-from peer.extensions.tasks.budgets.cluster import find_exhausted_reason
 from peer.extensions.tasks.dispatch.candidates import get_run_engine
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, list_changed_tests
 from peer.extensions.tasks.lifecycle.merge_records import (
@@ -35,6 +34,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.lock import is_held
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.base.validation import format_label, parse_label
+from peer.kernel.delivery.cluster_budgets import find_exhausted_reason
 from peer.trust.governance.squads import describe_squad
 from peer.trust.governance.trusted_peers import is_hidden_from_caller
 from soma_protocol import wire
