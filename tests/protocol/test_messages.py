@@ -279,7 +279,7 @@ def test_message_of_unknown_kind_stored_by_newer_version_loads_without_body() ->
 def test_loading_stored_item_does_not_import_pydantic() -> None:
     program = (
         "import sys\n"
-        "from soma_protocol.messages import load_stored_item\n"
+        "from peer.kernel.item_kinds import load_stored_item\n"
         f"assert load_stored_item({ITEM.data!r}, True).body.text == 'hello'\n"
         "print('pydantic' in sys.modules)"
     )

@@ -9,6 +9,7 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import TaskRequest
 from peer.interfaces.views.action_items import list_action_items
+from peer.kernel.item_kinds import find_body_type
 from peer.trust.governance.escalations import format_digest_lines
 from peer.trust.stewards.decisions import find_decision_subject
 from peer.trust.stewards.requests import list_approval_requests
@@ -216,7 +217,10 @@ def test_approval_request_is_rejected_if_addressee_does_not_fit_the_requested_ac
         item = canonical.decode(network.forge_item("core", body))
         with pytest.raises(RuleError, match=r"ASK-8: .*recipient"):
             parse_request(
-                Request(audience=audience, item=item, until=1), network.network, "core@lab.eu"
+                Request(audience=audience, item=item, until=1),
+                network.network,
+                "core@lab.eu",
+                find_body_type,
             )
 
 

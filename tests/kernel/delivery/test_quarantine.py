@@ -17,7 +17,7 @@ from peer.kernel.tick import routing
 from soma_protocol import canonical, limits
 from soma_protocol.effect import Effect
 from soma_protocol.errors import ShareError
-from soma_protocol.messages import BODY_TYPES_BY_KIND, Note
+from soma_protocol.messages import BODY_TYPES_BY_KIND, Note, item_id
 from soma_registry import layout
 from soma_registry.layout import PageName
 from tests.support import homes
@@ -404,7 +404,7 @@ def test_item_of_unknown_kind_or_shape_is_stored_and_acknowledged(
     report = network.tick("scout")
     assert report.processed == 2
     assert report.quarantined == 0
-    message = network.messages("scout")[0]
+    message = network.peers["scout"].home.messages.get(item_id(item))
     assert message.understood == 0
     assert message.data == item
     assert network.read_receipt("scout", "core")["streams"][0]["processed"] == 1
