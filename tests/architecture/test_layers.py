@@ -297,6 +297,8 @@ ALLOWED_GLOBAL_STATE = {
     "peer/extensions/tasks/repository/detection.py": {
         "_detections"
     },  # By tree and installed programs.
+    "peer/kernel/delivery/heartbeat_sections.py": {"load_sections"},
+    "peer/kernel/item_kinds.py": {"_load_extension_type"},
     "peer/kernel/extension_points.py": {"_hooks", "_manifests"},
     "peer/kernel/base/config/settings.py": {"_build_section"},
     "peer/kernel/storage/tokenizer.py": {"_compute_stems"},

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from peer.kernel.storage.mail import quarantine
-from peer.kernel.storage.mail.messages import IN_INBOX_SQL
 from peer.kernel.tick import routing
 from soma_protocol import canonical, limits
 from soma_protocol.effect import Effect
@@ -404,7 +403,7 @@ def test_item_of_unknown_kind_or_shape_is_stored_and_acknowledged(
     report = network.tick("scout")
     assert report.processed == 2
     assert report.quarantined == 0
-    message = network.peers["scout"].home.messages.get(item_id(item))
+    message = homes.get_message(network.peers["scout"], item_id(item))
     assert message.understood == 0
     assert message.data == item
     assert network.read_receipt("scout", "core")["streams"][0]["processed"] == 1
@@ -420,8 +419,7 @@ def test_item_of_unknown_kind_is_not_in_the_inbox() -> None:
     name, data, _ = network.forge_page("core", "scout", items)
     network.put_in_inbox("scout", name, data)
     network.tick("scout")
-    rows = network.peers["scout"].home.db.read(f"SELECT kind FROM item WHERE {IN_INBOX_SQL}")
-    assert {kind for (kind,) in rows} == set(kinds) - {"relay"}
+    assert {message.kind for message in network.messages("scout")} == set(kinds) - {"relay"}
 
 
 def test_unknown_fields_of_a_known_item_kind_are_preserved() -> None:

@@ -133,8 +133,8 @@ BUGS = (
         (
             Edit(
                 "peer.kernel.tick.effects:apply_effects",
-                "reason = _apply_local_effect(",
-                "reason = (lambda *_, **__: None)(",
+                "_apply_local_effect(",
+                "(lambda *_, **__: None)(",
             ),
         ),
     ),

@@ -109,7 +109,7 @@ BUGS = (
             ),
             Edit(
                 "peer.kernel.delivery.store_pages:store_page",
-                "received.schedule_receipt(header.author, is_urgent=not is_about_tasks)",
+                "received.schedule_receipt(header.author, is_urgent=not awaits_reply)",
                 "pass",
             ),
             Edit(
