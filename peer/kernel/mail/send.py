@@ -200,12 +200,13 @@ def validate_body(body: Body) -> Body:
     Raises:
         UsageError: The body is invalid, or only its extension may send it.
     """
-    if refusal := find_refusal("send", body.kind):
-        raise UsageError(f"a {type(body).__name__} {refusal}")
     try:
-        return wire.validate(type(body), canonical.encode(wire.dump(body)), "ITEM-4")
+        valid = wire.validate(type(body), canonical.encode(wire.dump(body)), "ITEM-4")
     except (RuleError, TypeError, ValueError) as error:
         raise UsageError(f"{type(body).__name__} cannot be sent: {error}") from error
+    if refusal := find_refusal("send", body.kind):
+        raise UsageError(f"a {type(body).__name__} {refusal}")
+    return valid
 
 
 @record(kw_only=True)
