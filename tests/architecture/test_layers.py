@@ -58,15 +58,12 @@ def lint_with_planted_imports(
     return lint_imports(copy)
 
 
-def test_import_contracts_exempt_only_the_cores_imports_of_extensions(root: Path) -> None:
+def test_import_contracts_exempt_no_import(root: Path) -> None:
     config = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
     linter = config["tool"]["importlinter"]
     contracts = linter["contracts"]
     assert "exclude_type_checking_imports" not in linter
-    exempt = [
-        (each["id"], each["ignore_imports"]) for each in contracts if "ignore_imports" in each
-    ]
-    assert exempt == [("layers", ["peer.** -> peer.extensions.**"])]
+    assert not [each["id"] for each in contracts if "ignore_imports" in each]
 
 
 def test_every_module_of_the_core_belongs_to_a_layer(root: Path, sources: list[Source]) -> None:
@@ -74,7 +71,7 @@ def test_every_module_of_the_core_belongs_to_a_layer(root: Path, sources: list[S
     [layers] = [
         c["layers"] for c in config["tool"]["importlinter"]["contracts"] if c["id"] == "layers"
     ]
-    prefixes = ("peer/extensions", *(layer.replace(".", "/") for layer in layers))
+    prefixes = tuple(layer.replace(".", "/") for layer in layers)
     paths = [source.path for source in sources if source.path.startswith("peer/")]
     assert not [path for path in paths if not path.startswith(prefixes) and "__init__" not in path]
 
@@ -98,6 +95,8 @@ def test_no_directory_has_too_many_modules(root: Path) -> None:
 
 # The importing module, the import to add to it, and the start of the broken contract's name.
 PLANTED = [
+    ("peer.interfaces.cli.errors", "peer.extensions.chat.settings", "Layers of the core"),
+    ("peer.extensions.tasks.settings", "peer.extensions.chat.settings", "Layers of extensions"),
     ("soma_protocol.errors", "soma_registry.interface", "Top-level packages"),
     ("soma_registry.interface", "peer.kernel.base.clock", "Top-level packages"),
     ("peer.kernel.base.clock", "peer.kernel.tick.phases", "Layers of the core"),

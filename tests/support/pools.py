@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from peer.extensions.pools.pool_worker import check_lease
 from peer.extensions.pools.signing import DEFAULT_LEASE_MS, WorkerToken, create_pool
+from peer.extensions.pools.state_keys import LEASE_REQUEST
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import find_squad_coordinator
 from peer.trust.membership.tickets import build_request
@@ -40,7 +40,7 @@ def request_lease(network: Network, token: WorkerToken) -> LocalPeer:
         next_tick_ms=60_000,
     )
     request = build_request(token.code, worker.identity, signer)
-    homes.set_value(worker, state_keys.LEASE_REQUEST, request)
+    homes.set_value(worker, LEASE_REQUEST, request)
     check_lease(worker)
     return worker
 

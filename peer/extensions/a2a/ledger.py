@@ -10,8 +10,9 @@ from typing import Literal, NamedTuple
 
 import orjson
 
+from peer.extensions.a2a.state_keys import A2A_LEDGER
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.storage import Home, state_keys
+from peer.kernel.storage import Home
 
 Kind = Literal["message", "task"]
 MAX_ENTRIES = 1_000
@@ -43,7 +44,7 @@ class Entry(NamedTuple):
 
 def load_entries(home: Home) -> list[Entry]:
     """Return the recorded requests, oldest first."""
-    return [Entry(*row) for row in orjson.loads(home.state.get(state_keys.A2A_LEDGER) or b"[]")]
+    return [Entry(*row) for row in orjson.loads(home.state.get(A2A_LEDGER) or b"[]")]
 
 
 def is_open_task(home: Home, entry: Entry) -> bool:
@@ -56,6 +57,4 @@ def store_entry(home: Home, entry: Entry) -> None:
     """Add or replace an entry inside a transaction, and forget the oldest that are not running."""
     entries = [*({stored.id: stored for stored in load_entries(home)} | {entry.id: entry}).values()]
     kept = [old for old in entries[:-MAX_ENTRIES] if is_open_task(home, old)]
-    home.state.put(
-        state_keys.A2A_LEDGER, orjson.dumps([[*row] for row in kept + entries[-MAX_ENTRIES:]])
-    )
+    home.state.put(A2A_LEDGER, orjson.dumps([[*row] for row in kept + entries[-MAX_ENTRIES:]]))

@@ -12,9 +12,9 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from peer.extensions.chat.content import Notification
+from peer.extensions.chat.state_keys import NOTIFICATION_BACKOFF, NOTIFICATIONS_SENT
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, format_minute, format_timestamp
-from peer.kernel.storage import state_keys
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 
@@ -52,7 +52,7 @@ class _Backoff(NamedTuple):
 
 def list_sent_keys(peer: LocalPeer, channel: Channel) -> list[str]:
     """Return the keys of the current notifications that this machine has sent to a channel."""
-    stored = peer.home.state.get(state_keys.NOTIFICATIONS_SENT[channel.state_key])
+    stored = peer.home.state.get(NOTIFICATIONS_SENT[channel.state_key])
     return list(canonical.decode(stored or b"[]"))
 
 
@@ -71,8 +71,8 @@ def deliver_notifications(
         The Unix time in milliseconds at which to continue, or None if everything was sent.
     """
     state = peer.home.state
-    sent_key = state_keys.NOTIFICATIONS_SENT[channel.state_key]
-    backoff_key = state_keys.NOTIFICATION_BACKOFF[channel.state_key]
+    sent_key = NOTIFICATIONS_SENT[channel.state_key]
+    backoff_key = NOTIFICATION_BACKOFF[channel.state_key]
     by_key = {notification.key: notification for notification in notifications}
     # Forgetting a resolved problem lets it be notified again if it returns.
     sent = [key for key in list_sent_keys(peer, channel) if key in by_key]

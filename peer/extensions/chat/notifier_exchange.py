@@ -18,6 +18,7 @@ from functools import lru_cache
 from urllib.parse import unquote
 
 from peer.extensions.chat.settings import NOTIFY, TELEGRAM
+from peer.extensions.chat.state_keys import NOTIFIER_STAMP, NOTIFIER_THROTTLED, NOTIFIER_UPDATES
 from peer.extensions.chat.wire import (
     MAX_SENT,
     MAX_TARGET_CHARS,
@@ -30,13 +31,17 @@ from peer.extensions.tasks.lifecycle import leases, updates
 from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.policy.notifiers import is_own_machine, is_steward, is_unowned
 from peer.extensions.tasks.replication.receive import receive_task_message
+from peer.extensions.tasks.state_keys import (
+    HAS_SHARED_BOT,
+    NOTIFIER_STATE,
+    SENT_NOTIFICATION_TARGETS,
+)
 from peer.extensions.tasks.transfer.publish import THROTTLE_PAGES
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.config.settings import Settings, load_settings
 from peer.kernel.base.encryption.decryption import decrypt_pairwise_field
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_files import read_secret
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import find_encryption_key
 from peer.trust.governance.squads import list_own_machines, list_own_squads, list_squad_members
@@ -89,7 +94,7 @@ def load_states(peer: LocalPeer) -> dict[str, NotifierState]:
     """Return the valid states by address, including the last one of the local peer."""
     states = {}
     stolen = {address for address, _ in stolen_keys.list_stolen_signers(peer)}
-    for address in sorted(peer.home.state.list_suffixes(state_keys.NOTIFIER_STATE)):
+    for address in sorted(peer.home.state.list_suffixes(NOTIFIER_STATE)):
         state = _load_state(peer, address)
         if state is None or address in stolen or leases.has_left(peer, address):
             continue
@@ -103,7 +108,7 @@ def load_states(peer: LocalPeer) -> dict[str, NotifierState]:
 
 
 def _load_state(peer: LocalPeer, author: str) -> NotifierState | None:
-    if ciphertext := peer.home.state.get(state_keys.NOTIFIER_STATE[author]):
+    if ciphertext := peer.home.state.get(NOTIFIER_STATE[author]):
         with suppress(RuleError, ValueError):
             context = _build_context(peer, author, peer.address)
             if plaintext := decrypt_pairwise_field(peer, context, ciphertext):
@@ -134,15 +139,15 @@ def _store_state(peer: LocalPeer, item: Item) -> str | None:
     if "@" in peer.short_name(author):
         return "notifications are not shared between clusters"
     state = peer.home.state
-    state.put(state_keys.NOTIFIER_STATE[author], message.ciphertext)
-    state.put(state_keys.NOTIFIER_UPDATES, state.get(state_keys.NOTIFIER_UPDATES) + 1)
+    state.put(NOTIFIER_STATE[author], message.ciphertext)
+    state.put(NOTIFIER_UPDATES, state.get(NOTIFIER_UPDATES) + 1)
     _record_bot(peer)
     return None
 
 
 def _record_bot(peer: LocalPeer) -> None:
     has_bot = any(state.bot for state in load_states(peer).values())
-    peer.home.state.put(state_keys.HAS_SHARED_BOT, int(has_bot))
+    peer.home.state.put(HAS_SHARED_BOT, int(has_bot))
 
 
 def publish_state(
@@ -174,12 +179,12 @@ def publish_state(
             sent=tuple(dict.fromkeys([*previous.sent, *sent]))[-MAX_SENT:],
             ongoing=previous.ongoing if ongoing is None else tuple(ongoing[: MAX_SENT // 10]),
         )
-        key = state_keys.NOTIFIER_STATE[peer.address]
+        key = NOTIFIER_STATE[peer.address]
         is_used = state != empty or peer.home.state.has(key)
         if is_used:
             peer.home.state.put(key, _encrypt_state(peer, state, peer.address, own_key))
         _record_bot(peer)
-        peer.home.state.delete(state_keys.NOTIFIER_THROTTLED)
+        peer.home.state.delete(NOTIFIER_THROTTLED)
         if not (is_used and get_authorization(peer).may_act):
             return []
         return [address for address in recipients if _send_state(peer, state, address)]
@@ -227,20 +232,20 @@ def _send_state(peer: LocalPeer, state: NotifierState, address: str) -> bool:
         hashlib.sha256(ascii((context, wire.dump(part))).encode()).hexdigest()
         for part in (replace(state, sent=(), ongoing=()), state)
     ]
-    stamp_key = state_keys.NOTIFIER_STAMP[address]
+    stamp_key = NOTIFIER_STAMP[address]
     earlier = (peer.home.state.get(stamp_key) or "").split()
     # The remaining pages for a sleeping machine are needed for the records of its tasks.
     is_throttled = peer.home.sent.count_open_pages(address) >= THROTTLE_PAGES
     if earlier == stamps:
         return False
     if is_throttled and earlier[:1] == stamps[:1]:
-        peer.home.state.put(state_keys.NOTIFIER_THROTTLED, 1)
+        peer.home.state.put(NOTIFIER_THROTTLED, 1)
         return False
     message = TaskNotifier(ciphertext=_encrypt_state(peer, state, address, key))
     updates.send_update(peer, address, message)
     peer.home.state.put(stamp_key, " ".join(stamps))
     if state.urls or state.bot:
-        peer.home.state.put(state_keys.SENT_NOTIFICATION_TARGETS[address], 1)
+        peer.home.state.put(SENT_NOTIFICATION_TARGETS[address], 1)
     return True
 
 

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from peer.extensions.chat.content import quote_text
+from peer.extensions.chat.state_keys import TELEGRAM_TAILS
 from peer.extensions.chat.task_commands import is_acting_notifier, submit_chat_command
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.engines.export.masking import Masker, collect_secrets
@@ -31,7 +32,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 
@@ -130,13 +130,13 @@ def _record_message(peer: LocalPeer, task: Task, message_id: str) -> None:
 
 
 def _load_tails(peer: LocalPeer, bot_id: str) -> dict[str, int]:
-    return dict(canonical.decode(peer.home.state.get(state_keys.TELEGRAM_TAILS[bot_id]) or b"{}"))
+    return dict(canonical.decode(peer.home.state.get(TELEGRAM_TAILS[bot_id]) or b"{}"))
 
 
 def _queue_tail(peer: LocalPeer, task: Task, message_id: str, bot_id: str) -> None:
     with peer.home.transaction():
         tails = {task.id: peer.clock.wall_ms()} | _load_tails(peer, bot_id)
-        peer.home.state.put(state_keys.TELEGRAM_TAILS[bot_id], canonical.encode(tails))
+        peer.home.state.put(TELEGRAM_TAILS[bot_id], canonical.encode(tails))
         if task.is_coordinated_here:
             _record_message(peer, task, message_id)
 
@@ -145,7 +145,7 @@ def is_awaiting_output(peer: LocalPeer) -> bool:
     """Return whether a recent `/tail` of any bot is unanswered."""
     return any(
         abs(peer.clock.wall_ms() - asked_ms) < _OUTPUT_WAIT_MS
-        for bot_id in peer.home.state.list_suffixes(state_keys.TELEGRAM_TAILS)
+        for bot_id in peer.home.state.list_suffixes(TELEGRAM_TAILS)
         for asked_ms in _load_tails(peer, bot_id).values()
     )
 
@@ -163,7 +163,7 @@ def send_tails(peer: LocalPeer, bot_id: str, send: Callable[[str], None]) -> Non
             send(f"{peer.name} no longer has task {task_id[:8]}; send /tail again")
         del tails[task_id]
         with peer.home.transaction():
-            peer.home.state.put(state_keys.TELEGRAM_TAILS[bot_id], canonical.encode(tails))
+            peer.home.state.put(TELEGRAM_TAILS[bot_id], canonical.encode(tails))
 
 
 def _mask_log(peer: LocalPeer, task: Task, log: str) -> str:

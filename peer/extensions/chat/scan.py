@@ -11,9 +11,15 @@ import zlib
 from typing import NamedTuple
 
 from peer.extensions.chat.settings import NOTIFY, TELEGRAM
+from peer.extensions.chat.state_keys import (
+    NOTIFICATION_CURSOR,
+    NOTIFICATION_DUE_AT,
+    NOTIFICATION_STAMP,
+    NOTIFIER_UPDATES,
+)
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage import statistics
 from peer.kernel.storage.database import Database
 
 SCAN_INTERVAL_MS = 15 * 60_000
@@ -39,20 +45,20 @@ def has_own_targets(peer: LocalPeer) -> bool:
 
 def has_targets(peer: LocalPeer) -> bool:
     """Return whether this machine has targets, or may have received another machine's."""
-    return has_own_targets(peer) or bool(peer.home.state.get(state_keys.NOTIFIER_UPDATES))
+    return has_own_targets(peer) or bool(peer.home.state.get(NOTIFIER_UPDATES))
 
 
 def is_scan_due(peer: LocalPeer) -> bool:
     """Return whether there may be a notification to send or to retry."""
     state = peer.home.state
-    due_ms = state.get(state_keys.NOTIFICATION_DUE_AT)
+    due_ms = state.get(NOTIFICATION_DUE_AT)
     if not has_targets(peer):
         return bool(due_ms)  # A last scan resolves the problems about removed targets.
     # The upper bound covers a clock that was set back.
     return (
         not 0 < due_ms - peer.clock.wall_ms() <= SCAN_INTERVAL_MS
-        or state.get(state_keys.NOTIFICATION_STAMP) != _summarize_home(peer)
-        or statistics.has_urgent_item_after(peer.home.db, state.get(state_keys.NOTIFICATION_CURSOR))
+        or state.get(NOTIFICATION_STAMP) != _summarize_home(peer)
+        or statistics.has_urgent_item_after(peer.home.db, state.get(NOTIFICATION_CURSOR))
     )
 
 
@@ -65,9 +71,9 @@ def record_scan(peer: LocalPeer, mark: ScanMark, due_ms: int) -> None:
     """Store a finished scan and the Unix time of the next one. Requires a transaction."""
     peer.home.state.put_all(
         {
-            state_keys.NOTIFICATION_DUE_AT: due_ms if has_targets(peer) else 0,
-            state_keys.NOTIFICATION_STAMP: mark.summary,
-            state_keys.NOTIFICATION_CURSOR: mark.last_item,
+            NOTIFICATION_DUE_AT: due_ms if has_targets(peer) else 0,
+            NOTIFICATION_STAMP: mark.summary,
+            NOTIFICATION_CURSOR: mark.last_item,
         }
     )
 
@@ -78,7 +84,7 @@ def _list_target_settings(peer: LocalPeer) -> tuple[str, ...]:
 
 def _summarize_home(peer: LocalPeer) -> str:
     targets = zlib.crc32(ascii(_list_target_settings(peer)).encode())
-    updates = peer.home.state.get(state_keys.NOTIFIER_UPDATES)
+    updates = peer.home.state.get(NOTIFIER_UPDATES)
     alerts = sum(peer.home[AgentSessionStore].list_alert_times(peer.clock.wall_ms()))
     return f"{targets} {updates} {alerts} {summarize_pending_actions(peer.home.db)}"
 

@@ -17,6 +17,7 @@ from peer.extensions.chat.delivery import (
     list_sent_keys,
 )
 from peer.extensions.chat.settings import NOTIFY
+from peer.extensions.chat.state_keys import NOTIFIER_THROTTLED
 from peer.extensions.chat.targets import list_url_channels
 from peer.extensions.chat.task_commands import is_acting_notifier
 from peer.extensions.chat.turns import Turns
@@ -24,10 +25,10 @@ from peer.extensions.chat.wire import NotifierState, TelegramBot
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.policy.notifiers import is_steward
+from peer.extensions.tasks.state_keys import IS_READING_REPLIES
 from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import UsageError
 
@@ -112,14 +113,14 @@ def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
         or any(task.state not in ("needs_input", "review") for task in open_tasks)
         or any(state.lacks_standby for state in states.values())
         or peer.home[StandbyStore].list_active()
-        or peer.home.state.get(state_keys.NOTIFIER_THROTTLED)
+        or peer.home.state.get(NOTIFIER_THROTTLED)
     )
     if channel_names and is_busy:
         due_ms = min(due_ms, now_ms + notification_scan.BUSY_SCAN_INTERVAL_MS)
     if replies.is_awaiting_output(peer):
         due_ms = min(due_ms, now_ms + _OUTPUT_POLL_MS)
     with peer.home.transaction(durable=False):
-        peer.home.state.put(state_keys.IS_READING_REPLIES, int(has_chat and is_notifier))
+        peer.home.state.put(IS_READING_REPLIES, int(has_chat and is_notifier))
         peer.home.problems.resolve_all("notification", peer.clock.wall_ms(), keep=channel_names)
         notification_scan.record_scan(peer, mark, due_ms)
 

@@ -28,6 +28,11 @@ from peer.extensions.chat.content import (
 from peer.extensions.chat.delivery import Channel, SendError
 from peer.extensions.chat.machine_commands import LABEL
 from peer.extensions.chat.notifier_exchange import identify_target, is_valid_token
+from peer.extensions.chat.state_keys import (
+    TELEGRAM_HELD_UPDATES,
+    TELEGRAM_NEXT_UPDATE,
+    TELEGRAM_SEEN_MESSAGES,
+)
 from peer.extensions.chat.wire import TelegramBot
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.report import build_report
@@ -38,7 +43,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.mail.mailbox import Mailbox
-from peer.kernel.storage import state_keys
 from peer.trust.governance.squads import list_own_machines
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
@@ -126,8 +130,8 @@ def process_chats(peer: LocalPeer, readers: Iterable[tuple[TelegramBot, bool]]) 
 def _consume_updates(peer: LocalPeer, bot: TelegramBot) -> None:
     state = peer.home.state
     now_ms = peer.clock.wall_ms()
-    next_id = state.get(state_keys.TELEGRAM_NEXT_UPDATE)
-    held = canonical.decode(state.get(state_keys.TELEGRAM_HELD_UPDATES) or b"[]")
+    next_id = state.get(TELEGRAM_NEXT_UPDATE)
+    held = canonical.decode(state.get(TELEGRAM_HELD_UPDATES) or b"[]")
     held = [[update_id, at_ms] for update_id, at_ms in held if abs(now_ms - at_ms) < _HOLD_MS]
     offset = held[0][0] if held else next_id
     if held:  # This machine may have taken the task over since.
@@ -142,15 +146,15 @@ def _consume_updates(peer: LocalPeer, bot: TelegramBot) -> None:
             answer = entry.refusal or (entry.text and _handle_input(peer, bot, entry, mark_used))
         with peer.home.transaction():
             mark_used()
-            state.put(state_keys.TELEGRAM_HELD_UPDATES, canonical.encode(held))
+            state.put(TELEGRAM_HELD_UPDATES, canonical.encode(held))
         _send_text(bot, answer)
-    if not held and (offset := state.get(state_keys.TELEGRAM_NEXT_UPDATE)) != next_id:
+    if not held and (offset := state.get(TELEGRAM_NEXT_UPDATE)) != next_id:
         # Otherwise a notifier could apply a command that was refused here to a later question.
         _call_bot_api(bot, "getUpdates", offset=offset, limit=1)
 
 
 def _advance_cursor(peer: LocalPeer, entry: _Input) -> None:
-    peer.home.state.put(state_keys.TELEGRAM_NEXT_UPDATE, entry.last_id + 1)
+    peer.home.state.put(TELEGRAM_NEXT_UPDATE, entry.last_id + 1)
 
 
 def _describe_other_recipient(peer: LocalPeer, entry: _Input) -> str:
@@ -221,13 +225,13 @@ def _is_for_notifier(peer: LocalPeer, text: str) -> bool:
 
 
 def _list_seen_ids(peer: LocalPeer, bot: TelegramBot) -> list[str]:
-    key = state_keys.TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
+    key = TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
     return (peer.home.state.get(key) or "").split()
 
 
 def _mark_seen(peer: LocalPeer, bot: TelegramBot, message_id: str) -> None:
     seen_ids = list(dict.fromkeys([*_list_seen_ids(peer, bot), message_id]))
-    key = state_keys.TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
+    key = TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
     peer.home.state.put(key, " ".join(seen_ids[-MAX_CHAT_MESSAGES:]))
 
 

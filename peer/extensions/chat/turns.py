@@ -11,11 +11,11 @@ import hashlib
 from collections.abc import Collection, Mapping, Sequence
 
 from peer.extensions.chat.content import Notification
+from peer.extensions.chat.state_keys import NOTIFICATION_AGES
 from peer.extensions.chat.wire import NotifierState
 from peer.extensions.tasks.lifecycle.leases import coordinator_lease_ms
 from peer.extensions.tasks.policy.notifiers import is_own_machine
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from soma_protocol import HOUR_MS, canonical
 
 TURN_MS = 5 * 60_000
@@ -93,10 +93,10 @@ def _identify(target: str, entry: Notification) -> str:
 def _update_ages(peer: LocalPeer, keys: Sequence[str]) -> dict[str, int]:
     """Return the milliseconds for which this machine has been awake since it saw each event."""
     now_ms = peer.clock.monotonic_ms()
-    stored = peer.home.state.get(state_keys.NOTIFICATION_AGES)
+    stored = peer.home.state.get(NOTIFICATION_AGES)
     scanned_ms, earlier = canonical.decode(stored or b"[0,{}]")
     step_ms = min(abs(now_ms - scanned_ms), _MAX_STEP_MS)
     ages_ms = {key: earlier.get(key, -step_ms) + step_ms for key in keys}
     with peer.home.transaction(durable=False):
-        peer.home.state.put(state_keys.NOTIFICATION_AGES, canonical.encode([now_ms, ages_ms]))
+        peer.home.state.put(NOTIFICATION_AGES, canonical.encode([now_ms, ages_ms]))
     return ages_ms

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 from peer.extensions.chat.notifier_exchange import load_states
 from peer.extensions.chat.scan import has_own_targets
+from peer.extensions.chat.state_keys import NOTIFIER_STAMP
 from peer.extensions.tasks.policy import notifiers
 from peer.extensions.tasks.progress.start import StartStatus
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
-from peer.kernel.storage import state_keys
 from soma_protocol.records import record
 
 
@@ -45,7 +45,7 @@ def summarize_notifiers(
     for task in tasks:
         address = task.coordinator
         if address in task.origin.notifiers and notifiers.is_own_machine(peer, address):
-            was_sent = peer.home.state.has(state_keys.NOTIFIER_STAMP[address])
+            was_sent = peer.home.state.has(NOTIFIER_STAMP[address])
             can_notify = bool(sources if was_sent else sources - {peer.address})
         else:
             can_notify = (

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from peer.extensions.collective.regions.summaries import exchange_summaries
 from peer.extensions.collective.routing.answers import AnsweringRouter
+from peer.extensions.collective.state_keys import LINK_ANSWERS, LINK_CLAIMS
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.knowledge.gossip.hooks import GossipHooks, QuestionRouter
 from peer.knowledge.gossip.link import Link
 
@@ -19,8 +19,8 @@ class CollectiveGossipHooks(GossipHooks):
 
     def clear_link(self, peer: LocalPeer, cluster: str) -> None:
         """Delete the link's matches and claims."""
-        peer.home.state.delete(state_keys.LINK_ANSWERS[cluster])
-        peer.home.state.delete(state_keys.LINK_CLAIMS[cluster])
+        peer.home.state.delete(LINK_ANSWERS[cluster])
+        peer.home.state.delete(LINK_CLAIMS[cluster])
 
     def finish_round(self, peer: LocalPeer) -> list[str]:
         """Publish, fetch and sign summaries."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from peer.extensions.collective.state_keys import BUNDLE_HAS_VOTES
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.heartbeat_sections import (
     HeartbeatSection,
@@ -46,7 +47,7 @@ class SummariesSection(HeartbeatSection[BundleHead]):
         digest = peer.home.state.get(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name])
         if digest is None:
             return None
-        has_votes = bool(peer.home.state.get(state_keys.BUNDLE_HAS_VOTES[peer.name]))
+        has_votes = bool(peer.home.state.get(BUNDLE_HAS_VOTES[peer.name]))
         return BundleHead(hash=digest, votes=has_votes)
 
     def classify_change(self, peer: LocalPeer, last: Any, current: Any) -> Urgency:
@@ -67,9 +68,9 @@ class SummariesSection(HeartbeatSection[BundleHead]):
         name = peer.short_name(heartbeat.author)
         if value.hash != state.get(state_keys.ANNOUNCED_BUNDLE_HASH[name]):
             state.put(state_keys.ANNOUNCED_BUNDLE_HASH[name], value.hash)
-        if value.votes == bool(state.get(state_keys.BUNDLE_HAS_VOTES[name])):
+        if value.votes == bool(state.get(BUNDLE_HAS_VOTES[name])):
             return
         if value.votes:
-            state.put(state_keys.BUNDLE_HAS_VOTES[name], 1)
+            state.put(BUNDLE_HAS_VOTES[name], 1)
         else:
-            state.delete(state_keys.BUNDLE_HAS_VOTES[name])
+            state.delete(BUNDLE_HAS_VOTES[name])

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from peer.extensions.collective.state_keys import BUNDLE_HAS_VOTES, HAS_REGIONAL_VOTES
 from peer.extensions.collective.statistics import has_any_vote
-from peer.kernel.storage import state_keys
 from peer.kernel.tick.jobs import Job, Tick
 
 
@@ -25,9 +25,7 @@ def _exchange_summaries(tick: Tick) -> None:
 
 def _has_regional_votes(tick: Tick) -> bool:
     state = tick.peer.home.state
-    return bool(
-        state.list_suffixes(state_keys.BUNDLE_HAS_VOTES) or state.get(state_keys.HAS_REGIONAL_VOTES)
-    )
+    return bool(state.list_suffixes(BUNDLE_HAS_VOTES) or state.get(HAS_REGIONAL_VOTES))
 
 
 def _follow_regional_votes(tick: Tick) -> None:

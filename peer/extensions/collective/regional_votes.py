@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from peer.extensions.collective.state_keys import (
+    HAS_REGIONAL_VOTES,
+    REGIONAL_VOTES_STAMP,
+    SUMMARY_REVISION,
+)
 from peer.extensions.collective.statistics import summarize_votes
 from peer.extensions.collective.summaries import fetch_summaries
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 
 
@@ -15,13 +19,11 @@ def follow_regional_votes(peer: LocalPeer) -> None:
     state = peer.home.state
     votes = summarize_votes(peer.home.db)
     root_version = get_authorization(peer).trust.root.version
-    stamp = f"{state.age_days} {root_version} {state.get(state_keys.SUMMARY_REVISION)} {votes}"
-    if stamp == state.get(state_keys.REGIONAL_VOTES_STAMP):
+    stamp = f"{state.age_days} {root_version} {state.get(SUMMARY_REVISION)} {votes}"
+    if stamp == state.get(REGIONAL_VOTES_STAMP):
         return
     from peer.extensions.collective.voting.reporting import tally_regional_votes
 
     has_votes = tally_regional_votes(peer)
     with peer.home.transaction(durable=False):
-        state.put_all(
-            {state_keys.REGIONAL_VOTES_STAMP: stamp, state_keys.HAS_REGIONAL_VOTES: int(has_votes)}
-        )
+        state.put_all({REGIONAL_VOTES_STAMP: stamp, HAS_REGIONAL_VOTES: int(has_votes)})

@@ -14,6 +14,14 @@ from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256
 
+from peer.extensions.collective.state_keys import (
+    ANNOUNCED_SKETCH_HASH,
+    BUNDLE_FETCH,
+    BUNDLE_REJECTIONS,
+    OWN_SUMMARY,
+    SUMMARY_BUNDLE,
+    SUMMARY_REVISION,
+)
 from peer.extensions.collective.wire.summary import (
     MAX_CLOCK_LEAD_MS,
     MAX_RENEWAL_MS,
@@ -89,9 +97,7 @@ def fetch_summaries(peer: LocalPeer, *, retry: bool = False) -> None:
             continue
         digest = state.get(state_keys.ANNOUNCED_BUNDLE_HASH[bridge])
         stamp = f"{digest}/{roster.version}/{len(roster.tickets or ())}"
-        last_stamp, due_tick, delay = (
-            state.get(state_keys.BUNDLE_FETCH[bridge]) or "- 0 0"
-        ).split()
+        last_stamp, due_tick, delay = (state.get(BUNDLE_FETCH[bridge]) or "- 0 0").split()
         if last_stamp != stamp:
             delay = "0"
         elif delay == "0" or (tick < int(due_tick) and not retry):
@@ -99,9 +105,7 @@ def fetch_summaries(peer: LocalPeer, *, retry: bool = False) -> None:
         is_complete = _fetch_bundle(peer, bridge, digest)
         delay_ticks = 0 if is_complete else min(2 * int(delay) or 1, _MAX_RETRY_TICKS)
         with peer.home.transaction(durable=False):
-            state.put(
-                state_keys.BUNDLE_FETCH[bridge], f"{stamp} {tick + delay_ticks} {delay_ticks}"
-            )
+            state.put(BUNDLE_FETCH[bridge], f"{stamp} {tick + delay_ticks} {delay_ticks}")
 
 
 def list_bridge_links(peer: LocalPeer, bridge: str) -> set[str]:
@@ -150,7 +154,7 @@ def _fetch_bundle(peer: LocalPeer, bridge: str, digest: str | None) -> bool:
 
 def _store_sketch_hash(peer: LocalPeer, bridge: str, digest: str) -> None:
     state = peer.home.state
-    key = state_keys.ANNOUNCED_SKETCH_HASH[bridge]
+    key = ANNOUNCED_SKETCH_HASH[bridge]
     if digest != (state.get(key) or "").partition(" ")[0]:
         with peer.home.transaction(durable=False):
             state.put(key, f"{digest} {state.get(state_keys.TICK)}")
@@ -198,16 +202,16 @@ def _store(
     data = canonical.encode_unchecked({"summaries": rows})
     reasons = canonical.encode({"rejected": [list(pair) for pair in sorted(rejected.items())]})
     with peer.home.transaction(durable=False):
-        state.put(state_keys.BUNDLE_REJECTIONS[bridge], reasons)
-        if data != state.get(state_keys.SUMMARY_BUNDLE[bridge]):
-            state.put(state_keys.SUMMARY_BUNDLE[bridge], data)
-            state.put(state_keys.SUMMARY_REVISION, state.get(state_keys.SUMMARY_REVISION) + 1)
+        state.put(BUNDLE_REJECTIONS[bridge], reasons)
+        if data != state.get(SUMMARY_BUNDLE[bridge]):
+            state.put(SUMMARY_BUNDLE[bridge], data)
+            state.put(SUMMARY_REVISION, state.get(SUMMARY_REVISION) + 1)
             routes = (f"{stored.entry.route[0]}>{stored.entry.cluster}" for stored in summaries)
             state.put(state_keys.BRIDGE_ROUTES[bridge], " ".join(routes))
 
 
 def _load_from_bridge(peer: LocalPeer, bridge: str) -> tuple[StoredSummary, ...]:
-    data = peer.home.state.get(state_keys.SUMMARY_BUNDLE[bridge])
+    data = peer.home.state.get(SUMMARY_BUNDLE[bridge])
     return () if data is None else _parse_stored(bridge, data)
 
 
@@ -228,7 +232,7 @@ def _parse_stored(bridge: str, data: bytes) -> tuple[StoredSummary, ...]:
 def list_summaries(peer: LocalPeer) -> list[StoredSummary]:
     """Return every stored copy that came over a current link, the newest and nearest first."""
     summaries = []
-    for bridge in peer.home.state.list_suffixes(state_keys.SUMMARY_BUNDLE):
+    for bridge in peer.home.state.list_suffixes(SUMMARY_BUNDLE):
         links = list_bridge_links(peer, bridge)
         summaries += [
             stored for stored in _load_from_bridge(peer, bridge) if stored.entry.route[0] in links
@@ -247,8 +251,8 @@ def select_reachable(peer: LocalPeer, exclude_link: str = "") -> dict[str, Store
 
 def iter_rejections(peer: LocalPeer) -> Iterator[tuple[str, str]]:
     """Yield each cluster whose latest summary from some bridge was rejected, with the reason."""
-    for bridge in peer.home.state.list_suffixes(state_keys.BUNDLE_REJECTIONS):
-        data = peer.home.state.get(state_keys.BUNDLE_REJECTIONS[bridge])
+    for bridge in peer.home.state.list_suffixes(BUNDLE_REJECTIONS):
+        data = peer.home.state.get(BUNDLE_REJECTIONS[bridge])
         if data is not None and list_bridge_links(peer, bridge):
             for cluster, reason in canonical.decode(data)["rejected"]:
                 yield cluster, f"{reason} (from {bridge})"
@@ -256,7 +260,7 @@ def iter_rejections(peer: LocalPeer) -> Iterator[tuple[str, str]]:
 
 def load_own_summary(peer: LocalPeer) -> Summary | None:
     """Return the summary that the local peer signed last, or None if it has none."""
-    data = peer.home.state.get(state_keys.OWN_SUMMARY)
+    data = peer.home.state.get(OWN_SUMMARY)
     return None if data is None else wire.trusted(Summary, canonical.decode(data)["signed"])
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from peer.kernel.storage import state_keys
+from peer.extensions.engines.state_keys import ENGINE_COOLDOWN
 from peer.kernel.tick.jobs import Job, Tick
 
 
 def _has_cooldowns(tick: Tick) -> bool:
-    return bool(tick.peer.home.state.list_suffixes(state_keys.ENGINE_COOLDOWN))
+    return bool(tick.peer.home.state.list_suffixes(ENGINE_COOLDOWN))
 
 
 def _clear_cooldowns(tick: Tick) -> None:

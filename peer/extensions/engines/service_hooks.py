@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator, Mapping
 
+from peer.extensions.engines.state_keys import ENGINES_STAMP
 from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.service.findings import Findings
 from peer.service.hooks import Identities, ServiceHooks, UninstallStep, VariableKind
 
@@ -35,9 +35,9 @@ class EngineServiceHooks(ServiceHooks):
         record_account_paths(peer, os.environ)
         if is_user_shell:
             record_index_variables(peer)
-            if peer.home.state.has(state_keys.ENGINES_STAMP):
+            if peer.home.state.has(ENGINES_STAMP):
                 with peer.home.transaction(durable=False):
-                    peer.home.state.delete(state_keys.ENGINES_STAMP)
+                    peer.home.state.delete(ENGINES_STAMP)
 
     def diagnose(self, home: str, identities: Identities) -> Findings:
         from peer.extensions.engines.readable_paths import check_readable_paths

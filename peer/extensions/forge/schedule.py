@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import zlib
 
+from peer.extensions.forge.state_keys import PUBLICATION_RETRY_AT, PUBLICATION_STAMP
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.database import Database
 from soma_protocol import HOUR_MS
 
@@ -30,14 +30,14 @@ def is_poll_due(peer: LocalPeer) -> bool:
 
 def is_publication_due(peer: LocalPeer) -> bool:
     """Return whether results have changed, or a held or failed publication is to be retried."""
-    retry_ms = peer.home.state.get(state_keys.PUBLICATION_RETRY_AT)
+    retry_ms = peer.home.state.get(PUBLICATION_RETRY_AT)
     return has_new_results(peer) or (retry_ms > 0 and is_due(peer, retry_ms))
 
 
 def has_new_results(peer: LocalPeer) -> bool:
     """Return whether the finished work for pull requests has changed since the last poll."""
     stamp = summarize_pull_request_work(peer.home.db)
-    return stamp != peer.home.state.get(state_keys.PUBLICATION_STAMP)
+    return stamp != peer.home.state.get(PUBLICATION_STAMP)
 
 
 def is_due(peer: LocalPeer, time_ms: int) -> bool:

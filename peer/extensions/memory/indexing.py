@@ -11,6 +11,7 @@ import os
 from contextlib import closing, suppress
 
 from peer.extensions.memory.settings import MEMORY
+from peer.extensions.memory.state_keys import VECTOR_DELETION_FAILED_AT
 from peer.extensions.memory.storage.vectors import VectorStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
@@ -87,7 +88,7 @@ def embed_new_items(peer: LocalPeer, report: TickReport) -> None:
 
 def _delete_with_backoff(peer: LocalPeer, report: TickReport) -> None:
     now_ms = peer.clock.wall_ms()
-    if 0 <= now_ms - peer.home.state.get(state_keys.VECTOR_DELETION_FAILED_AT) < DELETION_RETRY_MS:
+    if 0 <= now_ms - peer.home.state.get(VECTOR_DELETION_FAILED_AT) < DELETION_RETRY_MS:
         return
     from peer.extensions.memory.embedding.full_index import apply_deletions
     from peer.extensions.memory.embedding.postgres import SharedIndexError, open_shared_index
@@ -98,7 +99,7 @@ def _delete_with_backoff(peer: LocalPeer, report: TickReport) -> None:
     except SharedIndexError as error:
         report.problems.append(f"embeddings of deleted items remain on the server, because {error}")
         with peer.home.transaction(durable=False):
-            peer.home.state.put(state_keys.VECTOR_DELETION_FAILED_AT, now_ms)
+            peer.home.state.put(VECTOR_DELETION_FAILED_AT, now_ms)
     finally:
         if shared is not None:
             shared.close()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.storage import state_keys
+from peer.extensions.pools.state_keys import POOL_CLEANUP_STAMP
 from peer.kernel.tick.jobs import Job, Tick
 from peer.trust.governance.admissions import list_coordinated_pools
 from peer.trust.governance.authorization import get_authorization
@@ -17,7 +17,7 @@ def _update_leases(tick: Tick) -> None:
 
 def _has_known_pools(tick: Tick) -> bool:
     roster = tick.authorization.roster
-    has_pools = (roster and roster.pools) or tick.peer.home.state.get(state_keys.POOL_CLEANUP_STAMP)
+    has_pools = (roster and roster.pools) or tick.peer.home.state.get(POOL_CLEANUP_STAMP)
     return bool(has_pools) and not tick.authorization.withheld_orders
 
 

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import suppress
 
+from peer.extensions.pools.state_keys import POOL_CLEANUP_STAMP, POOL_NAME
 from peer.extensions.pools.store import delete_departed_workers
 from peer.kernel.base.effective_documents import load_lease_list
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.errors import MissingError, ShareDeniedError, SpecialFileError
@@ -42,11 +42,11 @@ def remove_departed_workers(peer: LocalPeer) -> None:
         get_worker_pool(audience) and peer.short_name(audience) not in workers
         for audience in peer.home.sent.list_pending_audiences()
     )
-    if stamp == state.get(state_keys.POOL_CLEANUP_STAMP) and not has_undeliverable:
+    if stamp == state.get(POOL_CLEANUP_STAMP) and not has_undeliverable:
         return
     coordinated = [pool for pool in listed if roster.get_squad_coordinator(pool.squad) == peer.name]
-    closed_keys = {*state.list_suffixes(state_keys.POOL_NAME)} - {pool.key for pool in listed}
-    closed_names = {state.get(state_keys.POOL_NAME[key]) or "" for key in closed_keys}
+    closed_keys = {*state.list_suffixes(POOL_NAME)} - {pool.key for pool in listed}
+    closed_names = {state.get(POOL_NAME[key]) or "" for key in closed_keys}
     listed_names = {pool.name for pool in listed}
     with get_batching(peer.share).batch():
         own_names = (closed_names - listed_names).union(pool.name for pool in coordinated)
@@ -60,10 +60,10 @@ def remove_departed_workers(peer: LocalPeer) -> None:
         delete_departed_workers(peer.home, workers, listed_names)
         for key in closed_keys:
             peer.home.documents.delete_admissions(key)
-            state.delete(state_keys.POOL_NAME[key])
+            state.delete(POOL_NAME[key])
         for pool in listed:
-            state.put(state_keys.POOL_NAME[pool.key], pool.name)
-        state.put(state_keys.POOL_CLEANUP_STAMP, stamp)
+            state.put(POOL_NAME[pool.key], pool.name)
+        state.put(POOL_CLEANUP_STAMP, stamp)
 
 
 def _remove_entries(

@@ -10,6 +10,7 @@ from contextlib import closing
 from typing import Literal
 
 from peer.extensions.pools.signing import parse_token
+from peer.extensions.pools.state_keys import LEASE_REQUEST
 from peer.kernel.base.clock import Clock, Entropy
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
@@ -88,7 +89,7 @@ def join_pool(home: str, text: str, clock: Clock, entropy: Entropy) -> tuple[str
         closing(create_database(folder, network, clock, entropy)) as database,
         database.transaction(),
     ):
-        database.state.put(state_keys.LEASE_REQUEST, request)
+        database.state.put(LEASE_REQUEST, request)
     return folder, identity
 
 
@@ -103,7 +104,7 @@ def _require_pool(roster: Roster | None, key: str, now_ms: int) -> Pool:
 
 
 def _load_request(peer: LocalPeer) -> bytes:
-    request = peer.home.state.get(state_keys.LEASE_REQUEST)
+    request = peer.home.state.get(LEASE_REQUEST)
     if request is None:
         raise ValueError(f"{peer.name} is not a pool worker")
     return request

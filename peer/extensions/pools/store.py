@@ -8,6 +8,14 @@ from __future__ import annotations
 import json
 from collections.abc import Collection
 
+from peer.extensions.tasks.state_keys import (
+    COMMIT_REQUEST_AGE_MS,
+    COMMIT_RESENDS,
+    PRESUMED_SILENT_AT,
+    RECORDS_SENT_AT,
+    SENT_REPOSITORIES,
+    TASK_SIGNER,
+)
 from peer.kernel.storage import Home, state_keys
 from soma_protocol.names import get_worker_pool
 
@@ -31,12 +39,12 @@ _KEY_FAMILIES = (
     state_keys.UNREAD_FEED,
     state_keys.LAST_RECEIPT,
     state_keys.CONFIRMED_ORDERS,
-    state_keys.PRESUMED_SILENT_AT,
-    state_keys.RECORDS_SENT_AT,
-    state_keys.SENT_REPOSITORIES,
-    state_keys.TASK_SIGNER,
-    state_keys.COMMIT_REQUEST_AGE_MS,
-    state_keys.COMMIT_RESENDS,
+    PRESUMED_SILENT_AT,
+    RECORDS_SENT_AT,
+    SENT_REPOSITORIES,
+    TASK_SIGNER,
+    COMMIT_REQUEST_AGE_MS,
+    COMMIT_RESENDS,
 )
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from peer.extensions.sessions.settings import SESSIONS
+from peer.extensions.sessions.state_keys import AGENT_LIFECYCLE
 from peer.kernel.delivery.hooks import DeliveryHooks, Disclosure
-from peer.kernel.storage import state_keys
 
 if TYPE_CHECKING:
     from peer.kernel.base.local_peer import LocalPeer
@@ -18,7 +18,7 @@ class SessionDeliveryHooks(DeliveryHooks):
     """The influence of sessions on heartbeats and receipts."""
 
     def get_lifecycle(self, peer: LocalPeer) -> str:
-        report = peer.home.state.get(state_keys.AGENT_LIFECYCLE) or "idle 0"
+        report = peer.home.state.get(AGENT_LIFECYCLE) or "idle 0"
         state, _, reported_ms = report.partition(" ")
         return state if 0 <= peer.clock.wall_ms() - int(reported_ms) < _TIMEOUT_MS else "idle"
 

@@ -22,9 +22,9 @@ from peer.extensions.engines.export.masking import Masker, collect_secrets
 from peer.extensions.engines.export.reader import GAP, MAX_PARTS, FilePart, SessionReader
 from peer.extensions.memory.markdown.files import locate_program_directory
 from peer.extensions.sessions.runtime.waking import contains_wake_notice
+from peer.extensions.sessions.state_keys import PROGRAM_DIRECTORY
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
-from peer.kernel.storage import state_keys
 from soma_protocol.errors import SomaError
 
 # By kind of entry. The newest entry of a kind is kept even if it exceeds the total.
@@ -47,7 +47,7 @@ def record_program_directories(peer: LocalPeer) -> None:
     with peer.home.transaction():
         for program in list_programs():
             if program.conversation:
-                key = state_keys.PROGRAM_DIRECTORY[program.name]
+                key = PROGRAM_DIRECTORY[program.name]
                 peer.home.state.put(key, locate_program_directory(program))
 
 
@@ -106,7 +106,7 @@ def _find_top(directory: str) -> Path | None:
 def _list_homes(peer: LocalPeer, program: AgentProgram) -> Iterator[Path]:
     """Yield the program's directory according to this process, and as it was last recorded."""
     yield Path(locate_program_directory(program))
-    if directory := peer.home.state.get(state_keys.PROGRAM_DIRECTORY[program.name]):
+    if directory := peer.home.state.get(PROGRAM_DIRECTORY[program.name]):
         yield Path(directory)
 
 

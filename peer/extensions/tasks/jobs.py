@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.state_keys import ENGINES_STAMP
+from peer.extensions.tasks.state_keys import CAPACITY
 from peer.extensions.tasks.storage.statistics import has_any_task, has_task_work, list_task_roles
 from peer.extensions.tasks.storage.worker_files import list_open_workspaces
 from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
 from peer.kernel.tick.jobs import Job, Tick
 from soma_protocol import HOUR_MS
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
@@ -79,15 +80,15 @@ def _advertise_engines(peer: LocalPeer, *, may_act: bool) -> None:
     """
     work = peer.settings[WORK]
     stamp = f"{peer.clock.wall_ms() // HOUR_MS} {may_act} {work.light} {work.normal} {work.hard}"
-    if peer.home.state.get(state_keys.ENGINES_STAMP) == stamp:
+    if peer.home.state.get(ENGINES_STAMP) == stamp:
         return
     from peer.extensions.engines.selection import ranking
     from peer.extensions.tasks.dispatch import assignee
 
-    if ranking.list_offered_engines(peer) or peer.home.state.get(state_keys.CAPACITY):
+    if ranking.list_offered_engines(peer) or peer.home.state.get(CAPACITY):
         assignee.record_capacity(peer, may_act=may_act)
     with peer.home.transaction(durable=False):
-        peer.home.state.put(state_keys.ENGINES_STAMP, stamp)
+        peer.home.state.put(ENGINES_STAMP, stamp)
 
 
 def _shorten_heartbeat_interval(tick: Tick) -> None:

@@ -17,6 +17,15 @@ from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.repository.repositories import open_mirror, release_unused_commits
 from peer.extensions.tasks.repository.repository_data import prune_repository_data
 from peer.extensions.tasks.result_hooks import ResultHooks
+from peer.extensions.tasks.state_keys import (
+    ACCEPTANCE,
+    ADOPTION,
+    GIT_DIRECTORY,
+    KEPT_WORK,
+    MERGE_RECORD,
+    MERGE_STAMP,
+    SUBMITTER_REUSE,
+)
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyStore
@@ -28,7 +37,6 @@ from peer.extensions.tasks.workspace.in_use import unregister_workspace
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.storage import state_keys
 from soma_protocol.errors import SomaError
 
 _STANDBY_DAYS = 14  # Since the last message about a task.
@@ -99,13 +107,13 @@ def _delete_unused_records(peer: LocalPeer) -> None:
     queues = home[MergeQueueStore].list_all()
     ids = {name for queue in queues for name in (queue.id, queue.state.repository)}
     for family in (
-        state_keys.ACCEPTANCE,
-        state_keys.ADOPTION,
-        state_keys.KEPT_WORK,
-        state_keys.SUBMITTER_REUSE,
-        state_keys.MERGE_RECORD,
-        state_keys.MERGE_STAMP,
-        state_keys.GIT_DIRECTORY,
+        ACCEPTANCE,
+        ADOPTION,
+        KEPT_WORK,
+        SUBMITTER_REUSE,
+        MERGE_RECORD,
+        MERGE_STAMP,
+        GIT_DIRECTORY,
     ):
         for suffix in list(home.state.list_suffixes(family)):
             if suffix not in ids and not home[TaskStore].exists(suffix):
@@ -115,7 +123,7 @@ def _delete_unused_records(peer: LocalPeer) -> None:
 
 def _is_merge_unconfirmed(peer: LocalPeer, task: Task) -> bool:
     """Return whether the last refresh could not look for a task's commits on its branch."""
-    stamp = peer.home.state.get(state_keys.MERGE_STAMP[task.code.queue or ""])
+    stamp = peer.home.state.get(MERGE_STAMP[task.code.queue or ""])
     return not stamp and load_merge_record(peer, task).has_arrived
 
 

@@ -1,5 +1,6 @@
-"""Every key of the key-value table, with its type, under the package that owns it.
+"""The core's keys of the key-value table, with their types, under the package that owns them.
 
+An extension lists its own keys in its module `state_keys`.
 Other packages may read a key, but only its owner decides the format. A *flag* is 1 when set. A
 *stamp* summarises the inputs of some work, which is skipped while they are unchanged. Names that
 end in `_at` are wall-clock times in milliseconds, and `_day` and `_age_ms` give the home's age.
@@ -63,9 +64,6 @@ LAST_BRIDGE = KeyFamily(TextKey, "last_bridge")  # By the remote peer whose mail
 
 # Owned by peer.trust.membership.
 NETWORK_MARKER = BytesKey("network_marker")  # A copy of NETWORK.json.
-POOL_NAME = KeyFamily(TextKey, "pool_name")  # By the pool's key, until its files are deleted.
-POOL_CLEANUP_STAMP = BytesKey("pool_cleanup_stamp")  # A digest of the hour and the workers.
-LEASE_REQUEST = BytesKey("lease_request")  # A pool worker's signed join request.
 HAS_LEFT = IntKey("has_left")  # A flag.
 
 # Owned by peer.kernel.tick and peer.service.daemon.
@@ -80,12 +78,8 @@ LAST_TICK_ERROR = TextKey("last_tick_error")
 LAST_SCHEDULE_SLOT = TextKey("last_schedule_slot")  # A local time.
 LAST_RETENTION_DAY = IntKey("last_retention_day")
 FEED_EXTRA_PAGES = IntKey("feed_extra_pages")  # Allowed beyond the limit, for lasting items.
-DEFAULT_MODEL = KeyFamily(TextKey, "default_model")  # By engine: a stamp and the model.
-ENGINES_STAMP = TextKey("engines_stamp")  # Without it, an idle tick searches for engines.
 QUESTION_FOLLOW_UP = TextKey("question_follow_up")  # The last one's stamp, time and delay.
 QUESTION_SEARCH_CURSOR = IntKey("question_search_cursor")  # A node's row id.
-HAS_REGIONAL_VOTES = IntKey("has_regional_votes")  # A flag.
-REGIONAL_VOTES_STAMP = TextKey("regional_votes_stamp")
 
 # Owned by peer.kernel.health. The clocks are as of the last tick.
 AGE_MS = IntKey("age_ms")
@@ -111,14 +105,12 @@ RECEIPTS_DUE = IntKey("receipts_due")  # A flag: a new epoch owes every member a
 RENEWAL_DUE = IntKey("renewal_due")  # A flag: a new epoch must republish the lasting items.
 TRUNCATION_DUE = IntKey("truncation_due")  # A flag for the history of a git remote.
 FEED_FULL_DAY = IntKey("feed_full_day")  # Since when the lasting items exceed their limit.
-TASKS_UNPUBLISHED = IntKey("tasks_unpublished")  # A flag: no heartbeat has the list yet.
 RETAINED_PAGE_DAY = KeyFamily(IntKey, "retained_page_day")  # By path, for lost epochs.
 JUNK_HASHES = KeyFamily(BytesKey, "junk_hashes")  # By folder: files to be removed.
 HAS_PUBLISHED_BLOBS = IntKey("has_published_blobs")  # A flag.
 LOST_BLOB_DAY = KeyFamily(IntKey, "lost_blob_day")  # By hash: the local file is missing.
 ORPHAN_BLOB_DAY = KeyFamily(IntKey, "orphan_blob_day")  # By name: no item refers to it.
 STRAY_BLOB_DAY = KeyFamily(IntKey, "stray_blob_day")  # By hash, counted from 1.
-SUMMARY_REVISION = IntKey("summary_revision")  # Increases when a stored summary changes.
 
 # Owned by peer.kernel.delivery: other peers, by address.
 ENDED_EPOCHS = KeyFamily(TextKey, "ended_epochs")
@@ -134,23 +126,17 @@ ROUTE_RETRY = KeyFamily(TextKey, "route_retry")  # Attempts, due time, last row 
 
 # Owned by peer.kernel.delivery: other peers, by short name.
 LAST_RECEIPT = KeyFamily(BytesKey, "last_receipt")
-ANNOUNCED_TASKS = KeyFamily(BytesKey, "announced_tasks")  # Also for the local peer.
 CONFIRMED_ORDERS = KeyFamily(TextKey, "confirmed_orders")  # Their digests.
 SPENDING_REPORT = KeyFamily(BytesKey, "spending_report")
 SPENDING_SIGNER = KeyFamily(TextKey, "spending_signer")
 SPENDING_CLOCK_SHIFT_MS = KeyFamily(IntKey, "spending_clock_shift_ms")
-SUMMARY_BUNDLE = KeyFamily(BytesKey, "summary_bundle")
 ANNOUNCED_BUNDLE_HASH = KeyFamily(TextKey, "announced_bundle_hash")
-BUNDLE_HAS_VOTES = KeyFamily(IntKey, "bundle_has_votes")  # A flag.
-ANNOUNCED_SKETCH_HASH = KeyFamily(TextKey, "announced_sketch_hash")  # With the tick of arrival.
-BUNDLE_REJECTIONS = KeyFamily(BytesKey, "bundle_rejections")
-BUNDLE_FETCH = KeyFamily(TextKey, "bundle_fetch")  # A stamp, the next tick and the delay.
 BRIDGE_ROUTES = KeyFamily(TextKey, "bridge_routes")  # Each as `LINK>CLUSTER`.
 
 # Owned by peer.kernel.mail.
 RECEIVED_CHANGES = BytesKey("received_changes")  # A digest, until a tick removes their files.
 
-# Owned by peer.trust.governance and the votes.
+# Owned by peer.trust.governance.
 ROSTER_CACHE = TextKey("roster_cache")  # Deleted whenever a document is stored.
 NO_HALT_UNTIL = IntKey("no_halt_until")  # A wall-clock time, deleted like the above.
 APPLIED_RULES_HASH = TextKey("applied_rules_hash")
@@ -168,14 +154,8 @@ REMOTE_ROSTER = KeyFamily(BytesKey, "remote_roster")  # By cluster: the proving 
 REMOTE_ROSTER_AT = KeyFamily(IntKey, "remote_roster_at")  # By cluster.
 REMOTE_ROSTER_SOURCE = KeyFamily(TextKey, "remote_roster_source")  # By cluster: bridge, day.
 PUBLISHED_ROSTER = KeyFamily(TextKey, "published_roster")  # By cluster and linked cluster.
-TEAM_VOTES_STAMP = TextKey("team_votes_stamp")
-BALLOTS_RECOVERED_EPOCH = TextKey("ballots_recovered_epoch")
-REGIONAL_RESETS = KeyFamily(TextKey, "regional_resets")  # By proposal id, when it passed.
 
 # Owned by peer.knowledge.gossip. Families are by linked cluster.
-OWN_SUMMARY = BytesKey("own_summary")
-SUMMARY_STAMP = TextKey("summary_stamp")
-BUNDLE_STAMP = TextKey("bundle_stamp")
 PENDING_LINK = KeyFamily(TextKey, "pending_link")  # Its root, until a steward approves.
 LINK_START_ROW_ID = KeyFamily(IntKey, "link_start_row_id")  # The last item before the link.
 LINK_CURSOR = KeyFamily(IntKey, "link_cursor")
@@ -183,102 +163,18 @@ LINK_CURSOR_EPOCH = KeyFamily(TextKey, "link_cursor_epoch")
 LINK_ALERT_CURSOR = KeyFamily(TextKey, "link_alert_cursor")
 LINK_ERASURE_DAY = KeyFamily(IntKey, "link_erasure_day")
 LINK_PRIORITY_COUNTS = KeyFamily(BytesKey, "link_priority_counts")
-LINK_ANSWERS = KeyFamily(BytesKey, "link_answers")
-LINK_CLAIMS = KeyFamily(BytesKey, "link_claims")
-SKETCH_STAMP = TextKey("sketch_stamp")  # The hour, the inputs and the hash of the last build.
-SKETCH_FILE = KeyFamily(BytesKey, "sketch_file")  # By bridge.
-FETCHED_SKETCH_HASH = KeyFamily(TextKey, "fetched_sketch_hash")  # By bridge.
 LINK_MAIL_CURSOR = KeyFamily(TextKey, "link_mail_cursor")  # An epoch and a row id.
 FORWARD_COUNT = KeyFamily(TextKey, "forward_count")  # By address: a day and its messages.
 LAST_FORWARD_DAY = TextKey("last_forward_day")  # Also the days for which its quota counts.
 
 # Owned by peer.knowledge.
-TRIGGERS_INDEXED_ROW = IntKey("triggers_indexed_row")  # The last node in the trigger index.
 KNOWLEDGE_STAMP = TextKey("knowledge_stamp")  # As of the last preparation for hooks.
 DISCREDITED_PEERS = TextKey("discredited_peers")  # Valid while that stamp is current.
-VECTOR_DELETION_FAILED_AT = IntKey("vector_deletion_failed_at")
-PROGRAM_DIRECTORY = KeyFamily(TextKey, "program_directory")  # By agent program.
-IS_LEARNING = IntKey("is_learning")  # A flag for the fast hook, which reads no settings.
 
-# Owned by peer.extensions.tasks.
-CAPACITY = BytesKey("capacity")  # The `Capacity` that heartbeats advertise.
-WORK_CONDITIONS = TextKey("work_conditions")  # As last seen, by peer; see `dispatch.holds`.
-WORK_REVISION = IntKey("work_revision")  # The value of `Capacity.revision`.
-TASK_EPOCH = TextKey("task_epoch")  # The epoch in which this peer last handled tasks.
-WORKER_LEASE_AGES = BytesKey("worker_lease_ages")
-COORDINATOR_LEASE_AGES = BytesKey("coordinator_lease_ages")
-COORDINATOR_EPOCH = KeyFamily(TextKey, "coordinator_epoch")  # By coordinator.
-RESIGNED_TERM = KeyFamily(IntKey, "resigned_term")  # By coordinator: its highest term.
-PRESUMED_SILENT_AT = KeyFamily(IntKey, "presumed_silent_at")  # By address.
-UNSETTLED_TERMS = TextKey("unsettled_terms")  # See `budgets.unsettled`.
-SETTLED_TASKS = TextKey("settled_tasks")  # The IDs of those whose budgets may have been freed.
-SETTLEMENT_REQUESTS = KeyFamily(TextKey, "settlement_requests")  # By submitter.
-ESCROW = KeyFamily(TextKey, "escrow")  # By submitter: the parts of budgets that were ceded.
-INCOMPLETE_BATCHES = KeyFamily(TextKey, "incomplete_batches")  # By submitter.
-EARLY_TERMS = KeyFamily(TextKey, "early_terms")  # By submitter, for tasks not yet known.
-KEPT_WORK = KeyFamily(TextKey, "kept_work")  # By task ID: a `KeptWork`.
-ADOPTION = KeyFamily(TextKey, "adoption")  # By task ID: an `Adoption`.
-POLL_AGES = BytesKey("poll_ages")
-SUBMITTER_EPOCH = KeyFamily(TextKey, "submitter_epoch")  # By submitter.
-SUBMITTER_REUSE = KeyFamily(IntKey, "submitter_reuse")  # By task ID: the member's `reuse_count`.
-RECALLED_AT = KeyFamily(IntKey, "recalled_at")  # By submitter.
-LOST_TASKS = KeyFamily(TextKey, "lost_tasks")  # By coordinator: an item's ID for each task ID.
-RECORDS_SENT_AT = KeyFamily(IntKey, "records_sent_at")  # By address.
-SENT_REPOSITORIES = KeyFamily(TextKey, "sent_repositories")  # By address, with the copied files.
-SENT_NOTIFICATION_TARGETS = KeyFamily(IntKey, "sent_notification_targets")  # By address: a flag.
-TASK_SIGNER = KeyFamily(IntKey, "task_signer")  # By address and key: a flag.
-COMMIT_REQUEST_AGE_MS = KeyFamily(IntKey, "commit_request_age_ms")  # By channel.
-COMMITS_MISSING = KeyFamily(IntKey, "commits_missing")  # By the subject of claims: a flag.
-COMMIT_RESENDS = KeyFamily(TextKey, "commit_resends")  # By channel: a day and a count.
-ACCESS_APPROVAL = KeyFamily(BytesKey, "access_approval")  # By repository key.
-TOOL_APPROVAL = KeyFamily(TextKey, "tool_approval")  # By `NAME:HASH`: a `ToolRequest`.
-TOOL_SALT = TextKey("tool_salt")  # For the IDs of those requests.
-ACCEPTANCE = KeyFamily(TextKey, "acceptance")  # By task ID: its shown and accepted findings.
-MERGE_RECORD = KeyFamily(TextKey, "merge_record")  # By task ID: a `MergeRecord`.
-MERGE_STAMP = KeyFamily(TextKey, "merge_stamp")  # By merge queue: a hash of its refs and tasks.
-GIT_DIRECTORY = KeyFamily(TextKey, "git_directory")  # By repository ID.
-USER_REVIEWS = TextKey("user_reviews")
-EDITED_MESSAGES = TextKey("edited_messages")
-INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")
-RESUMED_LEASES = TextKey("resumed_leases")  # The lease ID of each recent resumption of an attempt.
 
-# Owned by peer.extensions.engines.
+# Owned by peer.service.scheduling.
 USER_ENVIRONMENT = TextKey("user_environment")
-CONNECTED_PROGRAMS = TextKey("connected_programs")
-ENGINE_COOLDOWN = KeyFamily(TextKey, "engine_cooldown")  # By engine: its end and the error.
-USAGE_WINDOWS = KeyFamily(TextKey, "usage_windows")  # By engine.
-ACCOUNT_PATHS = TextKey("account_paths")
-PACKAGE_INDEXES = TextKey("package_indexes")
-SANDBOX_PROBE = TextKey("sandbox_probe")  # The last successful one.
 
-
-# Owned by peer.extensions.sessions.runtime: the sessions in the last heartbeat, if it listed any.
-SESSIONS_DIGEST = BytesKey("sessions_digest")
-SESSIONS_ANNOUNCED_AT = IntKey("sessions_announced_at")
-
-# Owned by the extensions for sessions, forges, chats and A2A.
-AGENT_LIFECYCLE = TextKey("agent_lifecycle")  # The state and time that a hook last reported.
-HOOK_TICK_AT = IntKey("hook_tick_at")  # When a hook last started a tick.
-PUBLICATION_STAMP = IntKey("publication_stamp")  # The results that the last poll has seen.
-PUBLICATION_RETRY_AT = IntKey("publication_retry_at")
-PUBLICATION_FAILURES = IntKey("publication_failures")  # In a row.
-NOTIFICATION_DUE_AT = IntKey("notification_due_at")
-NOTIFICATION_STAMP = TextKey("notification_stamp")
-NOTIFICATION_CURSOR = IntKey("notification_cursor")  # An item's row id.
-NOTIFICATIONS_SENT = KeyFamily(BytesKey, "notifications_sent")  # By channel.
-NOTIFICATION_BACKOFF = KeyFamily(BytesKey, "notification_backoff")  # By channel.
-NOTIFICATION_AGES = BytesKey("notification_ages")
-NOTIFIER_STATE = KeyFamily(TextKey, "notifier_state")  # By author, encrypted.
-NOTIFIER_STAMP = KeyFamily(TextKey, "notifier_stamp")  # By recipient: digests of the sent state.
-NOTIFIER_THROTTLED = IntKey("notifier_throttled")  # A flag: a recipient lacks the latest state.
-NOTIFIER_UPDATES = IntKey("notifier_updates")  # The number of received states.
-HAS_SHARED_BOT = IntKey("has_shared_bot")  # A flag: notifiers can get replies.
-IS_READING_REPLIES = IntKey("is_reading_replies")  # A flag.
-TELEGRAM_HELD_UPDATES = BytesKey("telegram_held_updates")  # Pairs of an update's ID and a time.
-TELEGRAM_SEEN_MESSAGES = KeyFamily(TextKey, "telegram_seen_messages")  # By bot.
-TELEGRAM_TAILS = KeyFamily(BytesKey, "telegram_tails")  # By bot: the time of each task's request.
-TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")
-A2A_LEDGER = BytesKey("a2a_ledger")
 
 # Owned by peer.agents.turns.
 AGENT_CONFIG = BytesKey("agent_config")  # Present exactly if the peer is an agent.
@@ -306,7 +202,3 @@ WEB_HOST = TextKey("web_host")
 WEB_ADDRESS = TextKey("web_address")
 WEB_LOGIN = KeyFamily(IntKey, "web_login")
 WEB_SESSION = KeyFamily(IntKey, "web_session")
-WEB_MERGE = TextKey("web_merge")
-CLUSTERS_REFRESH = TextKey("clusters_refresh")  # Its time, followed by any warning.
-A2A_URL = TextKey("a2a_url")
-A2A_TOKEN = KeyFamily(IntKey, "a2a_token")

@@ -16,8 +16,8 @@ import pytest
 
 from peer.extensions.sessions.runtime.exchange import publish_presence
 from peer.extensions.sessions.runtime.registry import SessionLock, register_session
+from peer.extensions.sessions.state_keys import HOOK_TICK_AT
 from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import select_identity
 from peer.kernel.tick.receiving import fetch_presence
 from tests.support import homes
@@ -98,7 +98,7 @@ class Workplace:
         peer = open_peer(*select_identity(cli.environment["PEER_HOME"], "peers", name, None))
         self._stack.enter_context(closing(peer.home))
         # With a tick that appears to be recent, no hook starts one in the background.
-        homes.set_value(peer, state_keys.HOOK_TICK_AT, peer.clock.wall_ms())
+        homes.set_value(peer, HOOK_TICK_AT, peer.clock.wall_ms())
         self._count += 1
         handle = f"conversation-{self._count}"
         directory = directory or self.shop

@@ -11,9 +11,9 @@ import pytest
 from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.progress.assess import assess_progress
+from peer.extensions.tasks.state_keys import WORK_REVISION
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.platform import disks
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.database import Database
 from peer.kernel.storage.reserve import RESERVE_DIR, fill_reserve
 from soma_protocol.errors import DamagedHomeError, HomeError
@@ -50,7 +50,7 @@ def test_submitter_learns_of_a_worker_that_keeps_declining(claims_changes: bool)
     verdicts = []
     for minute in range(16):
         if claims_changes:
-            homes.set_value(night["first"], state_keys.WORK_REVISION, minute)
+            homes.set_value(night["first"], WORK_REVISION, minute)
         night.tick("scout", "first", "core")
         run_slot(night["first"], 0, lambda *_: outcome)
         progress = assess_progress(night["core"], night.get(task))

@@ -10,6 +10,7 @@ from peer.extensions.tasks.formatting.tasks import format_obstacles
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.progress.start import assess_start
+from peer.extensions.tasks.state_keys import COMMITS_MISSING
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
@@ -22,7 +23,6 @@ from peer.interfaces.views.status import list_neighbours
 from peer.kernel.base import lock
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.delivery.write_heartbeat import publish_heartbeat
-from peer.kernel.storage import state_keys
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
@@ -193,7 +193,7 @@ def test_result_without_its_commits_is_not_ready_to_merge(network: Network, task
     core = network.peers["core"]
     code = replace(task.code, queue="q" * 26, landed=("a" * 40,))
     homes.update_task(core, task, state="done", code=code)
-    homes.set_value(core, state_keys.COMMITS_MISSING[task.id], 1)
+    homes.set_value(core, COMMITS_MISSING[task.id], 1)
     assert assess(network, task) == ("unknown", "commits_missing", "scout")
     report = build_report(core, 24)
     assert not report.ready + report.not_ready

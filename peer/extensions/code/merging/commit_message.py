@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.message_hook import HookRejectedError, run_message_hook
 from peer.extensions.code.merging.unmerged import TaskCommit, UserBranch
+from peer.extensions.code.state_keys import EDITED_MESSAGES
 from peer.extensions.tasks.git import saved_work
 from peer.extensions.tasks.git.message_text import (
     MAX_MESSAGE_BYTES,
@@ -31,7 +32,6 @@ from peer.extensions.tasks.transfer.artifacts import unpack_received
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
-from peer.kernel.storage import state_keys
 from soma_protocol.errors import SecretError, UsageError
 from soma_protocol.records import record
 
@@ -102,7 +102,7 @@ def edit_commit_message(peer: LocalPeer, task: Task, text: str, index: int = 0) 
     with peer.home.transaction():
         edits = _load_edits(peer)
         edits.setdefault(task.id, {})[str(index)] = text
-        peer.home.state.put(state_keys.EDITED_MESSAGES, json.dumps(edits))
+        peer.home.state.put(EDITED_MESSAGES, json.dumps(edits))
     return CommitMessage(task.id, index, text, True)
 
 
@@ -237,7 +237,7 @@ def _validate_message(peer: LocalPeer, text: str, label: str) -> Message:
 def _load_edits(peer: LocalPeer) -> dict[str, dict[str, str]]:
     """Return the edited messages of unmerged tasks, by task ID and index."""
     store = peer.home[TaskStore]
-    edits = json.loads(peer.home.state.get(state_keys.EDITED_MESSAGES) or "{}")
+    edits = json.loads(peer.home.state.get(EDITED_MESSAGES) or "{}")
     return {
         task_id: texts
         for task_id, texts in edits.items()

@@ -46,6 +46,7 @@ from peer.extensions.tasks.repository.locations import (
     record_location,
 )
 from peer.extensions.tasks.repository.repo_config import read_repository_config
+from peer.extensions.tasks.state_keys import MERGE_STAMP
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -55,7 +56,6 @@ from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
 from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
 from soma_protocol import wire
 from soma_protocol.errors import HomeError, SomaError, UsageError
 from soma_protocol.records import replace
@@ -78,7 +78,7 @@ def refresh_queues(peer: LocalPeer, *, may_move: bool = True) -> None:
     changed: list[Task] = []
     with suppress(OSError, HomeError), _lock_records(peer):  # The views must work on a full disk.
         for queue in list_user_queues(peer):
-            key = state_keys.MERGE_STAMP[queue.id]
+            key = MERGE_STAMP[queue.id]
             stamp = compute_stamp(peer, queue, read_refs)
             if stamp == peer.home.state.get(key):
                 continue

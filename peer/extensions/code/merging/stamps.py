@@ -12,11 +12,11 @@ from peer.extensions.tasks.lifecycle.merge_records import get_target, list_user_
 from peer.extensions.tasks.policy.acceptance import list_unaccepted_paths
 from peer.extensions.tasks.policy.provenance import get_calling_task
 from peer.extensions.tasks.repository.mirrors import name_mirror
+from peer.extensions.tasks.state_keys import MERGE_STAMP
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import MIRRORS
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from soma_protocol.errors import HomeError, SomaError
 
 
@@ -57,8 +57,7 @@ def has_stale_queue(peer: LocalPeer) -> bool:
     read_refs = cache(read_repository_refs)
     try:
         return any(
-            compute_stamp(peer, queue, read_refs)
-            != peer.home.state.get(state_keys.MERGE_STAMP[queue.id])
+            compute_stamp(peer, queue, read_refs) != peer.home.state.get(MERGE_STAMP[queue.id])
             for queue in list_user_queues(peer)
         )
     except (OSError, HomeError):

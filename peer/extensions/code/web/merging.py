@@ -19,6 +19,7 @@ from peer.extensions.code.api import Code
 from peer.extensions.code.merging.commit_message import MessageOptions
 from peer.extensions.code.merging.errors import MergeError, QueueFailure
 from peer.extensions.code.merging.merge import MergeOutcome, list_unaffected_tasks, select_tasks
+from peer.extensions.code.state_keys import WEB_MERGE
 from peer.extensions.code.web import decisions
 from peer.extensions.code.web.changes import build_changes
 from peer.extensions.tasks.api import Tasks
@@ -30,7 +31,6 @@ from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
 from peer.kernel.base.clock import SystemEntropy
 from peer.kernel.base.text import Row, format_count
 from peer.kernel.platform.shell import quote_argument
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import Identity
 from soma_protocol.errors import SomaError, UsageError
 
@@ -70,7 +70,7 @@ class MergeRun(NamedTuple):
 
 def load_merge_run(peer: Peer) -> MergeRun | None:
     """Return the latest merge that was started in the dashboard, or None."""
-    stored = peer.home.state.get(state_keys.WEB_MERGE)
+    stored = peer.home.state.get(WEB_MERGE)
     if not stored:
         return None
     run = MergeRun(*json.loads(stored))
@@ -81,7 +81,7 @@ def load_merge_run(peer: Peer) -> MergeRun | None:
 
 def _store_merge_run(peer: Peer, run: MergeRun) -> None:
     with peer.home.transaction(durable=False):
-        peer.home.state.put_all({state_keys.WEB_MERGE: json.dumps(run)})
+        peer.home.state.put_all({WEB_MERGE: json.dumps(run)})
 
 
 def is_being_merged(peer: Peer, task_id: str) -> bool:

@@ -17,6 +17,14 @@ from hashlib import sha256
 from peer.extensions.collective.regions.summarize import build_summary, compute_input_stamp
 from peer.extensions.collective.routing.branches import fetch_sketches
 from peer.extensions.collective.routing.sketches import refresh_sketches
+from peer.extensions.collective.state_keys import (
+    BUNDLE_HAS_VOTES,
+    BUNDLE_STAMP,
+    OWN_SUMMARY,
+    SKETCH_FILE,
+    SUMMARY_REVISION,
+    SUMMARY_STAMP,
+)
 from peer.extensions.collective.summaries import (
     fetch_summaries,
     load_own_summary,
@@ -65,7 +73,7 @@ def _sign_own_summary(peer: LocalPeer) -> None:
     """Sign a summary of the local cluster if it has changed or its renewal is due (SUM-8)."""
     state = peer.home.state
     stamp = compute_input_stamp(peer)
-    if stamp == state.get(state_keys.SUMMARY_STAMP):
+    if stamp == state.get(SUMMARY_STAMP):
         return
     summary = build_summary(peer, for_export=True)
     previous = load_own_summary(peer)
@@ -77,12 +85,10 @@ def _sign_own_summary(peer: LocalPeer) -> None:
         )
         summary = replace(summary, at=max(summary.at, previous.at + 1))
     with peer.home.transaction(durable=False):
-        state.put(state_keys.SUMMARY_STAMP, stamp)
+        state.put(SUMMARY_STAMP, stamp)
         if is_due:
-            state.put(
-                state_keys.OWN_SUMMARY, sign_envelope(SUMMARY, wire.dump(summary), [peer.signer])
-            )
-            state.put(state_keys.SUMMARY_REVISION, state.get(state_keys.SUMMARY_REVISION) + 1)
+            state.put(OWN_SUMMARY, sign_envelope(SUMMARY, wire.dump(summary), [peer.signer]))
+            state.put(SUMMARY_REVISION, state.get(SUMMARY_REVISION) + 1)
 
 
 def _publish_bundle(peer: LocalPeer) -> None:
@@ -92,7 +98,7 @@ def _publish_bundle(peer: LocalPeer) -> None:
     if not peer.share.can_write(layout.summaries_path(peer.name)):
         return
     location = f"{peer.share_stamp}|"
-    last_stamp = state.get(state_keys.BUNDLE_STAMP) or ""
+    last_stamp = state.get(BUNDLE_STAMP) or ""
     with ExitStack() as stack:
         opened = [stack.enter_context(open_linked_identity(peer, cluster)) for cluster in linked]
         remotes = [
@@ -103,7 +109,7 @@ def _publish_bundle(peer: LocalPeer) -> None:
         sketches_hash = refresh_sketches(peer, remotes)
         sketches_stamp = f"{location}{sketches_hash}|"
         stamp = sketches_stamp + " ".join(
-            f"{remote.home.state.epoch}/{remote.home.state.get(state_keys.SUMMARY_REVISION)}"
+            f"{remote.home.state.epoch}/{remote.home.state.get(SUMMARY_REVISION)}"
             for remote in remotes
         )
         if stamp == last_stamp:
@@ -117,24 +123,24 @@ def _publish_bundle(peer: LocalPeer) -> None:
             with get_batching(peer.share).batch():
                 for remote in remotes:  # Readers need the rosters to verify the summaries.
                     publish_remote_rosters(peer, remote, linked)
-                if is_sketch_due and (sketches := state.get(state_keys.SKETCH_FILE[peer.name])):
+                if is_sketch_due and (sketches := state.get(SKETCH_FILE[peer.name])):
                     path = layout.sketches_path(peer.name)
                     peer_folder.write_own_file(peer.share, peer.name, path, sketches)
                 path = layout.summaries_path(peer.name)
                 peer_folder.write_own_file(peer.share, peer.name, path, data)
     contents = [entry.summary["signed"] for entry in entries]
     with peer.home.transaction(durable=False):
-        state.delete(state_keys.BUNDLE_STAMP)
+        state.delete(BUNDLE_STAMP)
         state.put(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name], digest)
         if any(content.get("proposals") or content.get("ballots") for content in contents):
-            state.put(state_keys.BUNDLE_HAS_VOTES[peer.name], 1)
+            state.put(BUNDLE_HAS_VOTES[peer.name], 1)
         else:
-            state.delete(state_keys.BUNDLE_HAS_VOTES[peer.name])
+            state.delete(BUNDLE_HAS_VOTES[peer.name])
 
     def record_outcome(is_durable: bool) -> None:
         if is_durable:  # Without the stamp, the next tick writes the bundle again.
             with peer.home.transaction(durable=False):
-                state.put(state_keys.BUNDLE_STAMP, stamp)
+                state.put(BUNDLE_STAMP, stamp)
 
     get_batching(peer.share).after_batch(record_outcome)
 
@@ -144,7 +150,7 @@ def _collect_entries(remotes: list[LocalPeer], destination: str) -> list[BundleE
     entries = []
     for remote in remotes:
         source = remote.identity.cluster
-        if own := remote.home.state.get(state_keys.OWN_SUMMARY):
+        if own := remote.home.state.get(OWN_SUMMARY):
             entries.append(BundleEntry(cluster=source, summary=canonical.decode(own)))
         entries += [
             replace(stored.entry, via=(source, *stored.entry.via))

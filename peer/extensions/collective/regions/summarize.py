@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from hashlib import sha256
 
+from peer.extensions.collective.state_keys import SUMMARY_REVISION
 from peer.extensions.collective.statistics import has_any_vote, summarize_votes
 from peer.extensions.collective.summaries import RENEWAL_TICKS, ClusterDirectory, is_stale
 from peer.extensions.collective.wire.summary import (
@@ -51,7 +52,7 @@ def compute_input_stamp(peer: LocalPeer) -> str:
         peer.clock.wall_ms() // HOUR_MS,
         peer.next_tick_ms,
         peer.signer.key,
-        state.get(state_keys.SUMMARY_REVISION),
+        state.get(SUMMARY_REVISION),
         sorted(get_authorization(peer).all_halts),
         statistics.get_last_item_row_id(peer.home.db),
         peer.home.knowledge.get_newest_row_id(),

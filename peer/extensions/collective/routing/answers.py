@@ -16,8 +16,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 
 from peer.extensions.collective.routing.branches import Router
+from peer.extensions.collective.state_keys import LINK_ANSWERS
 from peer.extensions.collective.wire.sketch import is_in_sketch
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.gossip.appraisal import filter_exportable
 from peer.knowledge.gossip.link import Link
@@ -41,7 +41,7 @@ class AnsweringRouter(Router):
 
     def __init__(self, link: Link) -> None:
         super().__init__(link)
-        self._state_key = state_keys.LINK_ANSWERS[link.source]
+        self._state_key = LINK_ANSWERS[link.source]
         self._stored = link.peer.home.state.get(self._state_key) or b"{}"
         home = link.remote.home
         self._questions = home.knowledge.list_forwarded_questions(

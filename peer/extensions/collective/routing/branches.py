@@ -12,6 +12,12 @@ from contextlib import suppress
 from functools import cached_property
 from hashlib import sha256
 
+from peer.extensions.collective.state_keys import (
+    ANNOUNCED_SKETCH_HASH,
+    FETCHED_SKETCH_HASH,
+    LINK_CLAIMS,
+    SKETCH_FILE,
+)
 from peer.extensions.collective.summaries import list_bridge_links, list_summaries
 from peer.extensions.collective.wire.branches import (
     Branch,
@@ -59,15 +65,15 @@ def fetch_sketches(peer: LocalPeer) -> None:
         ShareError: The shared folder is unavailable.
     """
     state = peer.home.state
-    for bridge in list(state.list_suffixes(state_keys.ANNOUNCED_SKETCH_HASH)):
-        announced_key = state_keys.ANNOUNCED_SKETCH_HASH[bridge]
-        fetched_key = state_keys.FETCHED_SKETCH_HASH[bridge]
+    for bridge in list(state.list_suffixes(ANNOUNCED_SKETCH_HASH)):
+        announced_key = ANNOUNCED_SKETCH_HASH[bridge]
+        fetched_key = FETCHED_SKETCH_HASH[bridge]
         digest, _, first_tick = (state.get(announced_key) or "").partition(" ")
         if bridge == peer.name or digest == state.get(fetched_key):
             continue
         if not (digest and list_bridge_links(peer, bridge)):
             with peer.home.transaction(durable=False):
-                for key in (announced_key, fetched_key, state_keys.SKETCH_FILE[bridge]):
+                for key in (announced_key, fetched_key, SKETCH_FILE[bridge]):
                     state.delete(key)
             continue
         waited_ticks = state.get(state_keys.TICK) - int(first_tick)
@@ -79,7 +85,7 @@ def fetch_sketches(peer: LocalPeer) -> None:
             data = peer.share.read(layout.sketches_path(bridge), limits.sketches_bytes_max)
             if sha256(data).hexdigest() == digest:
                 with peer.home.transaction(durable=False):
-                    state.put(state_keys.SKETCH_FILE[bridge], data)
+                    state.put(SKETCH_FILE[bridge], data)
                     state.put(fetched_key, digest)
 
 
@@ -89,7 +95,7 @@ class Router(QuestionRouter):
     def __init__(self, link: Link) -> None:
         super().__init__(link)
         self._home = link.peer.home
-        self._claims_key = state_keys.LINK_CLAIMS[link.source]
+        self._claims_key = LINK_CLAIMS[link.source]
         self._stored_claims = self._home.state.get(self._claims_key) or b"{}"
         self._routes: dict[str, Route] = {}
 
@@ -106,7 +112,7 @@ class Router(QuestionRouter):
             if not granted or is_muted(remote.home, address) or is_discredited(remote, address):
                 continue
             with suppress(RuleError):
-                data = remote.home.state.get(state_keys.SKETCH_FILE[bridge])
+                data = remote.home.state.get(SKETCH_FILE[bridge])
                 for name, sketch in (decode_sketches(data, granted) if data else {}).items():
                     if is_saturated(sketch):
                         granted.remove(name)

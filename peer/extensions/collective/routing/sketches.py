@@ -10,11 +10,12 @@ from collections.abc import Iterator, Sequence
 from hashlib import sha256
 
 from peer.extensions.collective.routing.branches import Router
+from peer.extensions.collective.state_keys import FETCHED_SKETCH_HASH, SKETCH_FILE, SKETCH_STAMP
 from peer.extensions.collective.summaries import list_summaries
 from peer.extensions.collective.wire.branches import encode_sketches
 from peer.extensions.collective.wire.sketch import build_sketch, merge_sketches
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys, statistics
+from peer.kernel.storage import statistics
 from peer.knowledge.gossip.appraisal import filter_exportable
 from peer.knowledge.gossip.link import Link
 from peer.knowledge.insights.visibility import is_blocked_by_charter
@@ -39,7 +40,7 @@ def refresh_sketches(peer: LocalPeer, remotes: Sequence[LocalPeer]) -> str | Non
     state = peer.home.state
     clusters = ",".join(remote.identity.cluster for remote in remotes)
     period = f"{peer.clock.wall_ms() // HOUR_MS}/{clusters}"
-    last_period, last_inputs, digest = (state.get(state_keys.SKETCH_STAMP) or "||").split("|")
+    last_period, last_inputs, digest = (state.get(SKETCH_STAMP) or "||").split("|")
     if period == last_period or not all(get_authorization(end).may_act for end in (peer, *remotes)):
         return digest or None
     inputs = sha256(repr([clusters, *map(_describe_inputs, remotes)]).encode()).hexdigest()
@@ -50,9 +51,9 @@ def refresh_sketches(peer: LocalPeer, remotes: Sequence[LocalPeer]) -> str | Non
     with peer.home.transaction(durable=False):
         if sketches or digest:
             data = encode_sketches(sketches)
-            state.put(state_keys.SKETCH_FILE[peer.name], data)
+            state.put(SKETCH_FILE[peer.name], data)
             digest = sha256(data).hexdigest()
-        state.put(state_keys.SKETCH_STAMP, f"{period if digest else ''}|{inputs}|{digest}")
+        state.put(SKETCH_STAMP, f"{period if digest else ''}|{inputs}|{digest}")
     return digest or None
 
 
@@ -60,11 +61,11 @@ def _describe_inputs(remote: LocalPeer) -> object:
     """Return a value that changes whenever a link's sketch may have changed, and daily."""
     state = remote.home.state
     hashes = [
-        state.get(state_keys.FETCHED_SKETCH_HASH[bridge])
-        for bridge in sorted(state.list_suffixes(state_keys.FETCHED_SKETCH_HASH))
+        state.get(FETCHED_SKETCH_HASH[bridge])
+        for bridge in sorted(state.list_suffixes(FETCHED_SKETCH_HASH))
     ]
     if len(get_authorization(remote).linked_clusters) > 1:
-        hashes.append((state.get(state_keys.SKETCH_STAMP) or "").rpartition("|")[2])
+        hashes.append((state.get(SKETCH_STAMP) or "").rpartition("|")[2])
     knowledge = statistics.summarize_knowledge(remote.home.db)
     erased_count = len(remote.home.erasures.list_erased_since(state.age_days))
     return (knowledge, erased_count, hashes, state.age_days) if knowledge or hashes else None

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+from peer.extensions.collective.state_keys import BALLOTS_RECOVERED_EPOCH
 from peer.extensions.collective.voting.electorate import get_regional_keys
 from peer.extensions.collective.voting.proposals import list_proposals, load_proposal
 from peer.extensions.collective.voting.regional import RegionalVotes
@@ -35,7 +36,6 @@ from peer.kernel.base.validation import check_utf8, validate_text, validate_topi
 from peer.kernel.delivery.key_state import NOT_A_DOCUMENT_ERRORS
 from peer.kernel.item_kinds import load_stored_item, parse_extension_body
 from peer.kernel.mail.send import Sent, check_may_send, send_items
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError
@@ -220,7 +220,7 @@ def _check_no_conflicting_ballot(
 def _recover_earlier_ballots(peer: LocalPeer) -> None:
     """Read this peer's ballots from earlier epochs back from the shared folder, once per epoch."""
     state = peer.home.state
-    if not state.earlier_epochs or state.get(state_keys.BALLOTS_RECOVERED_EPOCH) == state.epoch:
+    if not state.earlier_epochs or state.get(BALLOTS_RECOVERED_EPOCH) == state.epoch:
         return
     recovered: list[tuple[Item, SignedBallot]] = []
     for name in outbox.list_pages(peer.share, peer.name, None):
@@ -229,7 +229,7 @@ def _recover_earlier_ballots(peer: LocalPeer) -> None:
     with peer.home.transaction():
         for item, ballot in recovered:
             peer.home[VoteStore].add_ballots([ballot], item.id)
-        state.put(state_keys.BALLOTS_RECOVERED_EPOCH, state.epoch)
+        state.put(BALLOTS_RECOVERED_EPOCH, state.epoch)
 
 
 def _extract_ballots(page: bytes, peer: LocalPeer) -> list[tuple[Item, SignedBallot]]:

@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from functools import cache, partial
 from itertools import islice
 
+from peer.extensions.collective.state_keys import REGIONAL_RESETS
 from peer.extensions.collective.voting.proposals import list_proposals
 from peer.extensions.collective.voting.regional import ClusterTally, RegionalVotes
 from peer.extensions.collective.voting.store import VoteStore
 from peer.extensions.collective.voting.tally import get_round_state
 from peer.extensions.collective.wire.summary import ClusterBallots, RegionalProposal, Summary
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.remote_members import count_cluster_resets
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError
@@ -43,9 +43,7 @@ def tally_regional_votes(peer: LocalPeer) -> bool:
             resets = {name: count_cluster_resets(peer, name) for name in _list_clusters(tally)}
             with peer.home.transaction():
                 peer.home[VoteStore].add_result(vote.slot, vote.proposal.choice)
-                peer.home.state.put(
-                    state_keys.REGIONAL_RESETS[vote.proposal.id], json.dumps(resets)
-                )
+                peer.home.state.put(REGIONAL_RESETS[vote.proposal.id], json.dumps(resets))
     return bool(received or own)
 
 
@@ -59,12 +57,12 @@ def _reopen_after_resets(peer: LocalPeer) -> None:
     """Forget the results that were counted before a reset, because a thief may have voted."""
     state = peer.home.state
     count_resets = cache(partial(count_cluster_resets, peer))
-    for proposal_id in sorted(state.list_suffixes(state_keys.REGIONAL_RESETS)):
-        resets = json.loads(state.get(state_keys.REGIONAL_RESETS[proposal_id]) or "{}")
+    for proposal_id in sorted(state.list_suffixes(REGIONAL_RESETS)):
+        resets = json.loads(state.get(REGIONAL_RESETS[proposal_id]) or "{}")
         if any(count_resets(cluster) > count for cluster, count in resets.items()):
             with peer.home.transaction():
                 peer.home[VoteStore].delete_result(proposal_id)
-                state.delete(state_keys.REGIONAL_RESETS[proposal_id])
+                state.delete(REGIONAL_RESETS[proposal_id])
 
 
 def add_votes(peer: LocalPeer, summary: Summary) -> Summary:

@@ -13,12 +13,12 @@ from collections.abc import Callable
 from functools import cache, partial
 from typing import Literal
 
+from peer.extensions.collective.state_keys import TEAM_VOTES_STAMP
 from peer.extensions.collective.statistics import summarize_votes
 from peer.extensions.collective.voting.electorate import get_regional_keys, get_vetoes
 from peer.extensions.collective.voting.store import StoredProposal, VoteStore
 from peer.extensions.collective.wire.voting import Electorate, Slot, tally_ballots
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.trusted_peers import is_trusted_name, is_trusted_peer
@@ -143,11 +143,11 @@ def _count_vote(
 def record_results(peer: LocalPeer) -> None:
     """Record the proposals that have passed, if a proposal, ballot or document has arrived."""
     stamp = summarize_votes(peer.home.db)
-    if stamp == peer.home.state.get(state_keys.TEAM_VOTES_STAMP):
+    if stamp == peer.home.state.get(TEAM_VOTES_STAMP):
         return
     votes = list_team_votes(peer)
     with peer.home.transaction():
         for vote in votes:
             if vote.state in ("agreed", "outdated") and len(vote.yes) >= vote.quorum:
                 peer.home[VoteStore].add_result(vote.slot, vote.proposal.choice)
-        peer.home.state.put(state_keys.TEAM_VOTES_STAMP, stamp)
+        peer.home.state.put(TEAM_VOTES_STAMP, stamp)

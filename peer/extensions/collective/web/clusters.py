@@ -10,12 +10,12 @@ from peer.extensions.collective.regions.formatting import (
     format_figures,
     list_sections,
 )
+from peer.extensions.collective.state_keys import CLUSTERS_REFRESH
 from peer.extensions.collective.wire.summary import SPENDING_DAYS, list_links
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.graphs import Drawing, Edge, Node, draw_graph
 from peer.interfaces.web.models import Page
 from peer.kernel.base.text import Row
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 
 # A refresh writes to the home, which reloads an open page. Without a pause, that never ends.
@@ -25,18 +25,14 @@ _REFRESH_PAUSE_MS = 10_000
 def load_report(peer: Peer) -> Row:
     """Return the report of `Regions.clusters`, reading the folder unless it was just read."""
     clock = peer.local.clock
-    refreshed_ms, _, warning = (peer.home.state.get(state_keys.CLUSTERS_REFRESH) or "0").partition(
-        " "
-    )
+    refreshed_ms, _, warning = (peer.home.state.get(CLUSTERS_REFRESH) or "0").partition(" ")
     is_recent = abs(clock.wall_ms() - int(refreshed_ms)) < _REFRESH_PAUSE_MS
     report = Regions(peer).clusters(offline=is_recent)
     if is_recent:
         peer.warning = warning or None
     else:
         with peer.home.transaction(durable=False):
-            peer.home.state.put(
-                state_keys.CLUSTERS_REFRESH, f"{clock.wall_ms()} {peer.warning or ''}"
-            )
+            peer.home.state.put(CLUSTERS_REFRESH, f"{clock.wall_ms()} {peer.warning or ''}")
     return report.to_json()
 
 

@@ -10,8 +10,8 @@ import os
 from collections.abc import Mapping, Sequence
 
 from peer.extensions.engines.catalog import list_programs
+from peer.extensions.engines.state_keys import ACCOUNT_PATHS
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 
 _CLOUD_PATH_VARIABLES = (
     "AWS_CONFIG_FILE",
@@ -32,7 +32,7 @@ def list_path_variables() -> list[tuple[str, str]]:
 
 def list_account_paths(peer: LocalPeer, environment: Mapping[str, str]) -> list[str]:
     """Return the recorded paths and those that an environment selects, which need not exist."""
-    recorded = json.loads(peer.home.state.get(state_keys.ACCOUNT_PATHS) or "[]")
+    recorded = json.loads(peer.home.state.get(ACCOUNT_PATHS) or "[]")
     selected = [
         os.path.abspath(os.path.join(environment[name], part))
         for name, part in list_path_variables()
@@ -48,4 +48,4 @@ def record_account_paths(
     if extra or list_account_paths(peer, environment) != list_account_paths(peer, {}):
         with peer.home.transaction(durable=False):
             paths = [*list_account_paths(peer, environment), *extra][-_MAX_RECORDED_PATHS:]
-            peer.home.state.put(state_keys.ACCOUNT_PATHS, json.dumps(paths))
+            peer.home.state.put(ACCOUNT_PATHS, json.dumps(paths))

@@ -17,9 +17,9 @@ from contextlib import suppress
 from urllib.parse import urlsplit
 
 from peer.extensions.engines.sandbox.paths import read_text
+from peer.extensions.engines.state_keys import PACKAGE_INDEXES
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.programs import find_program
-from peer.kernel.storage import state_keys
 
 _INDEX_VARIABLES = (
     "PIP_INDEX_URL",
@@ -103,14 +103,14 @@ def configured_indexes(
 def record_index_variables(peer: LocalPeer) -> None:
     """Remember the index variables of the user's shell, which a scheduled worker does not have."""
     encoded = json.dumps(_select_public_values(os.environ, None), sort_keys=True)
-    if (peer.home.state.get(state_keys.PACKAGE_INDEXES) or "{}") != encoded:
+    if (peer.home.state.get(PACKAGE_INDEXES) or "{}") != encoded:
         with peer.home.transaction(durable=False):
-            peer.home.state.put(state_keys.PACKAGE_INDEXES, encoded)
+            peer.home.state.put(PACKAGE_INDEXES, encoded)
 
 
 def load_index_variables(peer: LocalPeer) -> dict[str, str]:
     """Return the variables that `record_index_variables` has stored."""
-    return dict(json.loads(peer.home.state.get(state_keys.PACKAGE_INDEXES) or "{}"))
+    return dict(json.loads(peer.home.state.get(PACKAGE_INDEXES) or "{}"))
 
 
 def index_paths(values: Iterable[str]) -> list[str]:

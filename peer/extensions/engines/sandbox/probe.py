@@ -20,6 +20,7 @@ from peer.extensions.engines.sandbox.launch import (
 )
 from peer.extensions.engines.sandbox.policy import open_sandbox
 from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.state_keys import SANDBOX_PROBE
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.subprocesses import run_command
 from peer.kernel.base.text import one_line
@@ -27,7 +28,6 @@ from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.platform.programs import find_program, require_program
 from peer.kernel.platform.shell import join_command
 from peer.kernel.platform.temporary import open_temporary_directory
-from peer.kernel.storage import state_keys
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record, replace
@@ -79,21 +79,21 @@ def find_sandbox_problem(peer: LocalPeer) -> SandboxProblem | None:
         return missing[0]
     fingerprint = _compute_fingerprint(peer)
     success = f"{peer.clock.wall_ms() // _SUCCESS_VALID_MS}:{fingerprint}"
-    last_success = peer.home.state.get(state_keys.SANDBOX_PROBE) or ""
+    last_success = peer.home.state.get(SANDBOX_PROBE) or ""
     if last_success == success:
         return None
     if problem := run_probe(peer):
         return replace(problem, has_worked_before=last_success.endswith(fingerprint))
     with peer.home.db.atomic():
-        peer.home.state.put(state_keys.SANDBOX_PROBE, success)
+        peer.home.state.put(SANDBOX_PROBE, success)
     return None
 
 
 def record_working_sandbox(peer: LocalPeer) -> None:
     """Record an expired success, which heartbeats report although the next task probes again."""
     with peer.home.db.atomic():
-        if not peer.home.state.has(state_keys.SANDBOX_PROBE):
-            peer.home.state.put(state_keys.SANDBOX_PROBE, f"0:{_compute_fingerprint(peer)}")
+        if not peer.home.state.has(SANDBOX_PROBE):
+            peer.home.state.put(SANDBOX_PROBE, f"0:{_compute_fingerprint(peer)}")
 
 
 def update_sandbox_problem(peer: LocalPeer, *, is_restricting: bool) -> None:

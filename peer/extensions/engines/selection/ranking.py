@@ -15,9 +15,9 @@ from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.login_exposure import find_login_refusal
 from peer.extensions.engines.selection.status import get_cooldown, list_installed_engines
 from peer.extensions.engines.settings import WORK, WorkSettings
+from peer.extensions.engines.state_keys import CONNECTED_PROGRAMS
 from peer.extensions.engines.wire import LEVELS
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from soma_protocol import limits
 from soma_protocol.names import engine_pattern, model_pattern
 
@@ -41,7 +41,7 @@ def is_model_name(text: str) -> bool:
 
 def list_connected_engines(peer: LocalPeer) -> list[str]:
     """Return the engines whose programs this peer was connected for."""
-    programs = (peer.home.state.get(state_keys.CONNECTED_PROGRAMS) or "").split()
+    programs = (peer.home.state.get(CONNECTED_PROGRAMS) or "").split()
     return [name for name in list_built_in_engines() if name in programs]
 
 
@@ -50,7 +50,7 @@ def record_connection(peer: LocalPeer, program: str, *, is_connected: bool) -> N
     with peer.home.transaction():
         programs = [name for name in list_connected_engines(peer) if name != program]
         programs += [program] if is_connected else []
-        peer.home.state.put(state_keys.CONNECTED_PROGRAMS, " ".join(programs))
+        peer.home.state.put(CONNECTED_PROGRAMS, " ".join(programs))
 
 
 def has_default_engines(peer: LocalPeer, level: str) -> bool:

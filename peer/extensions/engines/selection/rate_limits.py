@@ -19,10 +19,10 @@ from peer.extensions.engines.selection.status import (
     read_cooldown,
 )
 from peer.extensions.engines.selection.usage_windows import StoredWindow, store_windows
+from peer.extensions.engines.state_keys import ENGINE_COOLDOWN
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_minute, format_timestamp
 from peer.kernel.platform.system import LAUNCHD_JOB_VARIABLE
-from peer.kernel.storage import state_keys
 from soma_protocol import DAY_MS, HOUR_MS
 
 _DEFAULT_COOLDOWN_MS = {"usage_limit": HOUR_MS // 2, "outage": 5 * 60_000, "login": 10 * 60_000}
@@ -72,7 +72,7 @@ def start_cooldown(
         login_command: The command that logs the engine in, or empty.
         kind: The class of the error. By default, its wording decides.
     """
-    key = state_keys.ENGINE_COOLDOWN[engine]
+    key = ENGINE_COOLDOWN[engine]
     kind = kind or classify_message(error)
     problem = ""
     remedy = ""

@@ -15,10 +15,10 @@ from peer.extensions.engines.catalog import list_built_in_engines
 from peer.extensions.engines.providers import list_enabled_providers
 from peer.extensions.engines.selection.usage_windows import get_reserve_pause
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
+from peer.extensions.engines.state_keys import ENGINE_COOLDOWN
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.programs import find_program
 from peer.kernel.platform.shell import split_command
-from peer.kernel.storage import state_keys
 from peer.service.scheduling.environment import get_search_path
 from soma_protocol import DAY_MS
 
@@ -48,23 +48,23 @@ def get_cooldown(peer: LocalPeer, engine: str, model: str | None = None) -> tupl
 
 def read_cooldown(peer: LocalPeer, name: str) -> tuple[int, str] | None:
     """Return the end and the reason of the stored cooldown with a name, unless it is over."""
-    stored = peer.home.state.get(state_keys.ENGINE_COOLDOWN[name])
+    stored = peer.home.state.get(ENGINE_COOLDOWN[name])
     until_ms, _, reason = (stored or "0").partition(" ")
     return (int(until_ms), reason) if int(until_ms) > peer.clock.wall_ms() else None
 
 
 def clear_cooldown(peer: LocalPeer, engine: str) -> None:
     """Let tasks use an agent program again after a rate limit or logout, and clear the warning."""
-    if peer.home.state.has(state_keys.ENGINE_COOLDOWN[engine]):
+    if peer.home.state.has(ENGINE_COOLDOWN[engine]):
         with peer.home.transaction():
-            peer.home.state.delete(state_keys.ENGINE_COOLDOWN[engine])
+            peer.home.state.delete(ENGINE_COOLDOWN[engine])
             peer.home.problems.resolve("engine_cooldown", peer.clock.wall_ms(), engine)
 
 
 def clear_expired_cooldowns(peer: LocalPeer) -> None:
     """Clear the warnings about agent programs whose pause after an error ended over a day ago."""
-    for engine in [*peer.home.state.list_suffixes(state_keys.ENGINE_COOLDOWN)]:
-        stored = peer.home.state.get(state_keys.ENGINE_COOLDOWN[engine]) or "0"
+    for engine in [*peer.home.state.list_suffixes(ENGINE_COOLDOWN)]:
+        stored = peer.home.state.get(ENGINE_COOLDOWN[engine]) or "0"
         if int(stored.partition(" ")[0]) + DAY_MS < peer.clock.wall_ms():
             clear_cooldown(peer, engine)
 

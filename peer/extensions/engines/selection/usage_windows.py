@@ -12,8 +12,8 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.state_keys import USAGE_WINDOWS
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 
 
 class StoredWindow(NamedTuple):
@@ -34,7 +34,7 @@ class StoredWindow(NamedTuple):
 
 def list_windows(peer: LocalPeer, engine: str) -> list[StoredWindow]:
     """Return the reported windows of an engine's subscription that have not ended."""
-    rows = json.loads(peer.home.state.get(state_keys.USAGE_WINDOWS[engine]) or "[]")
+    rows = json.loads(peer.home.state.get(USAGE_WINDOWS[engine]) or "[]")
     now_ms = peer.clock.wall_ms()
     return [window for window in map(StoredWindow._make, rows) if window.reset_at_ms > now_ms]
 
@@ -47,12 +47,12 @@ def store_windows(peer: LocalPeer, engine: str, reported: Iterable[StoredWindow]
         for window in reported:
             is_released = window.is_released or window.name in released
             windows[window.name] = window._replace(is_released=is_released)
-        peer.home.state.put(state_keys.USAGE_WINDOWS[engine], json.dumps([*windows.values()]))
+        peer.home.state.put(USAGE_WINDOWS[engine], json.dumps([*windows.values()]))
 
 
 def release_reserves(peer: LocalPeer) -> None:
     """Let tasks use the rest of each window that has reached its reserve."""
-    for engine in [*peer.home.state.list_suffixes(state_keys.USAGE_WINDOWS)]:
+    for engine in [*peer.home.state.list_suffixes(USAGE_WINDOWS)]:
         windows = _list_reserved_windows(peer, engine)
         store_windows(peer, engine, [window._replace(is_released=True) for window in windows])
 

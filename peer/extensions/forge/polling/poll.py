@@ -25,13 +25,13 @@ from peer.extensions.forge.schedule import (
     list_poll_times,
     summarize_pull_request_work,
 )
+from peer.extensions.forge.state_keys import PUBLICATION_RETRY_AT, PUBLICATION_STAMP
 from peer.extensions.forge.storage.forge import ForgeRepository, ForgeRepositoryStore
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.health.log import MAX_VALUE_CHARS, PeerLog
-from peer.kernel.storage import state_keys
 from soma_protocol.errors import SomaError
 
 _STEPS: tuple[Callable[[PollContext], None], ...] = (
@@ -71,9 +71,9 @@ def _poll_all(peer: LocalPeer, *, is_forced: bool) -> None:
         publish_ready_work(peer)
     with home.transaction(durable=False):
         if should_publish:
-            home.state.put(state_keys.PUBLICATION_STAMP, stamp)
+            home.state.put(PUBLICATION_STAMP, stamp)
         if should_publish and is_blocked:
-            home.state.put(state_keys.PUBLICATION_RETRY_AT, peer.clock.wall_ms() + POLL_INTERVAL_MS)
+            home.state.put(PUBLICATION_RETRY_AT, peer.clock.wall_ms() + POLL_INTERVAL_MS)
         repositories.reset_unpolled(peer)
 
 

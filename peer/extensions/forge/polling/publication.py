@@ -9,6 +9,7 @@ from peer.extensions.forge.polling.failures import assess_failure
 from peer.extensions.forge.pull_requests.publish import publish_tasks
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
 from peer.extensions.forge.schedule import POLL_INTERVAL_MS
+from peer.extensions.forge.state_keys import PUBLICATION_FAILURES, PUBLICATION_RETRY_AT
 from peer.extensions.forge.storage.forge import ForgeIssueStore, ForgeRepositoryStore
 from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.lifecycle.states import is_ready
@@ -17,13 +18,12 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
-from peer.kernel.storage import state_keys
 
 
 def publish_ready_work(peer: LocalPeer) -> None:
     """Publish the ready results, store the failures as problems, and schedule any retry."""
     home = peer.home
-    count = home.state.get(state_keys.PUBLICATION_FAILURES) + 1
+    count = home.state.get(PUBLICATION_FAILURES) + 1
     failures = {}
     is_waiting = False
     for tasks in _list_ready_groups(peer):
@@ -42,8 +42,8 @@ def publish_ready_work(peer: LocalPeer) -> None:
             home.problems.open_or_update(
                 "publication", failure.severity, text, failure.remedy, now_ms, short_id
             )
-        home.state.put(state_keys.PUBLICATION_FAILURES, count if failures else 0)
-        home.state.put(state_keys.PUBLICATION_RETRY_AT, max(retry_times))
+        home.state.put(PUBLICATION_FAILURES, count if failures else 0)
+        home.state.put(PUBLICATION_RETRY_AT, max(retry_times))
 
 
 def _list_ready_groups(peer: LocalPeer) -> list[list[Task]]:

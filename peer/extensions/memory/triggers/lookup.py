@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from peer.extensions.memory.state_keys import TRIGGERS_INDEXED_ROW
 from peer.extensions.memory.storage.triggers import TriggerStore
 from peer.extensions.memory.triggers.derivation import derive_triggers
 from peer.extensions.memory.triggers.probe import MAX_CANDIDATES, TriggerProbe, list_possible_keys
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import Home, state_keys
+from peer.kernel.storage import Home
 from peer.kernel.storage.knowledge.index import NodeFilter
 from soma_protocol import canonical
 
@@ -65,7 +66,7 @@ def _rank_match(match: TriggerMatch) -> tuple[int, int, int]:
 
 def index_triggers(home: Home) -> None:
     """Index the triggers of the insights that have arrived since the last call."""
-    cursor = state_keys.TRIGGERS_INDEXED_ROW
+    cursor = TRIGGERS_INDEXED_ROW
     while home[TriggerStore].list_nodes_after(home.state.get(cursor), 1):
         with home.transaction(durable=False):
             # Read inside the transaction, so that text erased by another process is not indexed.

@@ -39,6 +39,7 @@ from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.extensions.sessions.runtime.withheld import take_user_notice
 from peer.extensions.sessions.session_hooks import SessionHooks
 from peer.extensions.sessions.settings import SESSIONS
+from peer.extensions.sessions.state_keys import AGENT_LIFECYCLE, HOOK_TICK_AT, IS_LEARNING
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSession,
     AgentSessionStore,
@@ -181,9 +182,9 @@ def _record_state(call: HookCall, state: SessionState | None) -> None:
             call.session.stuck == "limited" and call.event in _MODEL_EVENTS and not call.is_subagent
         ):
             registry.record_stuck(peer.local, call.session_id, "")
-        if peer.home.state.get(state_keys.AGENT_LIFECYCLE) != lifecycle:
+        if peer.home.state.get(AGENT_LIFECYCLE) != lifecycle:
             with peer.home.transaction(durable=False):
-                peer.home.state.put(state_keys.AGENT_LIFECYCLE, lifecycle)
+                peer.home.state.put(AGENT_LIFECYCLE, lifecycle)
 
 
 def _clear_ended_sessions(call: HookCall) -> None:
@@ -199,9 +200,9 @@ def _record_learning_consent(peer: InboxApi) -> None:
     """Tell the fast hook whether to record failed commands."""
     is_learning = int(peer.local.settings[MEMORY].learn != "no")
     with _best_effort(peer, "record the setting memory.learn"):
-        if peer.home.state.get(state_keys.IS_LEARNING) != is_learning:
+        if peer.home.state.get(IS_LEARNING) != is_learning:
             with peer.home.transaction(durable=False):
-                peer.home.state.put(state_keys.IS_LEARNING, is_learning)
+                peer.home.state.put(IS_LEARNING, is_learning)
 
 
 def _open_lessons(call: HookCall) -> SessionLessons | None:
@@ -572,12 +573,12 @@ def _start_background_tick(peer: InboxApi) -> None:
     now_ms = peer.local.clock.wall_ms()
     if (
         0
-        <= now_ms - max(state.get(state_keys.TICK_STARTED_AT), state.get(state_keys.HOOK_TICK_AT))
+        <= now_ms - max(state.get(state_keys.TICK_STARTED_AT), state.get(HOOK_TICK_AT))
         < SYNC_INTERVAL_MS
     ):
         return
     with peer.home.transaction(durable=False):
-        state.put(state_keys.HOOK_TICK_AT, now_ms)
+        state.put(HOOK_TICK_AT, now_ms)
     home = get_home_root(peer.folder)
     command = [*PEER_COMMAND, "tick", "--home", home, "--as", peer.address]
     # The session may have inherited another agent's name, under which this tick would be refused.

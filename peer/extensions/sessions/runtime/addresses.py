@@ -6,12 +6,12 @@ the same name.
 
 from __future__ import annotations
 
+from peer.extensions.engines.state_keys import CONNECTED_PROGRAMS
 from peer.extensions.sessions.runtime.presence import list_cluster_sessions
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.trusted_peers import is_trusted_name
 from soma_protocol.errors import NotFoundError, UsageError
 
@@ -47,7 +47,7 @@ def advise_on_address(peer: LocalPeer, address: str) -> str | None:
 def _is_local_program(peer: LocalPeer, name: str) -> bool:
     """Return whether an agent program is connected to the local peer, or has a session there."""
     return name in PROGRAM_NAMES and (
-        name in (peer.home.state.get(state_keys.CONNECTED_PROGRAMS) or "").split()
+        name in (peer.home.state.get(CONNECTED_PROGRAMS) or "").split()
         or any(session.program == name for session in peer.home[AgentSessionStore].list_open())
     )
 
@@ -56,7 +56,7 @@ def refuse_guest_with_program_name(peer: LocalPeer, name: str) -> None:
     """Raise `UsageError` if the sender may mean a local agent, but would reach a guest."""
     if name not in PROGRAM_NAMES or is_trusted_name(peer, name):
         return
-    if peer.caller.is_agent or peer.home.state.get(state_keys.CONNECTED_PROGRAMS):
+    if peer.caller.is_agent or peer.home.state.get(CONNECTED_PROGRAMS):
         raise UsageError(
             f"{name} is a guest, not your agent; connect your agent with `peer connect {name}`, "
             f"or address the guest as {peer.full_address(name)}"

@@ -14,13 +14,13 @@ from peer.extensions.sessions.runtime import EDIT_WINDOW_MS
 from peer.extensions.sessions.runtime.registry import REFRESH_INTERVAL_MS, list_live_sessions
 from peer.extensions.sessions.runtime.withheld import predict_obstacle
 from peer.extensions.sessions.settings import SESSIONS
+from peer.extensions.sessions.state_keys import SESSIONS_ANNOUNCED_AT, SESSIONS_DIGEST
 from peer.extensions.sessions.storage.presence import FileEdit, PresenceStore, RemoteSession
 from peer.extensions.sessions.wire import AnnouncedEdit, AnnouncedSession, SessionsField
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.heartbeat_sections import (
     HeartbeatSection,
 )
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.neighbours import Neighbour
 from soma_protocol import canonical, limits, wire
 from soma_protocol.peer_documents import Heartbeat
@@ -133,12 +133,12 @@ def record_announcement(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -
     state = peer.home.state
     if sessions:
         with peer.home.transaction(durable=False):
-            state.put(state_keys.SESSIONS_DIGEST, _compute_digest(peer, sessions))
-            state.put(state_keys.SESSIONS_ANNOUNCED_AT, peer.clock.wall_ms())
-    elif state.get(state_keys.SESSIONS_DIGEST) is not None:
+            state.put(SESSIONS_DIGEST, _compute_digest(peer, sessions))
+            state.put(SESSIONS_ANNOUNCED_AT, peer.clock.wall_ms())
+    elif state.get(SESSIONS_DIGEST) is not None:
         with peer.home.transaction(durable=False):
-            state.delete(state_keys.SESSIONS_DIGEST)
-            state.delete(state_keys.SESSIONS_ANNOUNCED_AT)
+            state.delete(SESSIONS_DIGEST)
+            state.delete(SESSIONS_ANNOUNCED_AT)
 
 
 def is_announcement_due(peer: LocalPeer) -> bool:
@@ -146,10 +146,10 @@ def is_announcement_due(peer: LocalPeer) -> bool:
     state = peer.home.state
     sessions = describe_local_sessions(peer)
     if not sessions:
-        return state.get(state_keys.SESSIONS_DIGEST) is not None
-    age_ms = peer.clock.wall_ms() - state.get(state_keys.SESSIONS_ANNOUNCED_AT)
+        return state.get(SESSIONS_DIGEST) is not None
+    age_ms = peer.clock.wall_ms() - state.get(SESSIONS_ANNOUNCED_AT)
     is_fresh = 0 <= age_ms < REFRESH_INTERVAL_MS
-    return not is_fresh or state.get(state_keys.SESSIONS_DIGEST) != _compute_digest(peer, sessions)
+    return not is_fresh or state.get(SESSIONS_DIGEST) != _compute_digest(peer, sessions)
 
 
 def _compute_digest(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -> bytes:

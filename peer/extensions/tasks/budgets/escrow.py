@@ -15,9 +15,9 @@ import json
 from fractions import Fraction
 from typing import NamedTuple
 
+from peer.extensions.tasks.state_keys import ESCROW
 from peer.extensions.tasks.wire.succession import Rank
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from soma_protocol import canonical, wire
 
 QUARTERS = 4
@@ -57,7 +57,7 @@ class Pool(NamedTuple):
 
 def load_accounts(peer: LocalPeer, submitter: str, name: str) -> dict[str, Account]:
     """Return the accounts of the pool with this name, by the other peer's address."""
-    rows = json.loads(peer.home.state.get(state_keys.ESCROW[submitter]) or "[]")
+    rows = json.loads(peer.home.state.get(ESCROW[submitter]) or "[]")
     return {address: Account(*fields) for pool, address, *fields in rows if pool == name}
 
 
@@ -65,7 +65,7 @@ def store_account(
     peer: LocalPeer, submitter: str, name: str, address: str, account: Account
 ) -> None:
     """Replace the account with another peer in the pool with this name."""
-    key = state_keys.ESCROW[submitter]
+    key = ESCROW[submitter]
     rows = [
         row for row in json.loads(peer.home.state.get(key) or "[]") if row[:2] != [name, address]
     ]

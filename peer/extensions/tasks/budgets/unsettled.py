@@ -10,9 +10,9 @@ import json
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from peer.extensions.tasks.state_keys import UNSETTLED_TERMS
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 
 WHOLE = 16  # Every part of a pool is a number of sixteenths.
 
@@ -54,7 +54,7 @@ class EndedTerm(NamedTuple):
 
 def load_terms(peer: LocalPeer) -> list[EndedTerm]:
     """Return the ended terms for which an answer is missing."""
-    rows = json.loads(peer.home.state.get(state_keys.UNSETTLED_TERMS) or "[]")
+    rows = json.loads(peer.home.state.get(UNSETTLED_TERMS) or "[]")
     return [
         term._replace(grants={kind: Grant(*fields) for kind, fields in term.grants.items()})
         for term in map(EndedTerm._make, rows)
@@ -64,7 +64,7 @@ def load_terms(peer: LocalPeer) -> list[EndedTerm]:
 def store_terms(peer: LocalPeer, terms: Sequence[EndedTerm]) -> None:
     """Replace the ended terms, and drop those that are settled. Call inside a transaction."""
     kept = [term for term in terms if term.awaited and peer.home[TaskStore].exists(term.task_id)]
-    peer.home.state.put(state_keys.UNSETTLED_TERMS, json.dumps(kept))
+    peer.home.state.put(UNSETTLED_TERMS, json.dumps(kept))
 
 
 def sum_held(terms: Sequence[EndedTerm], kind: str, index: int) -> int:

@@ -21,6 +21,7 @@ from peer.extensions.tasks.policy.workers import (
     get_worker_setting,
 )
 from peer.extensions.tasks.repository import network_access
+from peer.extensions.tasks.state_keys import CAPACITY
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -35,7 +36,6 @@ from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.wire.tasks import WORK_VERSION, ReasonCode
 from peer.kernel.base.departure import DEPARTURE_REASON, is_departing
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import canonical, wire
@@ -279,9 +279,9 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
     if is_departing(peer.folder):
         capacity = replace(capacity, fault=DEPARTURE_REASON)
     encoded = canonical.encode(wire.dump(capacity))
-    if peer.home.state.get(state_keys.CAPACITY) != encoded:
+    if peer.home.state.get(CAPACITY) != encoded:
         with peer.home.transaction(durable=False):
-            peer.home.state.put(state_keys.CAPACITY, encoded)
+            peer.home.state.put(CAPACITY, encoded)
 
 
 def _hand_back_unstarted(peer: LocalPeer, fault: str) -> None:

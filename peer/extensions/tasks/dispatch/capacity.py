@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from peer.extensions.engines.selection.ranking import list_offered_engines
 from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.state_keys import SANDBOX_PROBE
 from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
+from peer.extensions.tasks.state_keys import WORK_REVISION
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tool_servers.offers import list_offered_keys
 from peer.extensions.tasks.wire.heartbeat import Capacity
@@ -13,7 +15,6 @@ from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SHELL, WORK_VERSIO
 from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import validate_topics
-from peer.kernel.storage import state_keys
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import limits
 
@@ -43,13 +44,13 @@ def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacit
     fault = faults.get_fault(peer)
     return Capacity(
         fault=fault or None,
-        has_sandbox=bool(peer.home.state.get(state_keys.SANDBOX_PROBE)) or None,
+        has_sandbox=bool(peer.home.state.get(SANDBOX_PROBE)) or None,
         free_slots=0 if fault else max(slots - tasks.count_local_active(), 0),
         methods=tuple(methods[: limits.held_tasks_max]),
         labels=validate_topics(work.labels.split()),
         leases=tuple(lease_ids[: limits.held_tasks_max]),
         version=WORK_VERSION,
-        revision=peer.home.state.get(state_keys.WORK_REVISION) or None,
+        revision=peer.home.state.get(WORK_REVISION) or None,
         engines=tuple(engines[: limits.engines_max]) or None,
         tools=tuple(list_offered_keys(peer, peer.name)[: limits.held_tasks_max]) or None,
     )

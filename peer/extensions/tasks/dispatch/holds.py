@@ -14,18 +14,24 @@ import hashlib
 import json
 
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, MODEL_API, WORK
+from peer.extensions.engines.state_keys import SANDBOX_PROBE
 from peer.extensions.tasks.dispatch import assignee
 from peer.extensions.tasks.lifecycle.faults import count_fault_declines
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.repository.network_access import withdraw_obsolete_requests
 from peer.extensions.tasks.settings import CUSTOM_METHODS
+from peer.extensions.tasks.state_keys import (
+    ACCESS_APPROVAL,
+    CAPACITY,
+    WORK_CONDITIONS,
+    WORK_REVISION,
+)
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import TaskRequest
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.governance.approvals import ApprovalRecord
 from peer.trust.governance import approval_requests
 from peer.trust.governance.authorization import get_authorization
@@ -123,19 +129,19 @@ def _retry_declined_tasks(peer: LocalPeer) -> None:
         work = get_advertised_capacity(neighbour)
         current[name] = repr((work.revision, work.methods, work.engines, work.fault))
         tools += work.tools or ()
-    capacity = json.loads(home.state.get(state_keys.CAPACITY) or b"{}")
+    capacity = json.loads(home.state.get(CAPACITY) or b"{}")
     current[peer.name] = repr([capacity.get(key) for key in ("methods", "engines", "fault")])
     current[_MEMBER_TOOLS] = hashlib.sha256(ascii(tools).encode()).hexdigest()
-    previous = json.loads(home.state.get(state_keys.WORK_CONDITIONS) or "{}")
+    previous = json.loads(home.state.get(WORK_CONDITIONS) or "{}")
     changed = {name for name in current if current[name] != previous.get(name)}
     if not changed:
         return
     with home.transaction(durable=False):
-        home.state.put(state_keys.WORK_CONDITIONS, json.dumps(current))
+        home.state.put(WORK_CONDITIONS, json.dumps(current))
         if not previous:
             return  # The first tick has nothing to compare the conditions with.
         if _LOCAL_CONDITIONS in changed:
-            home.state.put(state_keys.WORK_REVISION, home.state.get(state_keys.WORK_REVISION) + 1)
+            home.state.put(WORK_REVISION, home.state.get(WORK_REVISION) + 1)
         for task in home[TaskStore].list_by_state(("waiting",)):
             is_delayed = task.is_coordinated_here and task.not_before_ms
             worker = _find_declining_worker(peer, task) if is_delayed else None
@@ -162,10 +168,7 @@ def _hash_conditions(peer: LocalPeer) -> str:
             settings[MODEL_API],
         ),
         (authorization.roster, authorization.policy.charters),
-        (state.get(state_keys.SANDBOX_PROBE) or "").partition(":")[2],  # Without the probe's time.
-        [
-            state.get(state_keys.ACCESS_APPROVAL[key])
-            for key in state.list_suffixes(state_keys.ACCESS_APPROVAL)
-        ],
+        (state.get(SANDBOX_PROBE) or "").partition(":")[2],  # Without the probe's time.
+        [state.get(ACCESS_APPROVAL[key]) for key in state.list_suffixes(ACCESS_APPROVAL)],
     )
     return hashlib.sha256(ascii(conditions).encode()).hexdigest()

@@ -19,6 +19,7 @@ from peer.extensions.tasks.dispatch.idle_workers import remove_marker
 from peer.extensions.tasks.dispatch.shell_logins import is_login_needed
 from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.merge_state import list_ready_tasks
+from peer.extensions.tasks.state_keys import INHIBITOR_REFUSED_AT
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
@@ -43,7 +44,6 @@ from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.process_trees import CAN_LEAVE_PROCESS_TREE
 from peer.kernel.platform.sleep import SleepInhibitor, is_inhibitor_installed
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import get_home_root, write_private
 from peer.service.scheduling.demand import update_service_demand
 from peer.service.scheduling.environment import start_user_process
@@ -236,7 +236,7 @@ def is_awake_worker_needed(peer: LocalPeer) -> bool:
     """Return whether it is worth starting a worker only to keep the machine awake."""
     if not _should_stay_awake(peer) or not is_inhibitor_installed():
         return False
-    refused_ms = peer.home.state.get(state_keys.INHIBITOR_REFUSED_AT)
+    refused_ms = peer.home.state.get(INHIBITOR_REFUSED_AT)
     return not 0 <= peer.clock.wall_ms() - refused_ms < _RETRY_INTERVAL_MS
 
 
@@ -250,7 +250,7 @@ def update_inhibitor(peer: LocalPeer, inhibitor: SleepInhibitor) -> bool:
         return True
     if is_awake_worker_needed(peer):  # Otherwise every tick would start a worker to try again.
         with suppress(HomeError), peer.home.transaction(durable=False):
-            peer.home.state.put(state_keys.INHIBITOR_REFUSED_AT, peer.clock.wall_ms())
+            peer.home.state.put(INHIBITOR_REFUSED_AT, peer.clock.wall_ms())
     return False
 
 

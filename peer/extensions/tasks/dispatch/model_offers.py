@@ -15,9 +15,9 @@ from peer.extensions.engines.selection.status import get_cooldown
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
 from peer.extensions.engines.wire import LEVELS
 from peer.extensions.tasks.dispatch.candidates import list_candidates
+from peer.extensions.tasks.state_keys import DEFAULT_MODEL
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.service.scheduling.environment import load_account, use_user_environment
 from soma_protocol.errors import UsageError
 
@@ -87,7 +87,7 @@ def _find_default_model(peer: LocalPeer, engine: str) -> str:
     if not sources and not any(name.endswith("_MODEL") for name in account):
         return ""
     stamp = hashlib.sha256(ascii((account, sources)).encode()).hexdigest()
-    key = state_keys.DEFAULT_MODEL[engine]
+    key = DEFAULT_MODEL[engine]
     stored_stamp, _, model = (peer.home.state.get(key) or "").partition(" ")
     if stored_stamp != stamp:
         model = ""

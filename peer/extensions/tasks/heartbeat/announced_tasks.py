@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.extensions.engines.settings import WORK
+from peer.extensions.tasks.state_keys import ANNOUNCED_TASKS, TASKS_UNPUBLISHED
 from peer.extensions.tasks.wire.heartbeat import AnnouncedTask
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.policy import evaluate_policy
 from soma_protocol import canonical, wire
 from soma_protocol.messages import Announcement
@@ -24,14 +24,14 @@ def is_announcing(peer: LocalPeer) -> bool:
 
 def load_tasks(peer: LocalPeer, name: str) -> list[AnnouncedTask]:
     """Return the tasks that the local peer or a neighbour announces, given its short name."""
-    data = peer.home.state.get(state_keys.ANNOUNCED_TASKS[name])
+    data = peer.home.state.get(ANNOUNCED_TASKS[name])
     entries = canonical.decode(data)["tasks"] if data else ()
     return [wire.trusted(AnnouncedTask, entry) for entry in entries]
 
 
 def list_announcers(peer: LocalPeer) -> list[str]:
     """Return the short names of the peers that announce any task, including the local one."""
-    return peer.home.state.list_suffixes(state_keys.ANNOUNCED_TASKS)
+    return peer.home.state.list_suffixes(ANNOUNCED_TASKS)
 
 
 def store_own_tasks(peer: LocalPeer, tasks: Sequence[AnnouncedTask]) -> None:
@@ -44,13 +44,13 @@ def store_own_tasks(peer: LocalPeer, tasks: Sequence[AnnouncedTask]) -> None:
     with peer.home.transaction(durable=False):
         store_tasks(peer, peer.name, tasks)
         if has_new_task or not get_batching(peer.share).is_rate_limited:
-            peer.home.state.put(state_keys.TASKS_UNPUBLISHED, 1)
+            peer.home.state.put(TASKS_UNPUBLISHED, 1)
 
 
 def store_tasks(peer: LocalPeer, name: str, tasks: Sequence[AnnouncedTask]) -> None:
     """Replace the tasks that a peer announces. Call inside a transaction."""
     if tasks:
         encoded = canonical.encode({"tasks": [wire.dump(task) for task in tasks]})
-        peer.home.state.put(state_keys.ANNOUNCED_TASKS[name], encoded)
+        peer.home.state.put(ANNOUNCED_TASKS[name], encoded)
     else:
-        peer.home.state.delete(state_keys.ANNOUNCED_TASKS[name])
+        peer.home.state.delete(ANNOUNCED_TASKS[name])

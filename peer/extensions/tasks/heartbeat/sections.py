@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from peer.extensions.tasks.heartbeat.announced_tasks import list_announcers, load_tasks, store_tasks
+from peer.extensions.tasks.state_keys import CAPACITY, TASKS_UNPUBLISHED
 from peer.extensions.tasks.storage.statistics import list_task_roles
 from peer.extensions.tasks.wire.heartbeat import AnnouncedTask, Capacity, TasksField, WorkField
 from peer.kernel.base.local_peer import LocalPeer
@@ -13,7 +14,6 @@ from peer.kernel.delivery.heartbeat_sections import (
     HeartbeatSection,
     Urgency,
 )
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.neighbours import Neighbour
 from soma_protocol import canonical, wire
 from soma_protocol.peer_documents import Heartbeat
@@ -30,7 +30,7 @@ class WorkSection(HeartbeatSection[Capacity]):
 
     def build(self, peer: LocalPeer) -> Capacity | None:
         """Return the capacity that was last recorded, if any."""
-        data = peer.home.state.get(state_keys.CAPACITY)
+        data = peer.home.state.get(CAPACITY)
         return None if data is None else wire.trusted(Capacity, canonical.decode(data))
 
     def classify_change(self, peer: LocalPeer, last: Any, current: Any) -> Urgency:
@@ -57,7 +57,7 @@ class TasksSection(HeartbeatSection[Sequence[AnnouncedTask]]):
     ) -> Sequence[AnnouncedTask]:
         """Return as many of the local peer's tasks as fit."""
         if self.is_due(peer):
-            peer.home.state.delete(state_keys.TASKS_UNPUBLISHED)
+            peer.home.state.delete(TASKS_UNPUBLISHED)
         free_bytes = min(free_bytes, MAX_ANNOUNCED_BYTES)
         fitting = []
         for task in load_tasks(peer, peer.name):
@@ -68,7 +68,7 @@ class TasksSection(HeartbeatSection[Sequence[AnnouncedTask]]):
 
     def is_due(self, peer: LocalPeer) -> bool:
         """Return whether the local peer's tasks have changed since its last heartbeat."""
-        return bool(peer.home.state.get(state_keys.TASKS_UNPUBLISHED))
+        return bool(peer.home.state.get(TASKS_UNPUBLISHED))
 
     def list_stored(self, peer: LocalPeer) -> Collection[str]:
         """Return the peers that announce any task."""

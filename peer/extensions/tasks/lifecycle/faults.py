@@ -16,13 +16,13 @@ from threading import Thread
 
 from peer.extensions.engines.resource_limits import MIN_FLOOR_BYTES, parse_limits
 from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.state_keys import SANDBOX_PROBE
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform import disks
 from peer.kernel.platform.files import sync_file
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.reserve import fill_reserve, release_reserve
 from soma_protocol.errors import HomeError, MachineFaultError, SomaError
 
@@ -209,9 +209,7 @@ def _probe_machine(peer: LocalPeer, *, uses_git: bool, uses_sandbox: bool) -> st
         return NO_PROCESSES
     except (OSError, SomaError) as error:
         return _classify_error(error) or BROKEN_GIT
-    is_expected = peer.settings[WORK].sandbox == "on" and peer.home.state.has(
-        state_keys.SANDBOX_PROBE
-    )
+    is_expected = peer.settings[WORK].sandbox == "on" and peer.home.state.has(SANDBOX_PROBE)
     if uses_sandbox and is_expected and (find_missing_programs() or run_probe(peer)):
         return BROKEN_SANDBOX
     return ""

@@ -15,13 +15,13 @@ import json
 from collections.abc import Sequence
 
 from peer.extensions.tasks.lifecycle import offers, updates
+from peer.extensions.tasks.state_keys import KEPT_WORK
 from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import UNASSIGNED, ResultMetadata, Task, TaskAttempt
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import AttemptRecord, TaskEvent, TaskRecord, WorkOffer
 from peer.extensions.tasks.wire.task_records import TaskCode
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from soma_protocol import wire
 from soma_protocol.records import record, replace
 
@@ -49,7 +49,7 @@ class KeptWork:
 
 def load_kept_work(peer: LocalPeer, task: Task) -> KeptWork | None:
     """Return the finished or carried attempt that this peer has for a task, if any."""
-    stored = peer.home.state.get(state_keys.KEPT_WORK[task.id])
+    stored = peer.home.state.get(KEPT_WORK[task.id])
     work = wire.trusted(KeptWork, json.loads(stored)) if stored else None
     return work if work and (work.offer.stage == "finished" or task.carried_term) else None
 
@@ -61,12 +61,12 @@ def get_attempt_code(peer: LocalPeer, task: Task) -> TaskCode:
 
 
 def _store_work(peer: LocalPeer, task: Task, work: KeptWork) -> None:
-    peer.home.state.put(state_keys.KEPT_WORK[task.id], json.dumps(wire.dump_changed(work)))
+    peer.home.state.put(KEPT_WORK[task.id], json.dumps(wire.dump_changed(work)))
 
 
 def discard_work(peer: LocalPeer, task: Task) -> None:
     """Never offer a task's kept work again."""
-    peer.home.state.delete(state_keys.KEPT_WORK[task.id])
+    peer.home.state.delete(KEPT_WORK[task.id])
 
 
 def request_work(peer: LocalPeer, task: Task) -> None:
@@ -78,7 +78,7 @@ def request_work(peer: LocalPeer, task: Task) -> None:
 def list_kept_queues(peer: LocalPeer) -> set[str]:
     """Return the IDs of the merge queues whose mirrors hold kept work."""
     store = peer.home[TaskStore]
-    task_ids = filter(store.exists, peer.home.state.list_suffixes(state_keys.KEPT_WORK))
+    task_ids = filter(store.exists, peer.home.state.list_suffixes(KEPT_WORK))
     kept = [load_kept_work(peer, store.get(task_id)) for task_id in task_ids]
     return {work.metadata.saved_queue or work.code.queue or "" for work in kept if work}
 

@@ -13,10 +13,10 @@ from peer.extensions.tasks.lifecycle.leases import (
     presume_silent,
     update_ages,
 )
+from peer.extensions.tasks.state_keys import WORKER_LEASE_AGES
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import SHELL
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 
 
 def expire_leases(peer: LocalPeer) -> list[str]:
@@ -31,7 +31,7 @@ def expire_leases(peer: LocalPeer) -> list[str]:
         # A live worker cannot list its leases while the cluster key is being replaced (HB-10).
         is_held |= neighbour is not None and neighbour.is_work_unknown
         renewals[task.lease_id] = (neighbour, is_held)
-    ages = update_ages(peer, state_keys.WORKER_LEASE_AGES, renewals) if tasks else {}
+    ages = update_ages(peer, WORKER_LEASE_AGES, renewals) if tasks else {}
     reports = []
     for task in tasks:
         name = peer.short_name(task.assignee or "")

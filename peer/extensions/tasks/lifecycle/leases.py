@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 
+from peer.extensions.tasks.state_keys import CAPACITY, PRESUMED_SILENT_AT, TASK_EPOCH
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.heartbeat import Capacity
@@ -86,21 +87,19 @@ def is_available(peer: LocalPeer, rank: Rank) -> bool:
 
 def get_own_fault(peer: LocalPeer) -> str | None:
     """Return the fault that the local peer advertises, if any."""
-    fault: str | None = canonical.decode(peer.home.state.get(state_keys.CAPACITY) or b"{}").get(
-        "fault"
-    )
+    fault: str | None = canonical.decode(peer.home.state.get(CAPACITY) or b"{}").get("fault")
     return fault
 
 
 def presume_silent(peer: LocalPeer, address: str) -> None:
     """Give a peer no new work until it writes another heartbeat. Call inside a transaction."""
     if peer.short_name(address) in peer.home.neighbours.all():
-        peer.home.state.put(state_keys.PRESUMED_SILENT_AT[address], peer.clock.wall_ms())
+        peer.home.state.put(PRESUMED_SILENT_AT[address], peer.clock.wall_ms())
 
 
 def is_presumed_silent(peer: LocalPeer, name: str) -> bool:
     """Return whether a peer, by name or address, has been silent since `presume_silent`."""
-    since_ms = peer.home.state.get(state_keys.PRESUMED_SILENT_AT[peer.full_address(name)])
+    since_ms = peer.home.state.get(PRESUMED_SILENT_AT[peer.full_address(name)])
     neighbour = peer.home.neighbours.all().get(peer.short_name(name))
     if neighbour is None or not 0 < since_ms <= peer.clock.wall_ms():
         return False
@@ -134,7 +133,7 @@ def is_lost_epoch(peer: LocalPeer, epoch: str | None) -> bool:
 
 def is_stale_coordinator(peer: LocalPeer) -> bool:
     """Return whether this peer has a new epoch, and no tick has given up other peers' tasks yet."""
-    is_new_epoch = is_lost_epoch(peer, peer.home.state.get(state_keys.TASK_EPOCH))
+    is_new_epoch = is_lost_epoch(peer, peer.home.state.get(TASK_EPOCH))
     return is_new_epoch and bool(peer.home[TaskStore].list_coordinated_for_others())
 
 

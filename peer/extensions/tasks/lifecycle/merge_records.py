@@ -10,12 +10,12 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from peer.extensions.tasks.state_keys import MERGE_RECORD
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ class MergeRecord(NamedTuple):
 
 def load_merge_record(peer: LocalPeer, task: Task) -> MergeRecord:
     """Return a task's record, which is empty before the first comparison."""
-    stored = peer.home.state.get(state_keys.MERGE_RECORD[task.id])
+    stored = peer.home.state.get(MERGE_RECORD[task.id])
     return MergeRecord(*json.loads(stored or "[]"))
 
 
@@ -57,7 +57,7 @@ def store_merge_record(peer: LocalPeer, task: Task, record: MergeRecord) -> None
     """Replace a task's record, inside or outside a transaction."""
     if record != load_merge_record(peer, task):
         with peer.home.db.atomic():
-            peer.home.state.put(state_keys.MERGE_RECORD[task.id], json.dumps(record))
+            peer.home.state.put(MERGE_RECORD[task.id], json.dumps(record))
 
 
 def get_target(peer: LocalPeer, task: Task) -> str:

@@ -13,11 +13,11 @@ from dataclasses import field
 from typing import Literal
 
 from peer.extensions.tasks.lifecycle.incidents import record_incident
+from peer.extensions.tasks.state_keys import ADOPTION
 from peer.extensions.tasks.storage.rows import Task, TaskAttempt
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import AttemptRecord, WorkOffer
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from soma_protocol import wire
 from soma_protocol.records import record, replace
 
@@ -51,19 +51,19 @@ class Adoption:
 
 def load_adoption(peer: LocalPeer, task: Task) -> Adoption:
     """Return the state of a task's adoption in its current term, which is usually empty."""
-    stored = peer.home.state.get(state_keys.ADOPTION[task.id])
+    stored = peer.home.state.get(ADOPTION[task.id])
     adoption = wire.trusted(Adoption, json.loads(stored)) if stored else None
     return adoption if adoption and adoption.term == task.term else Adoption(term=task.term)
 
 
 def store_adoption(peer: LocalPeer, task: Task, adoption: Adoption) -> None:
     """Replace the state of a task's adoption."""
-    peer.home.state.put(state_keys.ADOPTION[task.id], json.dumps(wire.dump_changed(adoption)))
+    peer.home.state.put(ADOPTION[task.id], json.dumps(wire.dump_changed(adoption)))
 
 
 def close_adoption(peer: LocalPeer, task: Task) -> None:
     """Forget all offers for a task that the user has cancelled, rejected or answered."""
-    if peer.home.state.has(state_keys.ADOPTION[task.id]):
+    if peer.home.state.has(ADOPTION[task.id]):
         store_adoption(peer, task, Adoption(term=task.term, is_closed=True))
 
 

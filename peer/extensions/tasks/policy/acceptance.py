@@ -16,13 +16,13 @@ from urllib.parse import quote
 
 from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence
 from peer.extensions.tasks.policy.user_review import list_shown_commits
+from peer.extensions.tasks.state_keys import ACCEPTANCE
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
-from peer.kernel.storage import state_keys
 from soma_protocol import wire
 from soma_protocol.records import record, replace
 
@@ -191,7 +191,7 @@ def restore_local_check(peer: LocalPeer, task: Task) -> None:
 def record_command(peer: LocalPeer, task: Task, action: str) -> None:
     """Drop a task's record if the user asks for another result. Call it inside a transaction."""
     if action in ("answer", "reject", "retry") and not get_agent_name(peer.caller):
-        peer.home.state.delete(state_keys.ACCEPTANCE[task.id])
+        peer.home.state.delete(ACCEPTANCE[task.id])
 
 
 def _is_finished_review(peer: LocalPeer, task: Task) -> bool:
@@ -226,11 +226,11 @@ def _identify_version(task: Task) -> str:
 
 
 def _load_record(peer: LocalPeer, task_id: str) -> _Record:
-    return _Record(*json.loads(peer.home.state.get(state_keys.ACCEPTANCE[task_id]) or "[]"))
+    return _Record(*json.loads(peer.home.state.get(ACCEPTANCE[task_id]) or "[]"))
 
 
 def _store_record(peer: LocalPeer, task_id: str, entry: _Record) -> None:
-    peer.home.state.put(state_keys.ACCEPTANCE[task_id], json.dumps(entry))
+    peer.home.state.put(ACCEPTANCE[task_id], json.dumps(entry))
 
 
 def encode_path(path: str) -> str:

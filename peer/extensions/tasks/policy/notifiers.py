@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.extensions.tasks.state_keys import HAS_SHARED_BOT
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.task_messages import MAX_NOTIFIERS, TaskRecord
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import (
     is_owner_squad,
@@ -79,4 +79,4 @@ def may_notify(peer: LocalPeer, task: Task | TaskRecord) -> bool:
 def awaits_relayed_answer(peer: LocalPeer, state: str, notifiers: Sequence[str]) -> bool:
     """Return whether a task with this state and notifiers can resume without its submitter."""
     is_asking = state == "needs_input" and bool(notifiers)
-    return is_asking and bool(peer.home.state.get(state_keys.HAS_SHARED_BOT))
+    return is_asking and bool(peer.home.state.get(HAS_SHARED_BOT))

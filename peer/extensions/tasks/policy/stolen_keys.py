@@ -6,8 +6,8 @@ be distinguished from the thief's, so all of them end.
 
 from __future__ import annotations
 
+from peer.extensions.tasks.state_keys import NOTIFIER_STATE, TASK_SIGNER
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 
 
@@ -33,17 +33,17 @@ def describe_stolen_key(peer: LocalPeer, address: str) -> str:
 
 def record_signer(peer: LocalPeer, address: str, key: str) -> None:
     """Remember that a member's key signed a task message. Call inside a transaction."""
-    peer.home.state.put(state_keys.TASK_SIGNER[f"{address} {key}"], 1)
+    peer.home.state.put(TASK_SIGNER[f"{address} {key}"], 1)
 
 
 def list_stolen_signers(peer: LocalPeer) -> list[tuple[str, str]]:
     """Return the address and key of each recorded signer whose key now counts as stolen."""
-    signers = map(str.split, peer.home.state.list_suffixes(state_keys.TASK_SIGNER))
+    signers = map(str.split, peer.home.state.list_suffixes(TASK_SIGNER))
     return [(address, key) for address, key in signers if is_stolen_key(peer, address, key)]
 
 
 def forget_signer(peer: LocalPeer, address: str, key: str) -> None:
     """Stop tracking a key whose tasks have ended, and drop its notification targets."""
     with peer.home.db.atomic():
-        peer.home.state.delete(state_keys.NOTIFIER_STATE[address])
-        peer.home.state.delete(state_keys.TASK_SIGNER[f"{address} {key}"])
+        peer.home.state.delete(NOTIFIER_STATE[address])
+        peer.home.state.delete(TASK_SIGNER[f"{address} {key}"])

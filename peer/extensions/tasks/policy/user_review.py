@@ -12,11 +12,11 @@ from typing import Literal, NamedTuple
 
 from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, recall_landing
 from peer.extensions.tasks.policy.provenance import list_involved_peers
+from peer.extensions.tasks.state_keys import USER_REVIEWS
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_squads_of
 
@@ -126,7 +126,7 @@ def _list_combined_ids(reviews: Mapping[str, _Review]) -> set[str]:
 
 def _load_reviews(peer: LocalPeer) -> dict[str, _Review]:
     store = peer.home[TaskStore]
-    stored = json.loads(peer.home.state.get(state_keys.USER_REVIEWS) or "{}")
+    stored = json.loads(peer.home.state.get(USER_REVIEWS) or "{}")
     reviews = {
         task_id: _Review(*fields) for task_id, fields in stored.items() if store.exists(task_id)
     }
@@ -139,4 +139,4 @@ def _load_reviews(peer: LocalPeer) -> dict[str, _Review]:
 
 
 def _store_reviews(peer: LocalPeer, reviews: Mapping[str, _Review]) -> None:
-    peer.home.state.put(state_keys.USER_REVIEWS, json.dumps(reviews))
+    peer.home.state.put(USER_REVIEWS, json.dumps(reviews))

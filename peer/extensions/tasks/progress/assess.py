@@ -16,6 +16,7 @@ from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.lifecycle.review_records import list_reviews
 from peer.extensions.tasks.progress import machines
 from peer.extensions.tasks.progress.model import Progress
+from peer.extensions.tasks.state_keys import COMMITS_MISSING
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyEntry
@@ -121,7 +122,7 @@ def lacks_commits(peer: LocalPeer, task: Task) -> bool:
     """Return whether the last attempt to verify an unmerged task's commits did not find them."""
     if not task.code.queue or task.is_merged or not (task.code.landed or task.state == "review"):
         return False
-    keys = state_keys.COMMITS_MISSING
+    keys = COMMITS_MISSING
     return peer.home.state.has(keys[task.id], keys[name_queue_subject(task.code.queue)])
 
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import kept_work, leases, offers, updates
 from peer.extensions.tasks.policy.forge_rights import restrict_for_command
+from peer.extensions.tasks.state_keys import ADOPTION, POLL_AGES
 from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, Reservation
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, LOCAL_WORKERS, Task, TaskAttempt
 from peer.extensions.tasks.storage.spending import SpendingStore
@@ -22,7 +23,6 @@ from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import usage
 from peer.extensions.tasks.wire.task_messages import MAX_RECORD_ATTEMPTS, TaskEvent, WorkOffer
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker, list_squad_members, list_squad_workers
 from soma_protocol.records import replace
@@ -287,7 +287,7 @@ def reject_earlier_work(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
 def advance_adoptions(peer: LocalPeer) -> None:
     """Apply the stored offers, and stop waiting for workers that do not answer. Call in a tick."""
     store = peer.home[TaskStore]
-    task_ids = filter(store.exists, peer.home.state.list_suffixes(state_keys.ADOPTION))
+    task_ids = filter(store.exists, peer.home.state.list_suffixes(ADOPTION))
     pending = {
         f"{task.id}:{task.term}": task
         for task in map(store.get, task_ids)
@@ -296,7 +296,7 @@ def advance_adoptions(peer: LocalPeer) -> None:
     }
     if not pending:
         return
-    ages = leases.update_ages(peer, state_keys.POLL_AGES, dict.fromkeys(pending, (None, False)))
+    ages = leases.update_ages(peer, POLL_AGES, dict.fromkeys(pending, (None, False)))
     with peer.home.transaction():
         for name, age_ms in ages.items():
             task = store.get(pending[name].id)

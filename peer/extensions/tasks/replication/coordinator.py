@@ -15,6 +15,7 @@ from peer.extensions.tasks.lifecycle.incidents import add_incidents
 from peer.extensions.tasks.lifecycle.leases import is_lost_epoch, presume_silent
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.replication import adoption, lost_tasks, standby
+from peer.extensions.tasks.state_keys import INCOMPLETE_BATCHES
 from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import (
     HELD,
@@ -36,7 +37,6 @@ from peer.kernel.base.caller import format_author, to_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage import state_keys
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Item
 from soma_protocol.records import project, replace
@@ -54,7 +54,7 @@ def receive_submission(peer: LocalPeer, item: Item, submission: TaskSubmission) 
         The reason if the batch was refused, otherwise None.
     """
     submitter = item.head.author
-    key = state_keys.INCOMPLETE_BATCHES[submitter]
+    key = INCOMPLETE_BATCHES[submitter]
     batches: dict[str, list[str]] = json.loads(peer.home.state.get(key) or "{}")
     earlier_ids = batches.pop(submission.batch, [])
     is_complete = len(earlier_ids) + 1 >= submission.size

@@ -15,12 +15,12 @@ from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.replication import promotion, standby, takeover
+from peer.extensions.tasks.state_keys import COORDINATOR_LEASE_AGES
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.succession import Rank
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.squads import list_squads_of
 from soma_protocol.errors import ShareError
 from soma_registry import peer_folder
@@ -105,7 +105,7 @@ def _get_own_line(task: Task) -> _Line:
 
 def _measure_silence(peer: LocalPeer, coordinators: Sequence[Rank]) -> dict[Rank, int]:
     """Return the milliseconds for which each coordinator was seen not to work."""
-    key = state_keys.COORDINATOR_LEASE_AGES
+    key = COORDINATOR_LEASE_AGES
     if not coordinators:
         _forget_silence(peer)
         return {}
@@ -125,9 +125,9 @@ def _measure_silence(peer: LocalPeer, coordinators: Sequence[Rank]) -> dict[Rank
 
 
 def _forget_silence(peer: LocalPeer) -> None:
-    if peer.home.state.get(state_keys.COORDINATOR_LEASE_AGES):
+    if peer.home.state.get(COORDINATOR_LEASE_AGES):
         with peer.home.transaction(durable=False):
-            peer.home.state.delete(state_keys.COORDINATOR_LEASE_AGES)
+            peer.home.state.delete(COORDINATOR_LEASE_AGES)
 
 
 def _is_local_turn(peer: LocalPeer, line: _Line, ages: Mapping[Rank, int]) -> bool:

@@ -20,6 +20,12 @@ from peer.extensions.tasks.lifecycle import leases, updates
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy.stolen_keys import is_stolen_message
 from peer.extensions.tasks.repository.repositories import name_queue, open_mirror
+from peer.extensions.tasks.state_keys import (
+    LOST_TASKS,
+    RECALLED_AT,
+    SUBMITTER_EPOCH,
+    SUBMITTER_REUSE,
+)
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -37,7 +43,6 @@ from peer.extensions.tasks.wire.tasks import LOCAL_ONLY_METHODS
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
 from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad, list_common_squads, list_squads_of
 from soma_protocol.errors import NotFoundError, UsageError
@@ -58,11 +63,11 @@ class LostTask(NamedTuple):
 def record_submitter(peer: LocalPeer, task: Task) -> None:
     """Note the epoch of an accepted task's submitter, and which holder of that name it is."""
     state = peer.home.state
-    key = state_keys.SUBMITTER_EPOCH[task.submitter]
+    key = SUBMITTER_EPOCH[task.submitter]
     if not state.has(key):
         state.put(key, leases.find_epoch(peer, task.submitter) or "")
     if count := _get_reuse_count(peer, task.submitter):
-        state.put(state_keys.SUBMITTER_REUSE[task.id], count)
+        state.put(SUBMITTER_REUSE[task.id], count)
 
 
 def _get_reuse_count(peer: LocalPeer, address: str) -> int:
@@ -83,7 +88,7 @@ def is_heir(peer: LocalPeer, address: str, submitter: str) -> bool:
 def _may_recover(peer: LocalPeer, task: Task, address: str) -> bool:
     if task.is_own or task.is_replica or not list_common_squads(peer, [address]):
         return False
-    reuse_count = peer.home.state.get(state_keys.SUBMITTER_REUSE[task.id])
+    reuse_count = peer.home.state.get(SUBMITTER_REUSE[task.id])
     if reuse_count != _get_reuse_count(peer, task.submitter):
         return False
     return address == task.submitter or is_heir(peer, address, task.submitter)
@@ -96,8 +101,8 @@ def _is_wanted(task: Task | TaskRecord) -> bool:
 def notify_reset_submitters(peer: LocalPeer) -> None:
     """Send each submitter with a new epoch the records of its tasks. Call this in a tick."""
     state = peer.home.state
-    for address in list(state.list_suffixes(state_keys.SUBMITTER_EPOCH)):
-        key = state_keys.SUBMITTER_EPOCH[address]
+    for address in list(state.list_suffixes(SUBMITTER_EPOCH)):
+        key = SUBMITTER_EPOCH[address]
         epoch = leases.find_epoch(peer, address)
         if epoch not in (None, state.get(key)):
             with peer.home.transaction():
@@ -108,7 +113,7 @@ def notify_reset_submitters(peer: LocalPeer) -> None:
 
 def answer_recall(peer: LocalPeer, task: Task | None, author: str, event: TaskEvent) -> None:
     """Send a member the records of all tasks that it may recover, at most once a minute."""
-    key = state_keys.RECALLED_AT[author]
+    key = RECALLED_AT[author]
     now_ms = peer.clock.wall_ms()
     is_due = abs(now_ms - peer.home.state.get(key)) >= _MIN_RECALL_INTERVAL_MS
     if is_due and _send_records(peer, author):
@@ -169,7 +174,7 @@ def _pass_to_heir(peer: LocalPeer, submitter: str, heir: str) -> None:
             store.set_code(task, replace(task.code, queue=queue.id))
         store.update(task.row_id, submitter=heir, origin=replace(task.origin, succession=None))
         peer.home[TaskSyncStore].set_standbys(task.row_id, ())
-        peer.home.state.delete(state_keys.SUBMITTER_REUSE[task.id])
+        peer.home.state.delete(SUBMITTER_REUSE[task.id])
         record_submitter(peer, store.get_by_row_id(task.row_id))
 
 
@@ -199,7 +204,7 @@ def is_lost(peer: LocalPeer, task_id: str) -> bool:
 
 
 def _load_index(peer: LocalPeer, coordinator: str) -> dict[str, str]:
-    return dict(json.loads(peer.home.state.get(state_keys.LOST_TASKS[coordinator]) or "{}"))
+    return dict(json.loads(peer.home.state.get(LOST_TASKS[coordinator]) or "{}"))
 
 
 def _load_valid_index(peer: LocalPeer, coordinator: str) -> dict[str, str]:
@@ -218,7 +223,7 @@ def is_valid_message(peer: LocalPeer, author: str, item_id: str) -> bool:
 
 def drop_invalid_records(peer: LocalPeer) -> None:
     """Stop announcing the tasks whose records no longer count. Call this in a tick."""
-    for coordinator in list(peer.home.state.list_suffixes(state_keys.LOST_TASKS)):
+    for coordinator in list(peer.home.state.list_suffixes(LOST_TASKS)):
         index = _load_valid_index(peer, coordinator)
         if index != _load_index(peer, coordinator):
             with peer.home.transaction():
@@ -228,7 +233,7 @@ def drop_invalid_records(peer: LocalPeer) -> None:
 def _store_index(peer: LocalPeer, coordinator: str, index: dict[str, str]) -> None:
     """Store the messages about a coordinator's unknown tasks, by task ID, and tell the user."""
     unknown = [entry for entry in index.items() if is_lost(peer, entry[0])]
-    key = state_keys.LOST_TASKS[coordinator]
+    key = LOST_TASKS[coordinator]
     name = peer.short_name(coordinator)
     now_ms = peer.clock.wall_ms()
     if not unknown:
@@ -243,14 +248,14 @@ def _store_index(peer: LocalPeer, coordinator: str, index: dict[str, str]) -> No
 
 def forget_recovered_tasks(peer: LocalPeer) -> None:
     """Remove the tasks that are stored by now from the list."""
-    for coordinator in list(peer.home.state.list_suffixes(state_keys.LOST_TASKS)):
+    for coordinator in list(peer.home.state.list_suffixes(LOST_TASKS)):
         _store_index(peer, coordinator, _load_index(peer, coordinator))
 
 
 def list_lost_tasks(peer: LocalPeer) -> list[LostTask]:
     """Return the recoverable tasks, each in its latest term and after its predecessors."""
     tasks: dict[str, LostTask] = {}
-    for coordinator in peer.home.state.list_suffixes(state_keys.LOST_TASKS):
+    for coordinator in peer.home.state.list_suffixes(LOST_TASKS):
         for task_id, item_id in _load_valid_index(peer, coordinator).items():
             record = _load_record(peer, item_id)
             if record and (task_id not in tasks or tasks[task_id].record.term < record.term):

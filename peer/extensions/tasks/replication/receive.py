@@ -15,6 +15,7 @@ from peer.extensions.tasks.replication import (
     successors,
     takeover,
 )
+from peer.extensions.tasks.state_keys import PRESUMED_SILENT_AT
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
@@ -36,7 +37,6 @@ from peer.extensions.tasks.wire.task_messages import (
     TaskSubmission,
 )
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.messages import Item
 
@@ -143,7 +143,7 @@ def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     if handle := _REQUEST_HANDLERS.get(event.action):
         handle(peer, task, author, event)
         if task is not None and event.term == task.term:  # A replaced coordinator may be alive.
-            peer.home.state.delete(state_keys.PRESUMED_SILENT_AT[author])
+            peer.home.state.delete(PRESUMED_SILENT_AT[author])
         return None
     if event.action in (*commands.ACTIONS, "sync"):
         return _receive_command(peer, task, author, event)

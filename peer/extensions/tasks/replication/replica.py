@@ -20,6 +20,7 @@ from peer.extensions.tasks.policy.workers import (
 )
 from peer.extensions.tasks.replication import standby
 from peer.extensions.tasks.replication.lost_tasks import is_heir
+from peer.extensions.tasks.state_keys import COORDINATOR_EPOCH, EARLY_TERMS
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, UNASSIGNED, Task, TaskChanges
@@ -30,7 +31,6 @@ from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord, Task
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.messages import Item
 from soma_protocol.names import address_pattern
@@ -248,7 +248,7 @@ def _confirm_commands(peer: LocalPeer, task: Task, message: TaskState) -> None:
         known, own = message.task.origin, task.origin
         if (known.task_carryover, known.plan_carryover) != (own.task_carryover, own.plan_carryover):
             settlement.send_release(peer, task)
-    key = state_keys.COORDINATOR_EPOCH[task.coordinator]
+    key = COORDINATOR_EPOCH[task.coordinator]
     if peer.home.state.get(key) is None:
         peer.home.state.put(key, message.epoch)
 
@@ -309,7 +309,7 @@ def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
         terms = _load_early_terms(peer, submitter)
         if get_authorization(peer).admits(submitter) and event.term > terms.get(event.task, [0])[0]:
             latest = [*terms.items(), (event.task, (event.term, coordinator))][-_MAX_EARLY_TERMS:]
-            peer.home.state.put(state_keys.EARLY_TERMS[submitter], json.dumps(dict(latest)))
+            peer.home.state.put(EARLY_TERMS[submitter], json.dumps(dict(latest)))
         return None
     task = store.get(event.task)
     if task.submitter != submitter:
@@ -377,7 +377,7 @@ def find_known_term(peer: LocalPeer, submitter: str, task_id: str) -> int:
 
 
 def _load_early_terms(peer: LocalPeer, submitter: str) -> dict[str, tuple[int, str]]:
-    return dict(json.loads(peer.home.state.get(state_keys.EARLY_TERMS[submitter]) or "{}"))
+    return dict(json.loads(peer.home.state.get(EARLY_TERMS[submitter]) or "{}"))
 
 
 def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:

@@ -21,6 +21,7 @@ from peer.extensions.tasks.policy.workers import accepts_tasks, describe_non_wor
 from peer.extensions.tasks.progress.machines import find_absence
 from peer.extensions.tasks.replication import adoption, coordinator, replica
 from peer.extensions.tasks.repository.repositories import name_queue
+from peer.extensions.tasks.state_keys import COORDINATOR_EPOCH, RESIGNED_TERM, TASK_EPOCH
 from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, LOCAL_WORKERS, Task
@@ -33,7 +34,6 @@ from peer.extensions.tasks.wire.tasks import State
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.recipients import resolve_recipient
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker, list_common_squads, list_squad_workers
 from soma_protocol.errors import NotFoundError, UsageError
@@ -411,7 +411,7 @@ def follow_standby(
     if task.code.queue is not None:
         store.set_code(task, replace(task.code, queue=_open_queue(peer, task, new, set())))
     if all(other.coordinator != new for other in store.list_own_replicas()):
-        peer.home.state.delete(state_keys.COORDINATOR_EPOCH[new])
+        peer.home.state.delete(COORDINATOR_EPOCH[new])
     origin = replace(task.origin, succession=succession)
     store.update(task.row_id, coordinator=new, term=term, revision=-1, origin=origin)
     store.update(task.row_id, carried_term=carried_term)
@@ -426,7 +426,7 @@ def record_resignation(peer: LocalPeer, task: Task, known_term: int) -> None:
     if not _select_movable(peer, [task]):
         peer.home[TaskStore].update(task.row_id, pending_commands=())
         return
-    key = state_keys.RESIGNED_TERM[task.coordinator]
+    key = RESIGNED_TERM[task.coordinator]
     peer.home.state.put(key, max(peer.home.state.get(key), min(known_term, _MAX_RESIGNED_TERM), 1))
 
 
@@ -437,13 +437,13 @@ def check_own_epoch(peer: LocalPeer) -> None:
     coordinates them, and otherwise their coordinators are asked for the current records.
     """
     state = peer.home.state
-    known_epoch = state.get(state_keys.TASK_EPOCH)
+    known_epoch = state.get(TASK_EPOCH)
     if known_epoch == state.epoch:
         return
     may_send = get_authorization(peer).may_act
     with peer.home.db.atomic(durable=True):
         if known_epoch is None or may_send:
-            state.put(state_keys.TASK_EPOCH, state.epoch)
+            state.put(TASK_EPOCH, state.epoch)
         if known_epoch is None:
             return
         for task in peer.home[TaskStore].list_coordinated_for_others():
@@ -512,16 +512,16 @@ def _resubmit_if_lost(peer: LocalPeer, address: str, tasks: Sequence[Task]) -> s
     """Submit the user's tasks again if their coordinator has a new epoch or has resigned."""
     state = peer.home.state
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
-    known_epoch = state.get(state_keys.COORDINATOR_EPOCH[address])
+    known_epoch = state.get(COORDINATOR_EPOCH[address])
     is_reset = neighbour is not None and known_epoch not in (None, neighbour.epoch)
-    known_term = state.get(state_keys.RESIGNED_TERM[address])
+    known_term = state.get(RESIGNED_TERM[address])
     if not is_reset and not known_term:
         return None
     with peer.home.transaction():
-        state.delete(state_keys.RESIGNED_TERM[address])
+        state.delete(RESIGNED_TERM[address])
         movable = _select_movable(peer, tasks)
         resubmit_tasks(peer, movable, address, known_term)
-        state.delete(state_keys.COORDINATOR_EPOCH[address])
+        state.delete(COORDINATOR_EPOCH[address])
     name = peer.short_name(address)
     return f"{name} no longer had your tasks; they were submitted again" if movable else None
 

@@ -12,10 +12,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.extensions.tasks.git.user_repository import UserRepository
+from peer.extensions.tasks.state_keys import GIT_DIRECTORY
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import get_home_root
 from soma_protocol.errors import UsageError
 
@@ -25,7 +25,7 @@ def record_location(peer: LocalPeer, repository_id: str, repository: UserReposit
     location = [os.path.realpath(repository.git_directory), _read_fingerprint(repository)]
     if location != _load_location(peer, repository_id):
         with peer.home.db.atomic():
-            peer.home.state.put(state_keys.GIT_DIRECTORY[repository_id], json.dumps(location))
+            peer.home.state.put(GIT_DIRECTORY[repository_id], json.dumps(location))
 
 
 def locate_repository(peer: LocalPeer, queue: MergeQueue, *others: str) -> UserRepository:
@@ -95,5 +95,5 @@ def _read_fingerprint(repository: UserRepository) -> str:
 
 def _load_location(peer: LocalPeer, repository_id: str) -> list[str]:
     """Return the path and the fingerprint of a repository's git directory, which may be empty."""
-    stored = peer.home.state.get(state_keys.GIT_DIRECTORY[repository_id])
+    stored = peer.home.state.get(GIT_DIRECTORY[repository_id])
     return list(json.loads(stored)) if stored else ["", ""]

@@ -21,6 +21,7 @@ from peer.extensions.tasks.repository.config_rules import (
     find_port_problem,
 )
 from peer.extensions.tasks.repository.repository_data import name_repository
+from peer.extensions.tasks.state_keys import ACCESS_APPROVAL
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -29,7 +30,6 @@ from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
-from peer.kernel.storage import state_keys
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError
@@ -136,7 +136,7 @@ def _find_network_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
 
 def list_access_requests(peer: LocalPeer) -> list[AccessRequest]:
     """Return the approved requests, then the pending ones."""
-    keys = peer.home.state.list_suffixes(state_keys.ACCESS_APPROVAL)
+    keys = peer.home.state.list_suffixes(ACCESS_APPROVAL)
     approved = [approval for key in keys if (approval := _load_approval(peer, key))]
     requests = [_build_request(peer, queue) for queue in peer.home[MergeQueueStore].list_all()]
     pending = {request.id: request for request in requests if not request.is_approved}
@@ -160,7 +160,7 @@ def decide_access(peer: LocalPeer, request_id: str, *, is_approved: bool) -> Acc
                 f"no repository has the request {one_line(request_id, 40)}; list the current"
                 " requests with `peer task allow`"
             )
-        key = state_keys.ACCESS_APPROVAL[request.key]
+        key = ACCESS_APPROVAL[request.key]
         if is_approved:
             approval = [request.id, request.origin, list(request.hosts), list(request.ports)]
             peer.home.state.put(key, canonical.encode({"request": approval}))
@@ -242,7 +242,7 @@ def _build_request(peer: LocalPeer, queue: MergeQueue) -> AccessRequest:
 
 
 def _load_approval(peer: LocalPeer, key: str) -> AccessRequest | None:
-    stored = peer.home.state.get(state_keys.ACCESS_APPROVAL[key])
+    stored = peer.home.state.get(ACCESS_APPROVAL[key])
     if stored is None:
         return None
     request_id, origin, hosts, ports = canonical.decode(stored)["request"]

@@ -19,6 +19,7 @@ import json
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from peer.extensions.tasks.state_keys import TOOL_APPROVAL, TOOL_SALT
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -28,7 +29,6 @@ from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
 from peer.kernel.base.text import one_line
-from peer.kernel.storage import state_keys
 from peer.service.scheduling.environment import load_account
 from soma_protocol.records import field_names, record, replace
 
@@ -171,7 +171,7 @@ def _describe_remedy(request: ToolRequest) -> str:
 
 def list_tool_requests(peer: LocalPeer) -> list[ToolRequest]:
     """Return the approvals, and the requests of unfinished tasks for servers that are defined."""
-    keys = peer.home.state.list_suffixes(state_keys.TOOL_APPROVAL)
+    keys = peer.home.state.list_suffixes(TOOL_APPROVAL)
     requests = [approval for key in keys if (approval := _load_approval(peer, key))]
     for task in list_requesting_tasks(peer):
         if _may_run_here(peer, task):
@@ -198,7 +198,7 @@ def store_approval(peer: LocalPeer, request: ToolRequest, tools: Sequence[str]) 
     """
     require_user(peer.caller, "approve MCP servers")
     approval = replace(request, tools=tools, definition=None)
-    key = state_keys.TOOL_APPROVAL[request.key]
+    key = TOOL_APPROVAL[request.key]
     if tools:
         values = {name: getattr(approval, name) for name in field_names(ToolRequest)}
         peer.home.state.put(key, json.dumps(values))
@@ -235,13 +235,13 @@ def list_obsolete_keys(peer: LocalPeer) -> list[str]:
 
 
 def _load_approval(peer: LocalPeer, key: str) -> ToolRequest | None:
-    stored = peer.home.state.get(state_keys.TOOL_APPROVAL[key])
+    stored = peer.home.state.get(TOOL_APPROVAL[key])
     return ToolRequest(**json.loads(stored)) if stored else None
 
 
 def _load_salt(peer: LocalPeer) -> str:
     with peer.home.db.atomic():
-        if not (salt := peer.home.state.get(state_keys.TOOL_SALT)):
+        if not (salt := peer.home.state.get(TOOL_SALT)):
             salt = peer.entropy.random_bytes(_SALT_BYTES).hex()
-            peer.home.state.put(state_keys.TOOL_SALT, salt)
+            peer.home.state.put(TOOL_SALT, salt)
     return salt

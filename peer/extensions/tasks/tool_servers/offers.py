@@ -14,12 +14,12 @@ from typing import Any
 
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.lifecycle.methods import uses_agent
+from peer.extensions.tasks.state_keys import TOOL_APPROVAL
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from soma_protocol import canonical
 
 NO_SERVERS_IN_POOLS = "pool workers run no MCP servers"  # No owner can approve one (POOL-53).
@@ -96,7 +96,7 @@ def list_offered_keys(peer: LocalPeer, member: str) -> Sequence[str]:
     problems = peer.home.problems
     return [
         key
-        for key in peer.home.state.list_suffixes(state_keys.TOOL_APPROVAL)
+        for key in peer.home.state.list_suffixes(TOOL_APPROVAL)
         if key not in problems.get_subjects("tool_approval")
         and key not in problems.get_subjects("tool_server")
     ]

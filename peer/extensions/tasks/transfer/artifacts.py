@@ -39,6 +39,7 @@ from peer.extensions.tasks.lifecycle.merge_records import recall_landing
 from peer.extensions.tasks.lifecycle.review_records import find_reviewed_task
 from peer.extensions.tasks.repository import copies
 from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.state_keys import COMMITS_MISSING
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyStore
@@ -71,7 +72,6 @@ from peer.kernel.mail.attachments import (
 from peer.kernel.mail.save_attachments import sanitize_filename
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.platform.encoding import decode_losslessly, encode_losslessly
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import make_private_folder, open_atomic_private
 from soma_protocol import limits
 from soma_protocol.errors import MachineFaultError, SomaError
@@ -495,7 +495,7 @@ def _verify_commits(
     peer: LocalPeer, queue: MergeQueue, subject: str, claims: list[CommitClaim], commits: _Commits
 ) -> None:
     """Run `_require_commits`, and record for the views whether commits are missing."""
-    key = state_keys.COMMITS_MISSING[subject]
+    key = COMMITS_MISSING[subject]
     try:
         _require_commits(peer, queue, subject, claims, commits)
     except commit_transfer.CommitsMissingError:

@@ -14,13 +14,13 @@ from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.lifecycle.review_records import sum_review_cost
 from peer.extensions.tasks.repository.repositories import name_queue
+from peer.extensions.tasks.state_keys import RECORDS_SENT_AT
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import artifacts, publish, records, submissions
 from peer.extensions.tasks.wire.task_messages import MAX_STANDBY_COMMANDS, TaskState, TaskSubmission
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_squad_members
 from soma_protocol.errors import SomaError
@@ -85,7 +85,7 @@ def _send_update(peer: LocalPeer, task: Task, address: str, *, has_files: bool) 
         if is_unsent and peer.home[TaskStore].get_by_row_id(task.row_id) == task:
             if message is not None:
                 updates.send_update(peer, address, message, files=files, may_wait=not task.is_own)
-                peer.home.state.put(state_keys.RECORDS_SENT_AT[address], peer.clock.wall_ms())
+                peer.home.state.put(RECORDS_SENT_AT[address], peer.clock.wall_ms())
             peer.home[TaskSyncStore].record_standby_update(
                 task.row_id, address, max(task.revision, 0)
             )

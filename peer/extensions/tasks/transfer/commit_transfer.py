@@ -25,6 +25,7 @@ from peer.extensions.tasks.git.mirror import StagingRepository, TaskMirror, open
 from peer.extensions.tasks.git.rules import GitRules
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.repository.repositories import open_mirror
+from peer.extensions.tasks.state_keys import COMMIT_REQUEST_AGE_MS, COMMIT_RESENDS
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.transfers import (
     Channel,
@@ -41,7 +42,6 @@ from peer.kernel.mail.attachments import (
     join_attachments,
     store_attachments,
 )
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import make_private_folder
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.errors import HomeError, RuleError, SomaError, UsageError
@@ -262,7 +262,7 @@ def record_shared_commits(
 
 def request_commits(peer: LocalPeer, channel: Channel) -> SomaError:
     """Ask another peer for all commits of a channel, and return the error to raise meanwhile."""
-    key = state_keys.COMMIT_REQUEST_AGE_MS[channel.key]
+    key = COMMIT_REQUEST_AGE_MS[channel.key]
     with peer.home.transaction():
         requested_ms = peer.home.state.get(key)
         is_due = not requested_ms or peer.age_ms - requested_ms >= _REQUEST_INTERVAL_MS
@@ -291,7 +291,7 @@ def handle_commits_message(peer: LocalPeer, item: Item) -> str | None:
     state = peer.home.state
     channel = Channel(item.head.author, body.coordinator, body.submitter, body.repository)
     transfer = PendingTransfer(item.id, item.head.author, "request", channel)
-    if body.is_response and state.get(state_keys.COMMIT_REQUEST_AGE_MS[channel.key]):
+    if body.is_response and state.get(COMMIT_REQUEST_AGE_MS[channel.key]):
         # The request stays open until the response has been imported, so that it is not repeated.
         transfer = transfer._replace(purpose="response", attachments=item.head.attachments)
     elif body.is_response or not _count_response(peer, channel):
@@ -304,7 +304,7 @@ def handle_commits_message(peer: LocalPeer, item: Item) -> str | None:
 def _count_response(peer: LocalPeer, channel: Channel) -> bool:
     """Count a response to a request for commits, and return whether it may be sent."""
     state = peer.home.state
-    key = state_keys.COMMIT_RESENDS[channel.key]
+    key = COMMIT_RESENDS[channel.key]
     day, count = map(int, (state.get(key) or "0 0").split())
     count = count + 1 if day == state.age_days else 1
     if count > _MAX_DAILY_RESPONSES or not peer.home[TransferStore].list_commits(channel):
@@ -315,7 +315,7 @@ def _count_response(peer: LocalPeer, channel: Channel) -> bool:
 
 def close_request(peer: LocalPeer, channel: Channel) -> None:
     """Record that a request for commits has been answered. Must be called inside a transaction."""
-    peer.home.state.delete(state_keys.COMMIT_REQUEST_AGE_MS[channel.key])
+    peer.home.state.delete(COMMIT_REQUEST_AGE_MS[channel.key])
 
 
 def resend_commits(

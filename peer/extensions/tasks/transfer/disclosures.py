@@ -10,10 +10,11 @@ import json
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
+from peer.extensions.tasks.state_keys import SENT_NOTIFICATION_TARGETS, SENT_REPOSITORIES
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import Home, state_keys
+from peer.kernel.storage import Home
 
 _MAX_RECIPIENTS = 2_000  # A coordinator can invent the names of workers.
 _MAX_NAMES = 500  # Of repositories per recipient, and of copied files per repository.
@@ -45,7 +46,7 @@ def record_repository(
 
 
 def _store_entry(home: Home, recipient: str, label: str, files: Collection[str]) -> None:
-    family = state_keys.SENT_REPOSITORIES
+    family = SENT_REPOSITORIES
     with home.db.atomic(durable=False):
         repositories = _load_repositories(home, recipient)
         if not repositories and len(home.state.list_suffixes(family)) >= _MAX_RECIPIENTS:
@@ -56,7 +57,7 @@ def _store_entry(home: Home, recipient: str, label: str, files: Collection[str])
 
 
 def _load_repositories(home: Home, recipient: str) -> dict[str, list[str]]:
-    return dict(json.loads(home.state.get(state_keys.SENT_REPOSITORIES[recipient]) or "{}"))
+    return dict(json.loads(home.state.get(SENT_REPOSITORIES[recipient]) or "{}"))
 
 
 def collect_disclosures(homes: Iterable[Home], recipient: str) -> Disclosures:
@@ -64,7 +65,7 @@ def collect_disclosures(homes: Iterable[Home], recipient: str) -> Disclosures:
     repositories: dict[str, list[str]] = {}
     has_targets = False
     for home in homes:
-        has_targets |= home.state.has(state_keys.SENT_NOTIFICATION_TARGETS[recipient])
+        has_targets |= home.state.has(SENT_NOTIFICATION_TARGETS[recipient])
         for label, files in _load_repositories(home, recipient).items():
             repositories[label] = sorted({*repositories.get(label, ()), *files})
     return Disclosures(dict(sorted(repositories.items())), has_targets)

@@ -16,6 +16,7 @@ from peer.extensions.tasks.lifecycle import faults, leases, offers, transitions,
 from peer.extensions.tasks.lifecycle.context_files import (
     collect_context_files,
 )
+from peer.extensions.tasks.state_keys import RECORDS_SENT_AT
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -33,7 +34,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.delivery import pushes
 from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import limits
 from soma_protocol.errors import SomaError, UsageError
@@ -89,7 +89,7 @@ def may_send_to(peer: LocalPeer, address: str) -> bool:
         return True
     if open_pages >= limits.stream_pages_unreceipted_max:
         return False
-    elapsed_ms = peer.clock.wall_ms() - peer.home.state.get(state_keys.RECORDS_SENT_AT[address])
+    elapsed_ms = peer.clock.wall_ms() - peer.home.state.get(RECORDS_SENT_AT[address])
     return abs(elapsed_ms) >= THROTTLED_INTERVAL_MS or not peer.home[TaskStore].has_active_task()
 
 
@@ -145,7 +145,7 @@ def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -
             return False
         updates.send_update(peer, address, message, files=files, may_wait=True)
         peer.home[TaskSyncStore].subscribe(task.row_id, address, task.revision)
-        peer.home.state.put(state_keys.RECORDS_SENT_AT[address], peer.clock.wall_ms())
+        peer.home.state.put(RECORDS_SENT_AT[address], peer.clock.wall_ms())
         if message.assignment is not None:
             peer.home[TaskStore].mark_notes_delivered(
                 peer.home[TaskStore].list_notes(task, undelivered=True)

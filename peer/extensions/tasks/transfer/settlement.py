@@ -16,6 +16,12 @@ from peer.extensions.tasks.budgets.funding import get_terms
 from peer.extensions.tasks.budgets.portions import list_reservations
 from peer.extensions.tasks.budgets.unsettled import EndedTerm, Grant
 from peer.extensions.tasks.lifecycle import leases, updates
+from peer.extensions.tasks.state_keys import (
+    COORDINATOR_EPOCH,
+    EARLY_TERMS,
+    SETTLED_TASKS,
+    SETTLEMENT_REQUESTS,
+)
 from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -30,7 +36,6 @@ from peer.extensions.tasks.wire.task_messages import (
     UsageRecord,
 )
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import wire
 from soma_protocol.records import replace
@@ -46,7 +51,7 @@ def list_grants(peer: LocalPeer, task: Task) -> dict[str, Grant]:
     ].list_unsent_submissions()
     if task.is_coordinated_here or is_unsent or not limits.may_spend(task):
         return grants
-    epoch = peer.home.state.get(state_keys.COORDINATOR_EPOCH[task.coordinator])
+    epoch = peer.home.state.get(COORDINATOR_EPOCH[task.coordinator])
     sole = (Rank(task.coordinator, epoch),)
 
     def add(kind: str, subject: str, ranks: Sequence[Rank], *amounts: list[int]) -> None:
@@ -164,7 +169,7 @@ def store_request(peer: LocalPeer, task: Task | None, author: str, event: TaskEv
     """Keep a submitter's `settle` until it can be answered."""
     is_submitter = task is None or (task.submitter or peer.address) == author
     if is_submitter and (author == peer.address or _is_member(peer, author)):
-        key = state_keys.SETTLEMENT_REQUESTS[author]
+        key = SETTLEMENT_REQUESTS[author]
         request = TaskEvent(task=event.task, term=event.term, action="settle", pools=event.pools)
         rows = [*json.loads(peer.home.state.get(key) or "[]"), wire.dump(request)]
         peer.home.state.put(key, json.dumps(rows[-_MAX_REQUESTS:]))
@@ -174,8 +179,8 @@ def answer_requests(peer: LocalPeer) -> list[str]:
     """Send the answers that are due, pass on freed budgets, and return the recipients."""
     state = peer.home.state
     recipients = []
-    for submitter in state.list_suffixes(state_keys.SETTLEMENT_REQUESTS):
-        key = state_keys.SETTLEMENT_REQUESTS[submitter]
+    for submitter in state.list_suffixes(SETTLEMENT_REQUESTS):
+        key = SETTLEMENT_REQUESTS[submitter]
         if submitter != peer.address and not _is_member(peer, submitter):
             continue
         with peer.home.transaction():
@@ -189,13 +194,11 @@ def answer_requests(peer: LocalPeer) -> list[str]:
                 state.put(key, json.dumps(kept))
             else:
                 state.delete(key)
-    if state.get(state_keys.SETTLED_TASKS):
+    if state.get(SETTLED_TASKS):
         with peer.home.transaction():
-            task_ids = filter(
-                peer.home[TaskStore].exists, (state.get(state_keys.SETTLED_TASKS) or "").split()
-            )
+            task_ids = filter(peer.home[TaskStore].exists, (state.get(SETTLED_TASKS) or "").split())
             recipients += _release_budgets(peer, [*map(peer.home[TaskStore].get, task_ids)])
-            state.delete(state_keys.SETTLED_TASKS)
+            state.delete(SETTLED_TASKS)
     return recipients
 
 
@@ -205,7 +208,7 @@ def _answer(peer: LocalPeer, submitter: str, request: TaskEvent) -> TaskEvent | 
     task = store.get(request.task) if store.exists(request.task) else None
     if task is not None and (task.submitter or peer.address) != submitter:
         return None
-    early = json.loads(peer.home.state.get(state_keys.EARLY_TERMS[submitter]) or "{}")
+    early = json.loads(peer.home.state.get(EARLY_TERMS[submitter]) or "{}")
     known_term = task.term if task else early.get(request.task, [0])[0]
     is_running = bool(task and task.carried_term and task.runs_here and task.state == "running")
     if known_term < request.term or (is_running and request.seq):
@@ -259,8 +262,8 @@ def receive_answer(peer: LocalPeer, task: Task | None, author: str, event: TaskE
             term.awaited.remove(author)
         _add_portions(term, entries)
         unsettled.store_terms(peer, terms)
-        task_ids = {*(peer.home.state.get(state_keys.SETTLED_TASKS) or "").split(), task.id}
-        peer.home.state.put(state_keys.SETTLED_TASKS, " ".join(sorted(task_ids)))
+        task_ids = {*(peer.home.state.get(SETTLED_TASKS) or "").split(), task.id}
+        peer.home.state.put(SETTLED_TASKS, " ".join(sorted(task_ids)))
 
 
 def _reduce_carryover(

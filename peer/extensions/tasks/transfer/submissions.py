@@ -16,6 +16,7 @@ from peer.extensions.tasks.lifecycle import faults, leases, updates
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy.notifiers import choose_notifiers
 from peer.extensions.tasks.policy.succession import sign_succession
+from peer.extensions.tasks.state_keys import COORDINATOR_EPOCH
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import UNASSIGNED, PendingCommand, Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -28,7 +29,6 @@ from peer.extensions.tasks.wire.tasks import State
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
@@ -171,7 +171,7 @@ def _record_epoch(
     peer: LocalPeer, coordinator: str, epoch: str | None, new_ids: Container[str]
 ) -> None:
     """Store a coordinator's epoch, unless earlier tasks were sent to it in another one."""
-    key = state_keys.COORDINATOR_EPOCH[coordinator]
+    key = COORDINATOR_EPOCH[coordinator]
     has_earlier_tasks = any(
         task.coordinator == coordinator and task.id not in new_ids
         for task in peer.home[TaskStore].list_own_replicas()

@@ -17,6 +17,7 @@ from peer.extensions.engines.selection.status import (
 )
 from peer.extensions.engines.selection.usage_windows import list_windows, release_reserves
 from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.state_keys import ENGINE_COOLDOWN
 from peer.extensions.engines.wire import LEVELS
 from peer.extensions.tasks.dispatch import select_engine
 from peer.extensions.tasks.dispatch.candidates import list_candidates
@@ -27,7 +28,6 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.formatting.output import sanitize_line
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_timestamp
-from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import find_owner_squad, find_squad_coordinator
 
@@ -38,7 +38,7 @@ def clear_cooldowns(peer: LocalPeer) -> None:
     This also releases the reserve of windows that have reached it, cancels the delays of waiting
     tasks, and starts a worker.
     """
-    for name in [*peer.home.state.list_suffixes(state_keys.ENGINE_COOLDOWN)]:
+    for name in [*peer.home.state.list_suffixes(ENGINE_COOLDOWN)]:
         clear_cooldown(peer, name)
     release_reserves(peer)
     with peer.home.transaction():
@@ -83,7 +83,7 @@ def _describe_windows(peer: LocalPeer, engine: str) -> list[dict[str, Any]]:
 
 
 def _describe_paused_models(peer: LocalPeer, engine: str) -> list[dict[str, Any]]:
-    names = peer.home.state.list_suffixes(state_keys.ENGINE_COOLDOWN)
+    names = peer.home.state.list_suffixes(ENGINE_COOLDOWN)
     models = [name.removeprefix(f"{engine}:") for name in names if name.startswith(f"{engine}:")]
     return [
         {"model": model, "paused_until": format_timestamp(cooldown[0]), "reason": cooldown[1]}

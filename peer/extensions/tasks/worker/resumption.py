@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.policy.blockers import find_work_blocker
+from peer.extensions.tasks.state_keys import RESUMED_LEASES
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 
 MAX_RESUMPTIONS = 3  # For each attempt, because the task itself may be killing its worker.
 _MAX_REMEMBERED = 200
@@ -28,10 +28,10 @@ def resume_attempt(peer: LocalPeer, task: Task) -> bool:
     with home.transaction():
         current = home[TaskStore].get_by_row_id(task.row_id)
         is_current = current.state == "running" and current.continues(task)
-        resumed = (home.state.get(state_keys.RESUMED_LEASES) or "").split()[-_MAX_REMEMBERED:]
+        resumed = (home.state.get(RESUMED_LEASES) or "").split()[-_MAX_REMEMBERED:]
         if not is_current or resumed.count(task.lease_id) >= MAX_RESUMPTIONS:
             return False
-        home.state.put(state_keys.RESUMED_LEASES, " ".join([*resumed, task.lease_id]))
+        home.state.put(RESUMED_LEASES, " ".join([*resumed, task.lease_id]))
         home[TaskStore].update(task.row_id, slot=AWAITING_SLOT)
         record_incident(peer, current, "restart", "restarted and resumed its work")
     return True

@@ -9,9 +9,10 @@ import orjson
 
 from peer.extensions.code.simulation.repository import RepositoryModel
 from peer.extensions.code.simulation.state import TaskLedger, WorkerProcess
+from peer.extensions.tasks.state_keys import TASK_EPOCH
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState
-from peer.kernel.storage import Home, state_keys
+from peer.kernel.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import strip_cluster
@@ -99,7 +100,7 @@ class FencingChecker(Checker):
         row = _read_task_row(instance, body.task if isinstance(body, TaskEvent) else body.task.id)
         # The first message in a new epoch makes the peer give up its tasks.
         state = instance.home.state
-        if row is None or state.get(state_keys.TASK_EPOCH) != state.epoch:
+        if row is None or state.get(TASK_EPOCH) != state.epoch:
             return
         if description := self._describe_if_stale(instance, item.head.author, body, row):
             self._stale[instance] = (description, row)

@@ -1,0 +1,17 @@
+"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+
+from peer.kernel.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
+
+NOTIFICATION_DUE_AT = IntKey("notification_due_at")
+NOTIFICATION_STAMP = TextKey("notification_stamp")
+NOTIFICATION_CURSOR = IntKey("notification_cursor")  # An item's row id.
+NOTIFICATIONS_SENT = KeyFamily(BytesKey, "notifications_sent")  # By channel.
+NOTIFICATION_BACKOFF = KeyFamily(BytesKey, "notification_backoff")  # By channel.
+NOTIFICATION_AGES = BytesKey("notification_ages")
+NOTIFIER_STAMP = KeyFamily(TextKey, "notifier_stamp")  # By recipient: digests of the sent state.
+NOTIFIER_THROTTLED = IntKey("notifier_throttled")  # A flag: a recipient lacks the latest state.
+NOTIFIER_UPDATES = IntKey("notifier_updates")  # The number of received states.
+TELEGRAM_HELD_UPDATES = BytesKey("telegram_held_updates")  # Pairs of an update's ID and a time.
+TELEGRAM_SEEN_MESSAGES = KeyFamily(TextKey, "telegram_seen_messages")  # By bot.
+TELEGRAM_TAILS = KeyFamily(BytesKey, "telegram_tails")  # By bot: the time of each task's request.
+TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")

@@ -1,0 +1,6 @@
+"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+
+from peer.kernel.storage.state_keys import TextKey
+
+EDITED_MESSAGES = TextKey("edited_messages")
+WEB_MERGE = TextKey("web_merge")

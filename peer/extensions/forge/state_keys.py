@@ -1,0 +1,7 @@
+"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+
+from peer.kernel.storage.state_keys import IntKey
+
+PUBLICATION_STAMP = IntKey("publication_stamp")  # The results that the last poll has seen.
+PUBLICATION_RETRY_AT = IntKey("publication_retry_at")
+PUBLICATION_FAILURES = IntKey("publication_failures")  # In a row.

@@ -1,0 +1,7 @@
+"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+
+from peer.kernel.storage.state_keys import BytesKey, KeyFamily, TextKey
+
+POOL_NAME = KeyFamily(TextKey, "pool_name")  # By the pool's key, until its files are deleted.
+POOL_CLEANUP_STAMP = BytesKey("pool_cleanup_stamp")  # A digest of the hour and the workers.
+LEASE_REQUEST = BytesKey("lease_request")  # A pool worker's signed join request.

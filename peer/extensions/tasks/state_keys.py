@@ -1,0 +1,49 @@
+"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+
+from peer.kernel.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
+
+DEFAULT_MODEL = KeyFamily(TextKey, "default_model")  # By engine: a stamp and the model.
+TASKS_UNPUBLISHED = IntKey("tasks_unpublished")  # A flag: no heartbeat has the list yet.
+ANNOUNCED_TASKS = KeyFamily(BytesKey, "announced_tasks")  # Also for the local peer.
+CAPACITY = BytesKey("capacity")  # The `Capacity` that heartbeats advertise.
+WORK_CONDITIONS = TextKey("work_conditions")  # As last seen, by peer; see `dispatch.holds`.
+WORK_REVISION = IntKey("work_revision")  # The value of `Capacity.revision`.
+TASK_EPOCH = TextKey("task_epoch")  # The epoch in which this peer last handled tasks.
+WORKER_LEASE_AGES = BytesKey("worker_lease_ages")
+COORDINATOR_LEASE_AGES = BytesKey("coordinator_lease_ages")
+COORDINATOR_EPOCH = KeyFamily(TextKey, "coordinator_epoch")  # By coordinator.
+RESIGNED_TERM = KeyFamily(IntKey, "resigned_term")  # By coordinator: its highest term.
+PRESUMED_SILENT_AT = KeyFamily(IntKey, "presumed_silent_at")  # By address.
+UNSETTLED_TERMS = TextKey("unsettled_terms")  # See `budgets.unsettled`.
+SETTLED_TASKS = TextKey("settled_tasks")  # The IDs of those whose budgets may have been freed.
+SETTLEMENT_REQUESTS = KeyFamily(TextKey, "settlement_requests")  # By submitter.
+ESCROW = KeyFamily(TextKey, "escrow")  # By submitter: the parts of budgets that were ceded.
+INCOMPLETE_BATCHES = KeyFamily(TextKey, "incomplete_batches")  # By submitter.
+EARLY_TERMS = KeyFamily(TextKey, "early_terms")  # By submitter, for tasks not yet known.
+KEPT_WORK = KeyFamily(TextKey, "kept_work")  # By task ID: a `KeptWork`.
+ADOPTION = KeyFamily(TextKey, "adoption")  # By task ID: an `Adoption`.
+POLL_AGES = BytesKey("poll_ages")
+SUBMITTER_EPOCH = KeyFamily(TextKey, "submitter_epoch")  # By submitter.
+SUBMITTER_REUSE = KeyFamily(IntKey, "submitter_reuse")  # By task ID: the member's `reuse_count`.
+RECALLED_AT = KeyFamily(IntKey, "recalled_at")  # By submitter.
+LOST_TASKS = KeyFamily(TextKey, "lost_tasks")  # By coordinator: an item's ID for each task ID.
+RECORDS_SENT_AT = KeyFamily(IntKey, "records_sent_at")  # By address.
+SENT_REPOSITORIES = KeyFamily(TextKey, "sent_repositories")  # By address, with the copied files.
+SENT_NOTIFICATION_TARGETS = KeyFamily(IntKey, "sent_notification_targets")  # By address: a flag.
+TASK_SIGNER = KeyFamily(IntKey, "task_signer")  # By address and key: a flag.
+COMMIT_REQUEST_AGE_MS = KeyFamily(IntKey, "commit_request_age_ms")  # By channel.
+COMMITS_MISSING = KeyFamily(IntKey, "commits_missing")  # By the subject of claims: a flag.
+COMMIT_RESENDS = KeyFamily(TextKey, "commit_resends")  # By channel: a day and a count.
+ACCESS_APPROVAL = KeyFamily(BytesKey, "access_approval")  # By repository key.
+TOOL_APPROVAL = KeyFamily(TextKey, "tool_approval")  # By `NAME:HASH`: a `ToolRequest`.
+TOOL_SALT = TextKey("tool_salt")  # For the IDs of those requests.
+ACCEPTANCE = KeyFamily(TextKey, "acceptance")  # By task ID: its shown and accepted findings.
+MERGE_RECORD = KeyFamily(TextKey, "merge_record")  # By task ID: a `MergeRecord`.
+MERGE_STAMP = KeyFamily(TextKey, "merge_stamp")  # By merge queue: a hash of its refs and tasks.
+GIT_DIRECTORY = KeyFamily(TextKey, "git_directory")  # By repository ID.
+USER_REVIEWS = TextKey("user_reviews")
+INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")
+RESUMED_LEASES = TextKey("resumed_leases")  # The lease ID of each recent resumption of an attempt.
+NOTIFIER_STATE = KeyFamily(TextKey, "notifier_state")  # By author, encrypted.
+HAS_SHARED_BOT = IntKey("has_shared_bot")  # A flag: notifiers can get replies.
+IS_READING_REPLIES = IntKey("is_reading_replies")  # A flag.

@@ -1,0 +1,60 @@
+"""Checks that the core names no extension, and that an extension names only those it requires."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from peer.kernel.extension_points import list_manifests
+from tests.support.harness.removal import list_dependents
+
+if TYPE_CHECKING:
+    from tests.conftest import Source
+
+MAX_GUIDE_LINES = 60
+TABLE_DEFINITION = re.compile(r"CREATE (?:VIRTUAL )?TABLE IF NOT EXISTS (\w+)")
+TABLE_USE = re.compile(r"\b(?:FROM|JOIN|INTO|UPDATE) (\w+)")
+EXTENSION_NAME = re.compile(r"\bpeer[./]extensions[./](\w+)")
+EXTENSION_IMPORT = re.compile(r"(?:from|import) peer\.extensions\.(\w+)")
+
+
+def get_owner(path: str) -> str:
+    """Return the name of the extension that a source file belongs to, or an empty string."""
+    match = EXTENSION_NAME.match(path)
+    return match[1] if match else ""
+
+
+def test_core_names_no_extension(sources: list[Source]) -> None:
+    core = [source for source in sources if not get_owner(source.path)]
+    assert not [source.path for source in core if EXTENSION_NAME.search(source.text)]
+
+
+def test_modules_use_only_the_code_and_tables_of_required_extensions(sources: list[Source]) -> None:
+    users = {manifest.name: list_dependents(manifest.name) for manifest in list_manifests()}
+    table_owners = {
+        table: manifest.name
+        for manifest in list_manifests()
+        if manifest.tables
+        for table in TABLE_DEFINITION.findall(Path(manifest.get_path(manifest.tables)).read_text())
+    }
+    for source in sources:
+        used = {table_owners.get(table, "") for table in TABLE_USE.findall(source.text)} - {""}
+        for name in used.union(EXTENSION_IMPORT.findall(source.text)):
+            assert get_owner(source.path) in users[name], f"{source.path} uses {name}"
+
+
+def test_manifests_import_only_their_base_class(sources: list[Source]) -> None:
+    for source in sources:
+        if source.path == f"peer/extensions/{get_owner(source.path)}/__init__.py":
+            imports = re.findall(r"^\s*(?:from \S+ )?import \w+$", source.text, re.MULTILINE)
+            assert [line.strip() for line in imports] == [
+                "from peer.kernel.manifest import Manifest"
+            ]
+
+
+def test_extension_of_the_guide_is_short(root: Path) -> None:
+    """`tests/docs/test_pages.py` runs it."""
+    guide = (root / "docs/guides/extensions.md").read_text(encoding="utf-8")
+    files = re.findall(r"^```\w+ \S+\n(.*?)^```", guide, re.MULTILINE | re.DOTALL)
+    assert 0 < "".join(files).count("\n") < MAX_GUIDE_LINES
