@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.paths import Identity
 from peer.service.findings import Finding
+
+if TYPE_CHECKING:  # The supervisor must not load the peer's modules.
+    from peer.kernel.base.local_peer import LocalPeer
 
 # A `path` is a part of the account that names a file. A `shell` variable shows that the terminal
 # belongs to an agent program. `peer.service.scheduling.environment` explains the other kinds.

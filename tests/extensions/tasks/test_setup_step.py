@@ -29,3 +29,13 @@ def test_missing_prerequisites_are_not_reported_as_working(laptop: PeerCli) -> N
     assert (result["ok"], result["sandbox"], result["agents"]) == (False, False, [])
     assert {"sandbox", "git"} <= {problem["check"] for problem in result["problems"]}
     assert not Path(result["share"]).is_relative_to(laptop.home)
+
+
+def test_doctor_accepts_the_modes_inside_a_private_package_cache(laptop: PeerCli) -> None:
+    laptop(*SETUP)
+    cache = laptop.get_peer_dir("kay") / "repositories"
+    cache.mkdir(0o700)
+    (cache / "package").touch()
+    (cache / "package").chmod(0o644)
+    checks = laptop("doctor", "--json").json["checks"]
+    assert {row["severity"] for row in checks if row["check"] == "kay: permissions"} == {"ok"}

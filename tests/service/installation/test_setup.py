@@ -176,16 +176,6 @@ def test_summary_fits_ten_lines_and_ends_with_the_next_step(count: int) -> None:
     assert lines[-1].startswith("next")
 
 
-def test_doctor_accepts_the_modes_inside_a_private_package_cache(laptop: PeerCli) -> None:
-    laptop(*SETUP)
-    cache = laptop.get_peer_dir("kay") / "repositories"
-    cache.mkdir(0o700)
-    (cache / "package").touch()
-    (cache / "package").chmod(0o644)
-    checks = laptop("doctor", "--json").json["checks"]
-    assert {row["severity"] for row in checks if row["check"] == "kay: permissions"} == {"ok"}
-
-
 def test_purge_does_not_follow_a_link_to_another_home(laptop: PeerCli, tmp_path: Path) -> None:
     laptop(*SETUP)
     other = shutil.copytree(laptop.home, tmp_path / "other-home")
