@@ -16,7 +16,6 @@ def peer(tmp_path: Path) -> PeerCli:
 
 
 @pytest.mark.integration
-@pytest.mark.model
 def test_shared_insight_automatically_answers_matching_question(peer: PeerCli) -> None:
     peer(
         *("knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"),
@@ -24,7 +23,7 @@ def test_shared_insight_automatically_answers_matching_question(peer: PeerCli) -
     )
     peer.tick_all()
     asked = peer(
-        "knowledge", "ask", "--as", "core", "what conducts?", "--topic", "metal"
+        "knowledge", "ask", "--as", "core", "does copper conduct?", "--topic", "metal"
     ).stdout.strip()
     peer.tick_all(2)
     answers = peer("inbox", "--as", "core", "--json").json

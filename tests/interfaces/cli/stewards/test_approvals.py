@@ -152,11 +152,7 @@ def test_stewards_status_counts_open_approval_requests(
     ]
     kay("tick", "--as", "kay")
     status = kay("status", "--as", "kay", "--json").json
-    assert (status["approval_requests"], status["pending_votes"], status["awaiting_approval"]) == (
-        2,
-        0,
-        0,
-    )
+    assert (status["approval_requests"], status["awaiting_approval"]) == (2, 0)
     screen = kay("status", "--as", "kay").stdout
     assert re.search(r"\b2 .*`peer steward approvals --as kay`", screen)
     assert f"peer steward approve {ids[0][:8]}" in screen

@@ -32,7 +32,7 @@ def steal_key_and_abuse_it(team: Team) -> str:
     code = team.run("thief", "member invite spy --json --admitter core").json["code"]
     team.run("kay", "tick --all")
     team.run("kay", "send mallory before --as core")
-    team.run("kay", "task announce --as core", "old news")
+    team.run("kay", "knowledge add --as core", "old news")
     assert list_inbox(team, "thief", "mallory") == ["before"]
     assert "old news" in team.run("thief", "knowledge feed --as mallory").stdout
     team.run("thief", "halt")
@@ -66,7 +66,7 @@ def test_recovery_key_ends_the_access_of_a_stewards_thief(team: Team) -> None:
     for home in ("thief", "zed"):
         team.run(home, "halt lab", code=6)
     assert team.run("kay", "send mallory after --as core", code=None).exit_code
-    team.run("kay", "task announce --as core", "fresh news")
+    team.run("kay", "knowledge add --as core", "fresh news")
     team.run("kay", "send new hello --as core")
     team.run("thief", "send new obey --as mallory", code=None)
     assert list_inbox(team, "new", "new") == ["hello"]
