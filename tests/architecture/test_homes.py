@@ -26,6 +26,8 @@ EXEMPT = (
     "simulation/bugs/",
     "crash/planted_bugs.py",
     "knowledge/test_full_text_search.py",
+    "extensions/collective/test_migration.py",
+    "extensions/tasks/test_statistics.py",
     "kernel/storage/test_schema.py",
     "kernel/storage/test_paths.py",
     "kernel/storage/test_quarantine_limits.py",

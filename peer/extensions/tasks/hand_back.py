@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle.transitions import release_task
+from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.statistics import list_task_roles
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.storage.worker_files import list_worker_slots, slot_lock_name
+from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.kernel.base import lock
 from peer.kernel.base.departure import DEPARTURE_REASON, announce_departure
 from peer.kernel.base.local_peer import LocalPeer

@@ -21,6 +21,7 @@ from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.merge_state import list_ready_tasks
 from peer.extensions.tasks.state_keys import INHIBITOR_REFUSED_AT
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.storage.transfers import TransferStore
@@ -28,7 +29,6 @@ from peer.extensions.tasks.storage.worker_files import (
     ATTEMPT_LOCK,
     WAITING_LOCK,
     list_open_attempts,
-    list_worker_slots,
     name_merge_lock,
     slot_lock_name,
 )

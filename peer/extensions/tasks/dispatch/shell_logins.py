@@ -11,8 +11,9 @@ import json
 
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.storage.worker_files import list_worker_slots, slot_lock_name
+from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.kernel.base import lock
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer

@@ -19,16 +19,12 @@ from peer.extensions.tasks.progress.model import Progress
 from peer.extensions.tasks.state_keys import COMMITS_MISSING
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.standby import StandbyEntry
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.storage.transfers import name_queue_subject
-from peer.extensions.tasks.storage.worker_files import (
-    WAITING_LOCK,
-    list_worker_slots,
-    name_merge_lock,
-    slot_lock_name,
-)
+from peer.extensions.tasks.storage.worker_files import WAITING_LOCK, name_merge_lock, slot_lock_name
 from peer.extensions.tasks.tool_servers.offers import (
     NO_SERVERS_IN_POOLS,
     POOL_REMEDY,

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 
-from peer.extensions.engines.settings import WORK
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 
 WAITING_LOCK = "waiting.lock"  # Held by the one worker that waits for a future task.
@@ -37,14 +35,6 @@ def slot_lock_name(slot: int) -> str:
     Each slot runs one task at a time. The kernel unlocks the file when the worker exits.
     """
     return f"worker-{slot}.lock"
-
-
-def list_worker_slots(peer: LocalPeer) -> range:
-    """Return the numbers of the worker slots, one for each task that may run in parallel.
-
-    Each agent that waits for its subtasks adds a slot, so that it cannot starve them.
-    """
-    return range(peer.settings[WORK].slots + peer.home[TaskStore].count_waiting_for_subtasks())
 
 
 def name_merge_lock(queue_id: str) -> str:

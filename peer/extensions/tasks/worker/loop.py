@@ -36,12 +36,9 @@ from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.repository.network_access import withdraw_obsolete_requests
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT, Task
+from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.storage.worker_files import (
-    WAITING_LOCK,
-    list_worker_slots,
-    slot_lock_name,
-)
+from peer.extensions.tasks.storage.worker_files import WAITING_LOCK, slot_lock_name
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_hooks import TaskHooks, WorkerStage
 from peer.extensions.tasks.tool_servers.approvals import list_task_requests

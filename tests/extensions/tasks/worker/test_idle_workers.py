@@ -10,7 +10,8 @@ from unittest.mock import Mock
 import pytest
 
 from peer.extensions.tasks.dispatch import idle_workers, launcher
-from peer.extensions.tasks.storage.worker_files import list_worker_slots, slot_lock_name
+from peer.extensions.tasks.storage.slots import list_worker_slots
+from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.methods import reload_settings
 from peer.kernel.base import lock
