@@ -49,12 +49,12 @@ _END_OF_OUTPUT = "\x1e"
 
 # This client sends the same request as `fork_server.run_command`. It avoids `json` and `socket`,
 # which take longer to import than most commands take to run. A command that will be interrupted
-# runs as its own process, so that it receives the signal.
+# runs as its own process, so that it receives the signal. So does one with another `PYTHONPATH`.
 _PEER_SCRIPT = """#!{python} -IS
 import os, sys
 from _json import encode_basestring_ascii as quote
 from _socket import AF_UNIX, SCM_RIGHTS, SHUT_WR, SOL_SOCKET, socket
-if os.environ.get("INTERRUPTED"):
+if os.environ.get("INTERRUPTED") or os.environ.get("PYTHONPATH") != {python_path!r}:
     os.execv(sys.executable, [sys.executable, "-m", "peer", *sys.argv[1:]])
 connection = socket(AF_UNIX)
 connection.connect({socket!r})
@@ -270,7 +270,9 @@ def _create_base_directory() -> Path:
     atexit.register(shutil.rmtree, base, ignore_errors=True)
     (base / "bin").mkdir()
     scripts = {
-        "peer": _PEER_SCRIPT.format(python=sys.executable, socket=fork_server.start_server()),
+        "peer": _PEER_SCRIPT.format(
+            python_path=str(ROOT), python=sys.executable, socket=fork_server.start_server()
+        ),
         "crontab": _CRONTAB_SCRIPT,
         "systemctl": _SYSTEMCTL_SCRIPT,
     }
