@@ -86,8 +86,11 @@ def record(cls: type[Any] | None = None, /, *, kw_only: bool = False, frozen: bo
 
 def _build_record_class(cls: type[Any], kw_only: bool, frozen: bool) -> Any:
     """Create the class again, because slots must be declared when a class is created."""
-    hints: dict[str, str] = cls.__annotations__
-    own_hints = {name: hint for name, hint in hints.items() if not hint.startswith("ClassVar")}
+    own_hints = {
+        name: hint
+        for name, hint in cls.__annotations__.items()
+        if not str(hint).startswith(("ClassVar", "typing.ClassVar"))
+    }
     namespace = dict(cls.__dict__)
     declared = {name: namespace.pop(name) for name in own_hints if name in namespace}
     for name in ("__dict__", "__weakref__"):

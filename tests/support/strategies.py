@@ -15,7 +15,6 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 
-from peer.extensions.collective.wire.voting import Proposal, Vote
 from soma_protocol import limits
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import Order
@@ -168,19 +167,6 @@ bodies: st.SearchStrategy[Body] = st.one_of(
     st.builds(Dispute, reason=texts),
     st.builds(Retraction, reason=texts),
     st.builds(Erasure, items=st.lists(hashes, max_size=3).map(tuple)),
-    st.builds(Proposal, key=words, roster=seqs, version=seqs, value=lines, reason=texts),
-    st.builds(
-        Vote,
-        key=words,
-        roster=seqs,
-        roster_hash=hashes,
-        version=seqs,
-        proposal=hashes,
-        value=lines,
-        yes=st.booleans(),
-        voter=st.just("A" * 43),
-        sig=st.just("A" * 86),
-    ),
 )
 
 

@@ -10,8 +10,8 @@ from peer.kernel.base.local_peer import load_announced_interval_ms
 from peer.kernel.base.push_turns import TURN_CYCLE_MS
 from peer.kernel.delivery import pushes
 from peer.kernel.storage import state_keys
+from tests.support import homes
 from tests.support.daemon_loop import MINUTE_MS, LoopHarness
-from tests.support.homes import tasks as homes
 from tests.support.network import make_network
 from tests.support.pushes import PushCounter, count_busiest_minute
 
