@@ -134,13 +134,13 @@ def install_schedule(
 
 
 def allow_service(home: str, folder: str, identity: Identity) -> None:
-    """Let the scheduled peer in `folder` start its service once it shares tasks or has a squad."""
+    """Let the scheduled peer in `folder` start its service on demand, or once it has a squad."""
     plan, _, _ = _build_plan(home, folder, identity, None, daemon=True)
     service.allow_service_on_demand(folder, list(plan.command))
 
 
 def install_squad_service(home: str, folder: str, identity: Identity) -> None:
-    """Make the on-demand service of a squad member permanent, since tasks can come at any time.
+    """Make the on-demand service of a squad member permanent, since work can come at any time.
 
     The service joins the tick's job in its scheduler. Without that job nothing changes.
 

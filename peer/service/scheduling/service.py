@@ -6,7 +6,7 @@ The running service holds a lock and touches its status file. Each scheduled tic
 that does not, and syncs in its place unless the service reports that its own ticks succeed.
 
 A peer from `peer init` or `peer join` has `service-on-demand.json` instead. Its service runs only
-while the file `service.needed` exists, which is while other peers depend on it for their tasks.
+while the file `service.needed` exists, which is while other peers depend on it (see `demand`).
 
 Signals go to the service's process alone, so workers survive a restart.
 """
@@ -88,7 +88,7 @@ def should_service_run(folder: str) -> bool:
 
 
 def allow_service_on_demand(folder: str, command: list[str]) -> None:
-    """Let the peer in a directory run its service's command line whenever tasks need it."""
+    """Let the peer in a directory run its service's command line whenever it is needed."""
     config = ServiceConfig(command, [], _select_location_variables())
     write_private(os.path.join(folder, ON_DEMAND_FILE), json.dumps(config._asdict()).encode())
 
@@ -192,7 +192,7 @@ def wait_for_service(folder: str, timeout_ms: int = START_TIMEOUT_MS) -> Service
 
 def stop_service(folder: str) -> None:
     """End the service of the peer in a directory, or raise `SomaError` if it does not exit."""
-    for signal_number in (INTERRUPT, KILL):  # SIGTERM would hand its tasks to other machines.
+    for signal_number in (INTERRUPT, KILL):  # SIGTERM would hand its work to other machines.
         status = read_service_status(folder)
         # In a container, the recorded PID may belong to another process.
         if status.pid and SERVICE_OPTION in read_command_line(status.pid):
