@@ -43,9 +43,11 @@ def test_inspect_decrypts_the_fields_of_heartbeats_and_charters(peer: PeerCli) -
     [charter] = peer.share.glob("charter/2.charter.*")
     decrypted = peer("network", "inspect", str(charter), "--as", "core").json["decrypted"]
     assert decrypted["goals"][0]["text"] == "Grow."
-    peer("tick", "--as", "scout")
-    heartbeat = peer("network", "inspect", "peers/scout/heartbeat.json", "--as", "core").json
-    assert "witnessed_header" in heartbeat["decrypted"]
+    agent = ("research", str(peer.base / "research"), "--role", "Reads", "--command", "true")
+    peer("agent", "add", *agent, "--as", "scout")
+    peer("tick", "--all")
+    heartbeat = peer("network", "inspect", "peers/research/heartbeat.json", "--as", "core").json
+    assert heartbeat["decrypted"]["agent"]["role"] == "Reads"
 
 
 @pytest.mark.parametrize(
