@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from peer.agents.turns.briefing import TurnMessage as TurnMessage
     from peer.interfaces.api.peer import Peer as Peer
     from peer.interfaces.api.turn import Turn as Turn
-    from peer.interfaces.views.activity import ActivityEntry as ActivityEntry
     from peer.interfaces.views.briefing import Briefing as Briefing
     from peer.interfaces.views.models import ActionItem as ActionItem
+    from peer.interfaces.views.models import ActivityEntry as ActivityEntry
     from peer.interfaces.views.models import AgentSummary as AgentSummary
     from peer.interfaces.views.models import Approval as Approval
     from peer.interfaces.views.models import Goal as Goal
@@ -54,13 +54,13 @@ _MODULES = {
     "peer.interfaces.api.peer": ("Peer",),
     "peer.interfaces.api.turn": ("Turn",),
     "peer.agents.turns.briefing": ("TurnBriefing", "TurnMessage"),
-    "peer.interfaces.views.activity": ("ActivityEntry",),
     "peer.kernel.mail.cancel": ("Cancelled",),
     "peer.kernel.mail.erase": ("Erased",),
     "peer.kernel.mail.message": ("Message",),
     "peer.interfaces.views.briefing": ("Briefing",),
     "peer.interfaces.views.models": (
         "ActionItem",
+        "ActivityEntry",
         "AgentSummary",
         "Approval",
         "Goal",

@@ -48,6 +48,8 @@ class Manifest:
     fast_commands: Mapping[str, str] = {}  # Tried before a command is parsed; see `peer.__main__`.
     tools: Mapping[str, str] = {}  # By the kind of MCP server, a function that fills a `Toolbox`.
     servers: Mapping[str, str] = {}  # By its kind, a function that runs an MCP server on stdio.
+    action_traits: Mapping[str, Sequence[str]] = {}  # Kinds of action items, by `ActionTrait`.
+    fetchers: Mapping[str, str] = {}  # Read news before a view; see `fetch_updates`. By any name.
     pages: Mapping[str, str] = {}  # Its `Pages` of the dashboard, under any name.
     options: Mapping[str, str] = {}  # `ExtraOptions` for the commands of others, by their words.
 

@@ -26,3 +26,4 @@ class Extension(Manifest):
     }
     tools = {"session": "tools:add_tools"}
     pages = {"code": "web.pages:PAGES"}
+    action_traits = {"needs_user": ("merge", "stranded_tasks")}

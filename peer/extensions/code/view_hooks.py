@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from peer.extensions.tasks.view_hooks import has_tasks
 from peer.interfaces.views.hooks import (
-    KindTraits,
     ViewHooks,
 )
 from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.local_peer import LocalPeer
-
-_KINDS = dict.fromkeys(("merge", "stranded_tasks"), KindTraits(needs_user=True))
 
 
 class CodeViewHooks(ViewHooks):
@@ -28,10 +25,6 @@ class CodeViewHooks(ViewHooks):
             from peer.extensions.code.merging.refresh import refresh_queues
 
             refresh_queues(peer)
-
-    def get_action_kinds(self) -> Mapping[str, KindTraits]:
-        """Return the kinds of items about merging."""
-        return _KINDS
 
     def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterable[ActionItem]:
         """Return the items for unaccepted and unmerged results."""

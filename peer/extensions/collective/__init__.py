@@ -43,3 +43,4 @@ class Extension(Manifest):
     options = {"halt": "halt_options:options"}
     pages = {"collective": "web.pages:PAGES"}
     tools = {"turn": "tools:add_tools"}
+    action_traits = {"needs_user": ("vote",), "sectioned": ("vote",)}

@@ -8,19 +8,17 @@ from typing import TYPE_CHECKING
 from peer.extensions.collective import statistics
 from peer.interfaces.formatting.status import format_fact
 from peer.interfaces.views.hooks import (
-    KindTraits,
     SectionSpec,
     StatusPlace,
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem, Status
+from peer.interfaces.views.models import ActionItem, BriefingEntry, Status
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_count, one_line
 from peer.trust.governance.authorization import get_authorization
 
 if TYPE_CHECKING:
     from peer.extensions.collective.voting.proposals import ProposalStatus
-    from peer.interfaces.views.briefing import BriefingEntry
 
 
 def _list_open_proposals(peer: LocalPeer) -> list[ProposalStatus]:
@@ -33,10 +31,6 @@ def _list_open_proposals(peer: LocalPeer) -> list[ProposalStatus]:
 
 class VoteViewHooks(ViewHooks):
     """The votes of the team and of its regions."""
-
-    def get_action_kinds(self) -> Mapping[str, KindTraits]:
-        """Return the kind of the item for a proposal, which has its own section in a briefing."""
-        return {"vote": KindTraits(needs_user=True, in_briefing="nothing")}
 
     def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterator[ActionItem]:
         """Yield an item for each proposal that awaits this peer's vote."""
@@ -76,7 +70,6 @@ class VoteViewHooks(ViewHooks):
 
     def list_briefing_entries(self, peer: LocalPeer) -> Mapping[str, Sequence[BriefingEntry]]:
         """Return the proposals that await this peer's vote."""
-        from peer.interfaces.views.briefing import BriefingEntry
         from peer.knowledge.insights.models import MAX_SUMMARY_CHARS
 
         entries = []

@@ -22,3 +22,5 @@ class Extension(Manifest):
         "task plan": "options:plan_options",
     }
     jobs = {"retention": "jobs:RETENTION"}
+    # Open pull requests wait for days, and must not hide that their forge is failing.
+    action_traits = {"prominent": ("forge", "publication")}

@@ -2,29 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 
 from peer.extensions.forge.schedule import list_poll_times
 from peer.interfaces.formatting import output
 from peer.interfaces.views.hooks import (
     Exposure,
-    KindTraits,
     ViewHooks,
 )
 from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import Home
 
-# Open pull requests wait for days, and must not hide that their forge is failing.
-_KINDS = dict.fromkeys(("forge", "publication"), KindTraits(is_prominent=True))
-
 
 class ForgeViewHooks(ViewHooks):
     """The polled repositories."""
-
-    def get_action_kinds(self) -> Mapping[str, KindTraits]:
-        """Return the kinds of problems with a forge."""
-        return _KINDS
 
     def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterable[ActionItem]:
         """Return a warning for each repository whose polls have stopped."""

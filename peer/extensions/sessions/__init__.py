@@ -38,3 +38,5 @@ class Extension(Manifest):
     fast_commands = {"hook": "hooks.fast_hook:try_fast_hook"}
     tools = {"session": "tools.server:add_tools"}
     servers = {"session": "tools.stdio:serve_session"}
+    action_traits = {"needs_user": ("stuck_session",)}
+    fetchers = {"sessions": "view_hooks:fetch_updates"}

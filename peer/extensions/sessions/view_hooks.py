@@ -11,11 +11,10 @@ from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.storage.presence import PresenceStore
 from peer.extensions.sessions.views import list_stuck_session_items
 from peer.interfaces.views.hooks import (
-    KindTraits,
     StatusPlace,
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem, Status
+from peer.interfaces.views.models import ActionItem, BriefingEntry, Status
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row
@@ -24,21 +23,17 @@ from soma_protocol.errors import HomeError
 
 if TYPE_CHECKING:
     from peer.interfaces.api.peer import Peer
-    from peer.interfaces.views.briefing import BriefingEntry
+
+
+def fetch_updates(peer: Peer, is_repeat: bool) -> None:
+    """Read the heartbeats, because other machines' sessions would time out between ticks."""
+    if is_repeat and peer.home[PresenceStore].list_remote_peers():
+        with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
+            fetch_presence(peer.local)
 
 
 class SessionViewHooks(ViewHooks):
     """The sessions of the cluster."""
-
-    def fetch_updates(self, peer: Peer, *, is_repeat: bool) -> None:
-        """Read the heartbeats, because other machines' sessions would time out between ticks."""
-        if is_repeat and peer.home[PresenceStore].list_remote_peers():
-            with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
-                fetch_presence(peer.local)
-
-    def get_action_kinds(self) -> Mapping[str, KindTraits]:
-        """Return the kind of the item for a stuck session."""
-        return {"stuck_session": KindTraits(needs_user=True)}
 
     def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterable[ActionItem]:
         """Return an item for each stuck session of the user."""
@@ -54,8 +49,6 @@ class SessionViewHooks(ViewHooks):
 
     def list_briefing_entries(self, peer: LocalPeer) -> Mapping[str, Sequence[BriefingEntry]]:
         """Return the address of the calling session."""
-        from peer.interfaces.views.briefing import BriefingEntry
-
         session = peer.home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED)
         if session is None:
             return {}

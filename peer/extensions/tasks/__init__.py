@@ -7,6 +7,17 @@ runs the agents.
 
 from peer.kernel.manifest import Manifest
 
+# The kinds of action items that are about one task, whose short ID is their subject.
+TASK_KINDS = (
+    "draft",
+    "expired_lease",
+    "failed_baseline",
+    "failed_task",
+    "review",
+    "task_question",
+    "unaccepted",
+)
+
 
 class Extension(Manifest):
     """The manifest of this extension."""
@@ -88,3 +99,9 @@ class Extension(Manifest):
     }
     options = {"agent add": "turns.command_options:options"}
     pages = {"tasks": "web.pages:PAGES"}
+    action_traits = {
+        "needs_user": ("stalled", "unaccepted"),
+        "unquoted": TASK_KINDS,
+        "identified": tuple(kind for kind in TASK_KINDS if kind != "unaccepted"),
+    }
+    fetchers = {"tasks": "view_hooks:fetch_updates"}

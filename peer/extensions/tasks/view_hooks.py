@@ -8,18 +8,16 @@ from typing import TYPE_CHECKING
 
 from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.task_paths import get_skills_dir
-from peer.extensions.tasks.views.action_kinds import TASK_KINDS
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import FACT_INDENT, format_fact
 from peer.interfaces.views.hooks import (
     Exposure,
-    KindTraits,
     MemberListing,
     SectionSpec,
     StatusPlace,
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem, Status
+from peer.interfaces.views.models import ActionItem, BriefingEntry, RankedEntry, Status
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
 from peer.kernel.extension_points import list_hooks
@@ -28,17 +26,10 @@ from peer.trust.governance.goals import load_effective_charters
 
 if TYPE_CHECKING:
     from peer.interfaces.api.peer import Peer
-    from peer.interfaces.views.activity import RankedEntry
-    from peer.interfaces.views.briefing import BriefingEntry
     from peer.kernel.storage.usage import Usage
 
 MAX_BRIEFED_TASKS = 10
 _MAX_TITLE_CHARS = 50
-# An item about one task may quote any worker.
-_KINDS = dict.fromkeys(TASK_KINDS, KindTraits(in_briefing="subject")) | {
-    "stalled": KindTraits(needs_user=True),
-    "unaccepted": KindTraits(needs_user=True, in_briefing="kind"),
-}
 _DAILY_COUNTS = ("to_answer", "to_review", "to_accept", "held", "to_merge", "done", "failed")
 
 
@@ -56,19 +47,16 @@ def _has_added_skills(peer: LocalPeer) -> bool:
     return has_folder or any(charter.skills for charter in charters)
 
 
+def fetch_updates(peer: Peer, is_repeat: bool) -> None:
+    """Tick if tasks on other machines may have changed."""
+    if has_tasks(peer.local):
+        from peer.extensions.tasks.api import Tasks
+
+        Tasks(peer).sync_tasks()
+
+
 class TaskViewHooks(ViewHooks):
     """The tasks, the skills, and the work of other members."""
-
-    def fetch_updates(self, peer: Peer, *, is_repeat: bool) -> None:
-        """Tick if tasks on other machines may have changed."""
-        if has_tasks(peer.local):
-            from peer.extensions.tasks.api import Tasks
-
-            Tasks(peer).sync_tasks()
-
-    def get_action_kinds(self) -> Mapping[str, KindTraits]:
-        """Return the kinds of items about tasks."""
-        return _KINDS
 
     def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterable[ActionItem]:
         """Return the questions, failures and reviews of tasks."""
@@ -147,7 +135,6 @@ class TaskViewHooks(ViewHooks):
             return {}
         from peer.extensions.tasks.dispatch.claims import release_orphaned_tasks
         from peer.extensions.tasks.views.session_tasks import list_session_tasks
-        from peer.interfaces.views.briefing import BriefingEntry
 
         release_orphaned_tasks(peer)  # No tick may have run since the previous session ended.
         entries = []

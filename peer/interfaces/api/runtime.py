@@ -12,9 +12,15 @@ from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, ShareUnavailableError
 
 if TYPE_CHECKING:
-    from peer.interfaces.views.activity import ActivityEntry
     from peer.interfaces.views.briefing import Briefing
-    from peer.interfaces.views.models import ActionItem, Approval, Goal, Neighbour, Status
+    from peer.interfaces.views.models import (
+        ActionItem,
+        ActivityEntry,
+        Approval,
+        Goal,
+        Neighbour,
+        Status,
+    )
     from peer.kernel.base.text import Row
     from peer.kernel.base.tick_report import TickReport
 

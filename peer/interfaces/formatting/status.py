@@ -13,7 +13,6 @@ from peer.interfaces.formatting.terminal import truncate_line, wrap_advice
 from peer.interfaces.views.hooks import (
     StatusPlace,
     ViewHooks,
-    get_kind_traits,
 )
 from peer.kernel.base.text import (
     format_count,
@@ -247,9 +246,7 @@ def _format_items(
         return
     items = sorted(
         items,
-        key=lambda item: (
-            item.severity != "critical" and not get_kind_traits(item.kind).is_prominent
-        ),
+        key=lambda item: item.severity != "critical" and not item.has_trait("prominent"),
     )
     lines_left = max_lines - 1
     for number, item in enumerate(items):

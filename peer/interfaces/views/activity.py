@@ -14,9 +14,9 @@ from typing import TypeVar
 from peer.interfaces.views.hooks import (
     ViewHooks,
 )
+from peer.interfaces.views.models import ActivityEntry, RankedEntry
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.sections import Entry
-from peer.kernel.base.text import JsonModel, format_timestamp, one_line
+from peer.kernel.base.text import format_timestamp, one_line
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.message import Message
@@ -25,7 +25,6 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.trusted_peers import (
     is_hidden_from_caller,
 )
-from soma_protocol.records import record
 
 T = TypeVar("T")
 GroupKey = tuple[str, str]
@@ -36,32 +35,6 @@ _MAX_SCANNED_ITEMS = 3_000  # Rows searched for published items; most may be mes
 _MAX_QUOTE_CHARS = 160
 _MAX_NAMES = 4
 _OUTAGE_GROUP_MS = 15 * 60_000  # Peers that stop within this window probably share a cause.
-
-
-@record
-class ActivityEntry(JsonModel):
-    """One event in a summary of recent activity.
-
-    Attributes:
-        at: The time of the event.
-        text: A sentence generated from a template.
-        quote: An untrusted quotation from another peer or an agent, or "".
-        subject_kind: The kind of the subject, such as "message", "insight" or "peer", or "".
-        id: The subject's id or name.
-    """
-
-    at: str
-    text: str
-    quote: str = ""
-    subject_kind: str = ""
-    id: str = ""
-
-    def to_entry(self) -> Entry:
-        """Convert the event to an entry of a text summary, with its quotation marked."""
-        return Entry(self.text, f"| {self.quote}" if self.quote else "")
-
-
-RankedEntry = tuple[int, int, ActivityEntry]  # (importance from 1 to 9, time in ms, entry)
 
 
 def summarize_activity(

@@ -16,12 +16,12 @@ from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.hooks import (
     SectionSpec,
     ViewHooks,
-    get_kind_traits,
 )
+from peer.interfaces.views.models import BriefingEntry
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.sections import Entry, Section
+from peer.kernel.base.sections import Section
 from peer.kernel.base.text import JsonModel, Row, one_line
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.access import filter_markable, may_read
 from peer.kernel.mail.hooks import MailHooks
@@ -80,27 +80,6 @@ _SECTIONS = (
         "new_insights", "New insights from other peers", "peer knowledge search --kind insight"
     ),
 )
-
-
-@record
-class BriefingEntry(JsonModel):
-    """One entry of a briefing, the summary that brings a restarted agent up to date.
-
-    Attributes:
-        text: A description generated from a template.
-        id: The id of the item that the entry is about, or "".
-        sender: The author of the quotation, or "".
-        quote: An untrusted quotation, or "".
-    """
-
-    text: str
-    id: str = ""
-    sender: str = ""
-    quote: str = ""
-
-    def to_entry(self) -> Entry:
-        """Convert to an entry of a text summary, with the quotation escaped for a prompt."""
-        return Entry(self.text, quote_untrusted(self.quote) if self.quote else "")
 
 
 @record
@@ -430,14 +409,14 @@ class _EntryCollector:
 
     def _list_action_items(self) -> Iterator[BriefingEntry]:
         for item in list_action_items(self._peer, offline=True):
-            shown = get_kind_traits(item.kind).in_briefing
-            if shown == "nothing":
-                continue
-            is_urgent = item.severity == "critical" if shown == "text" else item.needs_user
-            label = f"{item.kind} {item.subject}".strip() if shown == "subject" else item.kind
+            if item.kind in ("awaiting_approval", "question") or item.has_trait("sectioned"):
+                continue  # These have sections of their own.
+            is_quoted = not item.has_trait("unquoted")
+            is_urgent = item.severity == "critical" if is_quoted else item.needs_user
+            label = f"{item.kind} {item.subject}" if item.has_trait("identified") else item.kind
             urgency = "needs a human" if is_urgent else item.severity
-            text = f"{label}: {urgency}, since {item.since[:16]}"
-            quote = _to_single_line(item.text) if shown == "text" else ""
+            text = f"{label.strip()}: {urgency}, since {item.since[:16]}"
+            quote = _to_single_line(item.text) if is_quoted else ""
             yield BriefingEntry(text, "", item.sender, quote)
 
     def _list_unread(self) -> Iterator[BriefingEntry]:

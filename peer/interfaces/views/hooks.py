@@ -11,10 +11,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from peer.kernel.extension_points import list_hooks
 
 if TYPE_CHECKING:
-    from peer.interfaces.api.peer import Peer
-    from peer.interfaces.views.activity import RankedEntry
-    from peer.interfaces.views.briefing import BriefingEntry
-    from peer.interfaces.views.models import ActionItem, Status
+    from peer.interfaces.views.models import ActionItem, BriefingEntry, RankedEntry, Status
     from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.base.text import Row
     from peer.kernel.storage import Home
@@ -22,21 +19,6 @@ if TYPE_CHECKING:
 
 # The first four are among the labelled lines of the status screen. `tables` follows the members.
 StatusPlace = Literal["work", "charter", "requests", "members", "tables"]
-
-
-class KindTraits(NamedTuple):
-    """How the views treat one kind of action item.
-
-    Attributes:
-        needs_user: Whether the user has to act even if the item is not critical.
-        is_prominent: Whether the status screen shows it among the critical items.
-        in_briefing: The most that a briefing shows of it. An item that may quote an untrusted peer
-            is limited to its `subject` or its `kind`.
-    """
-
-    needs_user: bool = False
-    is_prominent: bool = False
-    in_briefing: Literal["text", "subject", "kind", "nothing"] = "text"
 
 
 class SectionSpec(NamedTuple):
@@ -78,18 +60,8 @@ class Exposure(NamedTuple):
 class ViewHooks:
     """An extension's part in the views of a peer."""
 
-    def fetch_updates(self, peer: Peer, *, is_repeat: bool) -> None:
-        """Read news from the shared folder for a command, or set `peer.warning`.
-
-        A command then reads the heartbeats, except while it redraws its screen (`is_repeat`).
-        """
-
     def refresh(self, peer: LocalPeer) -> None:
         """Store the changes that were made on this machine, but outside peer."""
-
-    def get_action_kinds(self) -> Mapping[str, KindTraits]:
-        """Return the traits of its kinds of action items, where they are not the default."""
-        return {}
 
     def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterable[ActionItem]:
         """Return its action items. With `summarize`, one may stand for many similar ones."""
@@ -132,22 +104,7 @@ class ViewHooks:
         """Add the data and access that this machine's peers have given to a revoked member."""
 
 
-def get_kind_traits(kind: str) -> KindTraits:
-    """Return the traits of a kind of action item."""
-    for hooks in list_hooks(ViewHooks):
-        if kind in (kinds := hooks.get_action_kinds()):
-            return kinds[kind]
-    return _CORE_KINDS.get(kind, KindTraits())
-
-
 def refresh_views(peer: LocalPeer) -> None:
     """Let every extension bring the stored state up to date before it is shown."""
     for hooks in list_hooks(ViewHooks):
         hooks.refresh(peer)
-
-
-# The briefing has sections for these.
-_CORE_KINDS = {
-    "awaiting_approval": KindTraits(in_briefing="nothing"),
-    "question": KindTraits(needs_user=True, in_briefing="nothing"),
-}

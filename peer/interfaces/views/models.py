@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from peer.interfaces.views.hooks import (
-    get_kind_traits,
-)
+from typing import Literal
+
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.sections import Entry
 from peer.kernel.base.text import JsonModel, Row, format_timestamp
+from peer.kernel.base.untrusted import quote_untrusted
+from peer.kernel.extension_points import list_manifests
 from soma_protocol.messages import Severity
 from soma_protocol.records import record
 
@@ -122,6 +124,15 @@ class Approval(JsonModel):
     item: Row
 
 
+ActionTrait = Literal[
+    "needs_user",  # The user has to act even if the item is not critical.
+    "prominent",  # The status screen shows it among the critical items.
+    "unquoted",  # It may quote any peer, so a briefing shows only its kind.
+    "identified",  # Its subject is an ID, which a briefing shows too.
+    "sectioned",  # A briefing has a section for it, and does not list it as an action item.
+]
+
+
 @record
 class ActionItem(JsonModel):
     """An open problem, question or request; `peer.interfaces.views.action_items` builds the list.
@@ -153,7 +164,13 @@ class ActionItem(JsonModel):
     @property
     def needs_user(self) -> bool:
         """Whether the user has to act, as opposed to only being informed."""
-        return self.severity == "critical" or get_kind_traits(self.kind).needs_user
+        return (
+            self.severity == "critical" or self.kind == "question" or self.has_trait("needs_user")
+        )
+
+    def has_trait(self, trait: ActionTrait) -> bool:
+        """Return whether an extension's `action_traits` list the item's kind under a trait."""
+        return any(self.kind in each.action_traits.get(trait, ()) for each in list_manifests())
 
 
 def make_action_item(
@@ -247,3 +264,50 @@ class Status(JsonModel):
         row = JsonModel.to_json(self)
         del row["details"]
         return row | self.details
+
+
+@record
+class ActivityEntry(JsonModel):
+    """One event in a summary of recent activity.
+
+    Attributes:
+        at: The time of the event.
+        text: A sentence generated from a template.
+        quote: An untrusted quotation from another peer or an agent, or "".
+        subject_kind: The kind of the subject, such as "message", "insight" or "peer", or "".
+        id: The subject's id or name.
+    """
+
+    at: str
+    text: str
+    quote: str = ""
+    subject_kind: str = ""
+    id: str = ""
+
+    def to_entry(self) -> Entry:
+        """Convert the event to an entry of a text summary, with its quotation marked."""
+        return Entry(self.text, f"| {self.quote}" if self.quote else "")
+
+
+RankedEntry = tuple[int, int, ActivityEntry]  # (importance from 1 to 9, time in ms, entry)
+
+
+@record
+class BriefingEntry(JsonModel):
+    """One entry of a briefing, the summary that brings a restarted agent up to date.
+
+    Attributes:
+        text: A description generated from a template.
+        id: The id of the item that the entry is about, or "".
+        sender: The author of the quotation, or "".
+        quote: An untrusted quotation, or "".
+    """
+
+    text: str
+    id: str = ""
+    sender: str = ""
+    quote: str = ""
+
+    def to_entry(self) -> Entry:
+        """Convert to an entry of a text summary, with the quotation escaped for a prompt."""
+        return Entry(self.text, quote_untrusted(self.quote) if self.quote else "")

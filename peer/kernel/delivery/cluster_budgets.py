@@ -14,7 +14,6 @@ from typing import Final
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, format_exact_duration
-from peer.kernel.delivery import spending
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.governance.documents import CLUSTER_RESOURCES, Budget
 from soma_protocol.records import record
@@ -55,6 +54,8 @@ class ClusterBudget(JsonModel):
 
 
 def _evaluate_budget(peer: LocalPeer, budget: Budget) -> ClusterBudget:
+    from peer.kernel.delivery import spending  # Deferred: most clusters have no such budget.
+
     resource = CLUSTER_RESOURCES[budget.resource]
     totals = {
         name: sum(usage.micro_usd if resource == "money" else usage.tokens for usage in entries)

@@ -8,10 +8,10 @@ import pytest
 
 from peer.extensions.chat.task_events import list_notifications
 from peer.extensions.sessions.tools import server
+from peer.extensions.tasks import TASK_KINDS
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.view_hooks import TaskViewHooks
-from peer.extensions.tasks.views.action_kinds import TASK_KINDS
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.api.peer import Peer

@@ -9,9 +9,9 @@ import pytest
 
 from peer.extensions.code.merging import merge, refresh
 from peer.extensions.code.merging.refresh import refresh_queues
+from peer.extensions.tasks import TASK_KINDS
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
-from peer.extensions.tasks.views.action_kinds import TASK_KINDS
 from peer.extensions.tasks.worker.methods import reload_settings
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
 from tests.support.homes import tasks as homes

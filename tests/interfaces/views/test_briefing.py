@@ -15,11 +15,10 @@ from peer.interfaces.views.briefing import (
     MAX_BUDGET_TOKENS,
     MIN_BUDGET_TOKENS,
     Briefing,
-    BriefingEntry,
     build_briefing,
     list_sections,
 )
-from peer.interfaces.views.models import ActionItem
+from peer.interfaces.views.models import ActionItem, BriefingEntry
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.item_kinds import load_stored_item
 from peer.trust.stewards.charters import add_goal

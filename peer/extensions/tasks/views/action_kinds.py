@@ -1,18 +1,9 @@
-"""The kinds of action items that are about one task, whose short ID is their subject."""
+"""Find the task that an action item is about."""
 
 from __future__ import annotations
 
+from peer.extensions.tasks import TASK_KINDS
 from peer.interfaces.views.models import ActionItem
-
-TASK_KINDS = (
-    "draft",
-    "expired_lease",
-    "failed_baseline",
-    "failed_task",
-    "review",
-    "task_question",
-    "unaccepted",
-)
 
 
 def get_task_id(item: ActionItem) -> str:

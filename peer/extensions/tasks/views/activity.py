@@ -11,7 +11,8 @@ from peer.extensions.tasks.lifecycle.evidence import (
 )
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.interfaces.views.activity import MAX_SCANNED, GroupKey, RankedEntry, group_by, make_entry
+from peer.interfaces.views.activity import MAX_SCANNED, GroupKey, group_by, make_entry
+from peer.interfaces.views.models import RankedEntry
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.trusted_peers import (
     is_hidden_from_caller,

@@ -39,9 +39,9 @@ from peer.extensions.tasks.views.results import (
 from peer.extensions.tasks.views.task_details import get_check_result
 from peer.extensions.tasks.views.tasks import describe_agent, get_displayed_state, is_hidden_task
 from peer.interfaces.views.action_items import list_action_items, summarize_action_items
-from peer.interfaces.views.activity import ActivityEntry, summarize_activity
+from peer.interfaces.views.activity import summarize_activity
 from peer.interfaces.views.agents import summarize_turns
-from peer.interfaces.views.models import ActionItem
+from peer.interfaces.views.models import ActionItem, ActivityEntry
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.sections import Entry, Section, format_entries
 from peer.kernel.base.text import (

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.tasks.views.action_kinds import TASK_KINDS
+from peer.extensions.tasks import TASK_KINDS
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until

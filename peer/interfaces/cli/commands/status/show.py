@@ -11,11 +11,7 @@ from peer.interfaces.cli.commands.status import group
 from peer.interfaces.cli.invocation import Invocation, fetch_updates
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import format_status
-from peer.interfaces.views.hooks import (
-    ViewHooks,
-)
 from peer.kernel.base.clock import sleep_ms
-from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.screen import open_screen
 from peer.service.scheduling.select import find_tick_runner
 from soma_protocol.errors import UsageError
@@ -60,8 +56,7 @@ def _watch_status(invocation: Invocation, peer: Peer) -> None:
     unscheduled = _is_unscheduled(invocation)
     with suppress(KeyboardInterrupt), open_screen() as screen:
         while True:
-            for hooks in list_hooks(ViewHooks):
-                hooks.fetch_updates(peer, is_repeat=True)
+            fetch_updates(peer, is_repeat=True)
             lines = format_status(peer.status(), unscheduled=unscheduled)
             screen.draw([line if has_colour else click.unstyle(line) for line in lines])
             sleep_ms(WATCH_INTERVAL_MS)
