@@ -44,7 +44,7 @@ def test_inspect_decrypts_the_fields_of_heartbeats_and_charters(peer: PeerCli) -
     decrypted = peer("network", "inspect", str(charter), "--as", "core").json["decrypted"]
     assert decrypted["goals"][0]["text"] == "Grow."
     agent = ("research", str(peer.base / "research"), "--role", "Reads", "--run", "true")
-    peer("agent", "add", *agent, "--as", "scout")
+    peer("agent", "add", *agent, "--yes", "--as", "scout")
     peer("tick", "--all")
     heartbeat = peer("network", "inspect", "peers/research/heartbeat.json", "--as", "core").json
     assert heartbeat["decrypted"]["agent"]["role"] == "Reads"
