@@ -31,6 +31,7 @@ EXTRA_TESTS := tests/extensions/memory/test_embedding.py tests/extensions/memory
                tests/extensions/memory/test_semantic_search.py \
                tests/extensions/memory/test_semantic_commands.py tests/registry/test_nats.py tests/interfaces/web/test_dashboard.py \
                tests/extensions/sessions/test_mcp_server.py tests/extensions/a2a/test_a2a.py \
+               tests/interfaces/mcp \
                tests/extensions/chat/test_notifications.py
 
 LAB           := tests/windows/lab.sh

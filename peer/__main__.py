@@ -11,14 +11,15 @@ import gc
 import sys
 
 gc.set_threshold(50_000, 20, 100)
+_LARGE_THRESHOLD = 150_000  # Some commands' imports alone would trigger a collection of 15 ms.
 
 
 def main() -> int:
     """Run the command in `sys.argv` and return its exit code."""
     if _try_fast_command(sys.argv[1:]):
         return 0
-    if sys.argv[1:2] in (["status"], ["task"], ["tick"]):
-        gc.set_threshold(150_000)  # Their imports alone would trigger a collection of 15 ms.
+    if sys.argv[1:2] in (["status"], ["tick"]):
+        gc.set_threshold(_LARGE_THRESHOLD)
     from peer.interfaces.cli import main
     from peer.kernel.platform import restrict_own_search_path
 
@@ -39,6 +40,8 @@ def _try_fast_command(argv: list[str]) -> bool:
     for manifest in import_manifests():
         if reference := manifest.fast_commands.get(argv[0]):
             return bool(manifest.load(reference)(argv))
+        if argv[0] in manifest.command_traits.get("large", ()):
+            gc.set_threshold(_LARGE_THRESHOLD)
     return False
 
 

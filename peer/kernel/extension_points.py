@@ -83,6 +83,7 @@ def list_commands_with(trait: str) -> tuple[str, ...]:
             need the user, as in `agent engines --retry`. `common` lists it in the short help.
             With `naming`, its `--as` never means an agent; with `peer`, it means a peer although
             the command's group is for stewards. `urgent` runs it without advancing a join first.
+            `large` defers garbage collection, because it imports many modules.
     """
     return tuple(words for each in list_manifests() for words in each.command_traits.get(trait, ()))
 

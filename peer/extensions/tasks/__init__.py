@@ -68,6 +68,7 @@ class Extension(Manifest):
             "task tell",
         ),
         "common": ("do", "task"),
+        "large": ("task",),
         "urgent": ("work",),
     }
     hooks = {

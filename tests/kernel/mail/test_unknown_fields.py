@@ -14,7 +14,7 @@ from tests.support.network import make_network
 
 EXTRA = {"value": 1, "resolved": 1, "until": "x", "confidence": "x", "items": 1}
 HELD_NOTE = {"kind": "note", "body": {"text": "hello", "key": "a", "value": "b"}}
-HELD_PROPOSAL = {"kind": "proposal", "body": {"value": "hello", "reason": [1]}}
+HELD_DISPUTE = {"kind": "dispute", "body": {"reason": ["hello"]}}
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ HELD_PROPOSAL = {"kind": "proposal", "body": {"value": "hello", "reason": [1]}}
         ("dispute", {"reason": "hello", "text": "other", **EXTRA}),
         ("escalation", {"key": "disk", "text": "hello", "resolved": False}),
         ("request", {"audience": "all", "until": 1, "item": HELD_NOTE}),
-        ("request", {"audience": "all", "until": 1, "item": HELD_PROPOSAL}),
+        ("request", {"audience": "all", "until": 1, "item": HELD_DISPUTE}),
     ],
 )
 def test_valid_message_is_displayed_whatever_else_it_has(kind: str, body: dict[str, Any]) -> None:
