@@ -35,7 +35,7 @@ class Extension(Manifest):
     heartbeat_sections = {"sessions": "runtime.announcements:SessionsSection"}
     setup_steps = {"connections": "setup_step:SessionSetup"}
     options = {"setup": "setup_step:options"}
-    fast_commands = {"hook": "hooks.fast_hook:try_fast_hook"}
+    fast_commands = {"hook": "hooks.fast_entry:try_fast_hook"}
     tools = {"session": "tools.server:add_tools"}
     servers = {"session": "tools.stdio:serve_session"}
     action_traits = {"needs_user": ("stuck_session",)}

@@ -8,7 +8,6 @@ signed since the last tick, the full `peer hook` command decides.
 
 from __future__ import annotations
 
-import gc
 import io
 import os
 import sqlite3
@@ -76,20 +75,6 @@ _TRIGGER_INDEX_QUERY = """
 SELECT EXISTS (SELECT 1 FROM node_trigger), EXISTS (SELECT 1 FROM node WHERE kind = 'insight'
     AND row_id > coalesce((SELECT value FROM key_value WHERE name = 'triggers_indexed_row'), 0))
 """
-
-
-def try_fast_hook(argv: Sequence[str]) -> bool:
-    """Answer a call of `peer hook` without the command line, or return False if that is needed."""
-    if can_skip_hook(argv):
-        return True
-    if len(argv) > 1 and argv[1] in PROMPT_EVENTS:
-        gc.disable()
-        from peer.extensions.sessions.hooks.prompt_hook import answer_prompt_hook
-
-        if answer_prompt_hook(argv):
-            os._exit(0)  # All is committed and flushed, and a shutdown is slow.
-        gc.enable()
-    return False
 
 
 def can_skip_hook(argv: Sequence[str]) -> bool:
