@@ -10,7 +10,6 @@ from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.tasks.task_hooks import TaskHooks, WorkerStage
 
 if TYPE_CHECKING:
-    from peer.extensions.tasks.progress.start import StartStatus
     from peer.extensions.tasks.storage.rows import Task
     from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.base.text import Row
@@ -43,10 +42,10 @@ class ChatTaskHooks(TaskHooks):
         return publish_state(peer)
 
     def describe_start(
-        self, peer: LocalPeer, tasks: Sequence[Task], status: StartStatus
+        self, peer: LocalPeer, tasks: Sequence[Task], *, is_confirmed: bool
     ) -> tuple[Row, list[str]]:
         """Say which machines notify the user while this one is off."""
         from peer.extensions.chat.views import summarize_notifiers
 
-        notifiers = summarize_notifiers(peer, tasks, status)
+        notifiers = summarize_notifiers(peer, tasks, is_confirmed=is_confirmed)
         return {"notifiers": notifiers}, notifiers.summary.splitlines()

@@ -8,7 +8,6 @@ from peer.extensions.chat.notifier_exchange import load_states
 from peer.extensions.chat.scan import has_own_targets
 from peer.extensions.chat.state_keys import NOTIFIER_STAMP
 from peer.extensions.tasks.policy import notifiers
-from peer.extensions.tasks.progress.start import StartStatus
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
@@ -29,14 +28,14 @@ class NotifierSummary(JsonModel):
 
 
 def summarize_notifiers(
-    peer: LocalPeer, tasks: Sequence[Task], status: StartStatus | None = None
+    peer: LocalPeer, tasks: Sequence[Task], *, is_confirmed: bool = True
 ) -> NotifierSummary:
     """Return the machines that notify about the user's tasks.
 
     Args:
         peer: The submitter.
         tasks: The tasks.
-        status: The status of their start, if it may be unconfirmed.
+        is_confirmed: Whether their start is confirmed.
     """
     states = load_states(peer)
     sources = {address for address, state in states.items() if state.urls or state.bot}
@@ -58,7 +57,6 @@ def summarize_notifiers(
             reason = _explain_absence(peer, address, has_shared_targets=bool(sources))
             return NotifierSummary((), f"no peer can notify you while this machine is off{reason}")
     names = tuple(map(peer.short_name, addresses))
-    is_confirmed = not (status and (status.is_pending or status.is_stopped))
     ending = event if is_confirmed else "once it is running and has the work"
     return NotifierSummary(names, f"{' and '.join(names)} will notify you {ending}")
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from peer.extensions.code.merging.commit_message import MessageOptions
     from peer.extensions.code.merging.diff import TaskDiff
     from peer.extensions.code.merging.errors import QueueFailure
-    from peer.extensions.code.merging.merge import MergeOutcome
+    from peer.extensions.code.merging.outcome import MergeOutcome
     from peer.extensions.code.merging.results import FetchResult
     from peer.extensions.tasks.views.models import TaskSummary
     from peer.interfaces.api.peer import Peer

@@ -9,10 +9,9 @@ from peer.extensions.forge.schedule import is_poll_due, is_watching
 from peer.extensions.tasks.task_hooks import TaskHooks, WorkerStage
 
 if TYPE_CHECKING:
-    from peer.extensions.tasks.repository.repositories import RemoteBase
+    from peer.extensions.tasks.pull_requests import PullRequestSummary, RemoteBase
+    from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
     from peer.extensions.tasks.storage.rows import Task
-    from peer.extensions.tasks.submission.prepare import PreparedTasks
-    from peer.extensions.tasks.views.models import PullRequestSummary
     from peer.kernel.base.local_peer import LocalPeer
     from soma_protocol.errors import SomaError
 
@@ -37,14 +36,16 @@ class ForgeTaskHooks(TaskHooks):
         """Say whether this machine watches a repository."""
         return "it watches issues" if is_watching(peer.home.db) else ""
 
-    def check_request(self, peer: LocalPeer, prepared: PreparedTasks) -> None:
+    def check_request(
+        self, peer: LocalPeer, options: Sequence[TaskOptions], origin: TaskOrigin
+    ) -> list[str]:
         """Refuse tasks that could not be published, while the user is there to provide a token."""
-        paths = {task.options.repo for task in prepared.tasks.values() if task.options.pull_request}
-        if paths and prepared.channel != "internal" and prepared.origin.forge is None:
-            from peer.extensions.forge.pull_requests.remote_base import require_login
+        paths = {each.repo for each in options if each.pull_request}
+        if not paths or origin.forge is not None:
+            return []
+        from peer.extensions.forge.pull_requests.remote_base import require_login
 
-            for path in paths:
-                prepared.warnings.extend(require_login(peer, path))
+        return [warning for path in paths for warning in require_login(peer, path)]
 
     def get_daily_budget(self, peer: LocalPeer, repository: str) -> int:
         """Return the budget of the latest `peer forge watch`, if any."""

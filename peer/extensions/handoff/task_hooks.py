@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING
 from peer.extensions.tasks.task_hooks import TaskHooks
 
 if TYPE_CHECKING:
-    from peer.extensions.tasks.worker.attempt import Attempt
+    from peer.extensions.tasks.storage.rows import Task
 
 
 class HandoffTaskHooks(TaskHooks):
     """The prompt of a handoff."""
 
-    def describe_inputs(self, attempt: Attempt) -> Iterator[str]:
+    def describe_inputs(self, task: Task, inputs_directory: str) -> Iterator[str]:
         """Quote the conversation, if the task is a handoff."""
-        if attempt.task.origin.is_handoff:
+        if task.origin.is_handoff:
             from peer.extensions.handoff.prompt import describe_conversation
             from peer.extensions.tasks.task_paths import CONVERSATION, FILES
 
-            yield describe_conversation(os.path.join(attempt.inputs_directory, FILES, CONVERSATION))
+            yield describe_conversation(os.path.join(inputs_directory, FILES, CONVERSATION))

@@ -12,12 +12,9 @@ from typing import TYPE_CHECKING, Literal
 from peer.kernel.extension_points import list_hooks
 
 if TYPE_CHECKING:
-    from peer.extensions.tasks.progress.start import StartStatus
-    from peer.extensions.tasks.repository.repositories import RemoteBase
+    from peer.extensions.tasks.pull_requests import PullRequestSummary, RemoteBase
+    from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
     from peer.extensions.tasks.storage.rows import Task
-    from peer.extensions.tasks.submission.prepare import PreparedTasks
-    from peer.extensions.tasks.views.models import PullRequestSummary
-    from peer.extensions.tasks.worker.attempt import Attempt
     from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.base.text import Row
     from soma_protocol.errors import SomaError
@@ -47,17 +44,23 @@ class TaskHooks:
         """Return a reason why this machine has to stay on even without tasks, or ""."""
         return ""
 
-    def check_request(self, peer: LocalPeer, prepared: PreparedTasks) -> None:
-        """Add warnings to new tasks before they are stored, or refuse them with a SomaError."""
+    def check_request(
+        self, peer: LocalPeer, options: Sequence[TaskOptions], origin: TaskOrigin
+    ) -> list[str]:
+        """Return warnings about requested tasks, or refuse them with a SomaError."""
+        return []
 
     def queue_messages(self, peer: LocalPeer) -> list[str]:
         """Queue the messages that must precede a submission, and return their recipients."""
         return []
 
     def describe_start(
-        self, peer: LocalPeer, tasks: Sequence[Task], status: StartStatus
+        self, peer: LocalPeer, tasks: Sequence[Task], *, is_confirmed: bool
     ) -> tuple[Row, list[str]]:
-        """Return further JSON fields about submitted tasks, and notes for remote ones."""
+        """Return further JSON fields about submitted tasks, and notes for remote ones.
+
+        `is_confirmed` is False while their start is pending or has stopped.
+        """
         return {}, []
 
     def get_daily_budget(self, peer: LocalPeer, repository: str) -> int:
@@ -71,7 +74,7 @@ class TaskHooks:
         """
         return {}
 
-    def describe_inputs(self, attempt: Attempt) -> Iterable[str]:
+    def describe_inputs(self, task: Task, inputs_directory: str) -> Iterable[str]:
         """Return the sections of an agent's prompt that follow the list of its input files."""
         return ()
 

@@ -13,6 +13,7 @@ from peer.extensions.code.api import Code
 from peer.extensions.code.merging import merge
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.gate import AcceptanceNeededError
+from peer.extensions.code.merging.outcome import MergeOutcome
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.code.web import merging
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
@@ -95,7 +96,7 @@ class Coordinator:
         assert not isinstance(refusal.value, AcceptanceNeededError)
         assert run_git(self.shop.repo, "rev-parse", "main") == head
 
-    def merge(self, **options: Any) -> merge.MergeOutcome:
+    def merge(self, **options: Any) -> MergeOutcome:
         return merge.merge_tasks(self.shop.peer, (), **options)
 
 

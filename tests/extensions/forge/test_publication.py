@@ -11,7 +11,8 @@ import pytest
 from peer.extensions.code.merging import gate
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.gate import AcceptanceNeededError
-from peer.extensions.code.merging.merge import Publication, merge_tasks
+from peer.extensions.code.merging.merge import merge_tasks
+from peer.extensions.code.merging.outcome import Publication
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.code.views.result_items import list_result_items
 from peer.extensions.forge.clients.errors import BadTokenError, OutageError, RefusedError

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     from peer.extensions.code.merging.commit_message import MessageOptions
-    from peer.extensions.code.merging.merge import MergeOutcome
+    from peer.extensions.code.merging.outcome import MergeOutcome
     from peer.extensions.code.merging.unmerged import Log
     from peer.extensions.tasks.policy.user_review import ReviewedCommits
     from peer.extensions.tasks.storage.rows import Task

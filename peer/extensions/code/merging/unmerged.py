@@ -32,12 +32,13 @@ from peer.extensions.tasks.lifecycle.merge_records import (
     recall_landing,
 )
 from peer.extensions.tasks.lifecycle.states import is_ready
+from peer.extensions.tasks.pull_requests import RemoteBase
 from peer.extensions.tasks.repository.locations import (
     belongs_to,
     find_current_worktree,
     locate_repository,
 )
-from peer.extensions.tasks.repository.repositories import RemoteBase, open_mirror, store_clone
+from peer.extensions.tasks.repository.repositories import open_mirror, store_clone
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from peer.extensions.code.merging.merge import MergeOutcome, Publication
+from peer.extensions.code.merging.outcome import MergeOutcome, Publication
 from peer.extensions.tasks.storage.rows import Task
 from peer.interfaces.formatting.output import (
     ID_CHARS,

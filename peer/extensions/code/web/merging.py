@@ -18,7 +18,8 @@ from typing import NamedTuple
 from peer.extensions.code.api import Code
 from peer.extensions.code.merging.commit_message import MessageOptions
 from peer.extensions.code.merging.errors import MergeError, QueueFailure
-from peer.extensions.code.merging.merge import MergeOutcome, list_unaffected_tasks, select_tasks
+from peer.extensions.code.merging.merge import list_unaffected_tasks, select_tasks
+from peer.extensions.code.merging.outcome import MergeOutcome
 from peer.extensions.code.state_keys import WEB_MERGE
 from peer.extensions.code.web import decisions
 from peer.extensions.code.web.changes import build_changes

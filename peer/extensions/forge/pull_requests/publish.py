@@ -23,7 +23,8 @@ from peer.extensions.code.merging.errors import (
     build_review_error,
     collect_failure,
 )
-from peer.extensions.code.merging.merge import Delivery, MergeOutcome, Publication
+from peer.extensions.code.merging.merge import Delivery
+from peer.extensions.code.merging.outcome import MergeOutcome, Publication
 from peer.extensions.code.merging.recheck import Replay
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.code.merging.unmerged import (

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.lifecycle.states import is_ready
+from peer.extensions.tasks.pull_requests import PullRequestSummary
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.views.models import PullRequestSummary
 from peer.kernel.base.local_peer import LocalPeer
 
 

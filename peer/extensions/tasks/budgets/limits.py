@@ -27,7 +27,7 @@ from peer.extensions.tasks.budgets.portions import (
     list_portions,
     sum_portion_usage,
 )
-from peer.extensions.tasks.policy.notifiers import awaits_relayed_answer
+from peer.extensions.tasks.state_keys import HAS_SHARED_BOT
 from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, StoredAllowance
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -247,6 +247,12 @@ def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) ->
             or any(can_restart(task, command.action) for command in task.pending_commands)
         )
     ]
+
+
+def awaits_relayed_answer(peer: LocalPeer, state: str, notifiers: Sequence[str]) -> bool:
+    """Return whether a task with this state and notifiers can resume without its submitter."""
+    is_asking = state == "needs_input" and bool(notifiers)
+    return is_asking and bool(peer.home.state.get(HAS_SHARED_BOT))
 
 
 def can_restart(task: Task, action: str) -> bool:

@@ -135,9 +135,10 @@ def _describe_start(peer: Peer, ids: Sequence[str], status: StartStatus) -> tupl
     """Return the JSON fields about the start of tasks, and the notes of other extensions."""
     tasks = [*map(peer.home[TaskStore].get, ids)]
     fields: Row = {"may_sleep": status.may_sleep, "start": status}
+    is_confirmed = not (status.is_pending or status.is_stopped)
     notes = []
     for hooks in list_hooks(TaskHooks):
-        more_fields, more_notes = hooks.describe_start(peer.local, tasks, status)
+        more_fields, more_notes = hooks.describe_start(peer.local, tasks, is_confirmed=is_confirmed)
         fields |= more_fields
         notes += more_notes
     return fields, notes

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from peer.extensions.tasks.pull_requests import PullRequestSummary
 from peer.extensions.tasks.state_keys import MERGE_RECORD
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
@@ -17,9 +18,6 @@ from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
 from soma_protocol.records import replace
-
-if TYPE_CHECKING:
-    from peer.extensions.tasks.views.models import PullRequestSummary
 
 
 class MergeRecord(NamedTuple):

@@ -7,9 +7,6 @@ targets and passes on no replies, but it tells its own targets about the tasks o
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from peer.extensions.tasks.state_keys import HAS_SHARED_BOT
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.task_messages import MAX_NOTIFIERS, TaskRecord
 from peer.kernel.base.local_peer import LocalPeer
@@ -74,9 +71,3 @@ def may_notify(peer: LocalPeer, task: Task | TaskRecord) -> bool:
         and is_steward(peer, task.submitter)
         and bool(list_common_squads(peer, [task.submitter]))
     )
-
-
-def awaits_relayed_answer(peer: LocalPeer, state: str, notifiers: Sequence[str]) -> bool:
-    """Return whether a task with this state and notifiers can resume without its submitter."""
-    is_asking = state == "needs_input" and bool(notifiers)
-    return is_asking and bool(peer.home.state.get(HAS_SHARED_BOT))

@@ -7,10 +7,10 @@ function that writes must be called inside a transaction.
 
 from __future__ import annotations
 
+from peer.extensions.tasks.budgets.limits import awaits_relayed_answer
 from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.policy import permissions, stolen_keys
 from peer.extensions.tasks.policy.forge_rights import combine_origins
-from peer.extensions.tasks.policy.notifiers import awaits_relayed_answer
 from peer.extensions.tasks.policy.succession import is_genuine, may_coordinate
 from peer.extensions.tasks.policy.workers import accepts_tasks
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore

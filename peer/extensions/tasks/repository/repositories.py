@@ -7,7 +7,6 @@ has one per coordinator, submitter and repository, so no peer can name another's
 from __future__ import annotations
 
 import os
-from typing import NamedTuple
 
 from peer.extensions.engines.git.command import infer_object_format
 from peer.extensions.tasks.git.clone.capture import capture_clone
@@ -17,6 +16,7 @@ from peer.extensions.tasks.git.rules import read_rules
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.git.working_tree import TreeSnapshot
 from peer.extensions.tasks.lifecycle import merge_state
+from peer.extensions.tasks.pull_requests import RemoteBase
 from peer.extensions.tasks.repository.copies import list_copied_files
 from peer.extensions.tasks.repository.locations import (
     belongs_to,
@@ -35,14 +35,6 @@ from peer.kernel.base.repository import identify_repository
 from peer.kernel.extension_points import list_hooks
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
-
-
-class RemoteBase(NamedTuple):
-    """A remote's name, one of its branches, and that branch's latest commit."""
-
-    remote: str
-    branch: str
-    commit: str
 
 
 def fetch_base(peer: LocalPeer, path: str, branch: str = "") -> RemoteBase:

@@ -285,11 +285,13 @@ def _require_present(peer: LocalPeer, options: TaskOptions) -> None:
 
 def _check_request(peer: LocalPeer, prepared: PreparedTasks) -> None:
     """Refuse tasks that may not be published, or that another extension objects to."""
-    for task in prepared.tasks.values():
-        if task.options.pull_request:
-            _validate_pull_request(peer, task.options, prepared)
-    for hooks in list_hooks(TaskHooks):
-        hooks.check_request(peer, prepared)
+    requests = [task.options for task in prepared.tasks.values()]
+    for options in requests:
+        if options.pull_request:
+            _validate_pull_request(peer, options, prepared)
+    if prepared.channel != "internal":
+        for hooks in list_hooks(TaskHooks):
+            prepared.warnings.extend(hooks.check_request(peer, requests, prepared.origin))
 
 
 def _validate_pull_request(peer: LocalPeer, options: TaskOptions, prepared: PreparedTasks) -> None:

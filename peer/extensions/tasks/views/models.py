@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal
 
 from peer.extensions.tasks.progress.model import Progress
+from peer.extensions.tasks.pull_requests import PullRequestSummary
 from peer.kernel.base.text import JsonModel, Row
 from soma_protocol.records import record
 
@@ -13,24 +14,6 @@ if TYPE_CHECKING:
 
 
 _UNASSESSED = Progress("unknown")
-
-
-@record
-class PullRequestSummary(JsonModel):
-    """A task's pull request, as of the last push or poll.
-
-    Attributes:
-        state: `pending` until it is opened, then `open`, `merged` or `closed`. It is `pushed` on a
-            host where the user has to open it.
-        url: Its web page, or None.
-        branch: Its branch on the remote, or None before the first push.
-        is_behind: Whether the task has finished work that is not published yet.
-    """
-
-    state: Literal["pending", "pushed", "open", "merged", "closed"]
-    url: str | None
-    branch: str | None
-    is_behind: bool
 
 
 @record

@@ -349,7 +349,7 @@ def _describe_input_files(attempt: Attempt) -> Iterator[str]:
         names = quote_untrusted("\n".join(files))
         yield f"These files for the task are in {directory}:\n{names}"
     for hooks in list_hooks(TaskHooks):
-        yield from hooks.describe_inputs(attempt)
+        yield from hooks.describe_inputs(attempt.task, attempt.inputs_directory)
 
 
 def _describe_skill(attempt: Attempt, skill: Skill) -> str:
