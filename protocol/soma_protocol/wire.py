@@ -9,9 +9,9 @@ understands, although this module does not import it up front:
     have: Annotated[tuple[Range, ...], AtMost(64)]      maxItems
     peer: Annotated[Name, Checked(check_name)]          a function that raises RuleError
 
-`validate` checks untrusted input with pydantic. It ignores unknown fields, so that a network can be
-upgraded one peer at a time. pydantic takes longer to import than a short command takes to run, so
-data that the home has already validated is loaded with `trusted` instead.
+`validate` checks untrusted input with pydantic's engine; see `core_schemas`. It ignores unknown
+fields, so that a network can be upgraded one peer at a time. Loading the engine slows down a short
+command, so data that the home has already validated is loaded with `trusted` instead.
 
 `canonical.decode` checks that bytes are canonical. The field types constrain only the format; each
 document's verifier checks the meaning.
@@ -23,7 +23,6 @@ from collections.abc import Callable
 from inspect import get_annotations
 from types import NoneType, UnionType
 from typing import (
-    TYPE_CHECKING,
     Annotated,
     Any,
     TypeVar,
@@ -34,6 +33,7 @@ from typing import (
 )
 
 from soma_protocol import limits
+from soma_protocol.core_schemas import build_core_schema
 from soma_protocol.errors import RuleError
 from soma_protocol.names import (
     address_pattern,
@@ -48,14 +48,10 @@ from soma_protocol.names import (
 )
 from soma_protocol.records import declared_defaults, field_names
 
-if TYPE_CHECKING:
-    from pydantic import TypeAdapter
-
 T = TypeVar("T")
 Converter = Callable[[Any], Any]
 
 # These caches are filled on first use. They stay small because the set of classes is fixed.
-_adapters: dict[type[Any], TypeAdapter[Any]] = {}
 _validators: dict[type[Any], Callable[..., Any]] = {}
 _converters: dict[type[Any], dict[str, Converter | None]] = {}
 _CONTAINER_TYPES = (list, dict)
@@ -148,7 +144,9 @@ def validate(cls: type[T], body: bytes, rule: str) -> T:
     """
     validator = _validators.get(cls)
     if validator is None:
-        validator = _validators[cls] = _get_adapter(cls).validator.validate_json
+        from pydantic_core import SchemaValidator
+
+        validator = _validators[cls] = SchemaValidator(build_core_schema(cls)).validate_json
     try:
         instance: T = validator(body, strict=True)
     except ValueError as error:  # This catches pydantic's ValidationError without importing it.
@@ -157,7 +155,7 @@ def validate(cls: type[T], body: bytes, rule: str) -> T:
 
 
 def _to_rule_error(cls: type[Any], rule: str, error: ValueError) -> RuleError:
-    from pydantic import ValidationError
+    from pydantic_core import ValidationError
 
     assert isinstance(error, ValidationError)  # pydantic wraps a validator's ValueError too.
     first = error.errors(include_url=False, include_context=False, include_input=False)[0]
@@ -167,16 +165,9 @@ def _to_rule_error(cls: type[Any], rule: str, error: ValueError) -> RuleError:
 
 def json_schema(cls: type[Any]) -> dict[str, Any]:
     """Return the JSON Schema (2020-12) of a wire type."""
-    return _get_adapter(cls).json_schema()
+    from pydantic import TypeAdapter
 
-
-def _get_adapter(cls: type[T]) -> TypeAdapter[T]:
-    adapter = _adapters.get(cls)
-    if adapter is None:
-        from pydantic import TypeAdapter
-
-        adapter = _adapters[cls] = TypeAdapter(cls)
-    return adapter
+    return TypeAdapter(cls).json_schema()
 
 
 def dump(instance: Any) -> dict[str, Any]:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Mapping
-from dataclasses import replace
 from threading import Thread
 from typing import NamedTuple
 
@@ -18,6 +17,7 @@ from peer.kernel.base.local_peer import HealthCheck, LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.platform.dates import format_utc
 from soma_protocol.health_issues import HealthIssue, validate_issue
+from soma_protocol.records import replace
 
 DISK_CRITICAL_PERCENT = 97
 DISK_CRITICAL_FREE_MIB = 100

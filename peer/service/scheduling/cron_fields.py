@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
 
 from peer.kernel.base.schedule import check_cron
 from soma_protocol.errors import UsageError
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 # The inclusive ranges of minute, hour, day of the month, month and weekday (0 is Sunday).
 RANGES = ((0, 59), (0, 23), (1, 31), (1, 12), (0, 6))

@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
-from dataclasses import replace
 
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import find_host_folder
@@ -31,6 +30,7 @@ from peer.service.scheduling.plan import (
 )
 from peer.service.scheduling.systemd import Systemd
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 
 _PLATFORM_SCHEDULERS = {"darwin": ("launchd", "cron"), "win32": ("windows",)}
 

@@ -11,7 +11,6 @@ import glob
 import os
 import re
 from collections.abc import Iterator
-from dataclasses import replace
 
 from peer.kernel.platform.shell import split_posix
 from peer.kernel.storage.paths import make_private_file
@@ -28,6 +27,7 @@ from peer.service.scheduling.plan import (
     WriteFile,
 )
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 
 LINGER_FILE = "linger"  # In a home whose setup has turned lingering on.
 DAYS = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat")

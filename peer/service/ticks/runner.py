@@ -12,7 +12,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from dataclasses import replace
 from types import TracebackType
 from typing import Any, Self
 
@@ -38,6 +37,7 @@ from peer.kernel.tick.jobs import Tick
 from peer.kernel.tick.phases import run_locked_tick
 from peer.trust.governance.admissions import expects_joiners
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError
+from soma_protocol.records import replace
 
 MAX_LOGGED_PROBLEMS = 100
 STALLED = "Stalled"

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 
@@ -29,7 +28,7 @@ from peer.kernel.base.config.settings_file import describe_line, read_settings_t
 from peer.kernel.extension_points import ExtensionPoint
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 if TYPE_CHECKING:
     from peer.kernel.base.schedule import Timetable
