@@ -34,23 +34,27 @@ BARE = "python -c pass"
 HELP = "peer --help"
 INBOX = "peer inbox --json"
 SEND = "peer send"
+ACKNOWLEDGED_SEND = "peer send, a new receipt"
 HOOK = "peer hook PreToolUse"
 EDIT_HOOK = "peer hook PreToolUse, an edit"
 IDLE_TICK = "peer tick, nothing new"
 BUSY_TICK = "peer tick, a message and heartbeats"
 TASK_LIST = "peer task list"
 STATUS = "peer status"
+PLAIN_STATUS = "peer status, no tasks"
 BUSY_STATUS = "peer status, new heartbeats"
-# Commands that read new files have no bound, because they import pydantic to validate them.
 BOUNDS = {
     HOOK: 3,
     EDIT_HOOK: 3,
     HELP: 4,
     INBOX: 6,
     SEND: 9,
+    ACKNOWLEDGED_SEND: 12,
     IDLE_TICK: 11,
+    BUSY_TICK: 15,
     TASK_LIST: 12,
     STATUS: 12,
+    PLAIN_STATUS: 12,
 }
 TASKS_PER_STATE = 6
 INSIGHTS = 10_000
@@ -85,10 +89,12 @@ def run(rounds: int) -> None:
             HELP: lambda: commands.time_command("--help"),
             INBOX: lambda: commands.time_command("inbox", "--as", "core", "--json"),
             SEND: commands.send,
+            ACKNOWLEDGED_SEND: commands.acknowledged_send,
             IDLE_TICK: commands.idle_tick,
             BUSY_TICK: commands.busy_tick,
             TASK_LIST: lambda: commands.time_command("task", "list", "--as", "scout"),
-            STATUS: commands.status,
+            STATUS: partial(commands.status, "scout"),
+            PLAIN_STATUS: partial(commands.status, "warden"),
             BUSY_STATUS: commands.busy_status,
         }
         targets = [Target(command, at_most=bound) for command, bound in BOUNDS.items()]
@@ -272,6 +278,13 @@ class _Commands:
         self._unacknowledged += 1
         return self.time_command("send", "--as", "smith", "librarian", "a line of text")
 
+    def acknowledged_send(self) -> float:
+        """Time a send that has to verify the receipt for the previous one."""
+        deliver(self._peers["smith"], self._peers["librarian"], make_notes(1))
+        run_tick(self._peers["librarian"])
+        self._unacknowledged = 0
+        return self.send()
+
     def idle_tick(self) -> float:
         """Time a tick after another one has processed all changes."""
         run_tick(self._peers["warden"])
@@ -283,10 +296,10 @@ class _Commands:
             run_tick(self._peers[name])
         return self.time_command("tick", "--as", "core", "--json")
 
-    def status(self) -> float:
+    def status(self, name: str) -> float:
         """Time the status after a tick has read all heartbeats."""
-        run_tick(self._peers["scout"])
-        return self.time_command("status", "--as", "scout")
+        run_tick(self._peers[name])
+        return self.time_command("status", "--as", name)
 
     def busy_status(self) -> float:
         """Time the status after every other peer has written a heartbeat."""

@@ -28,7 +28,7 @@ MAX_BROAD_EXCEPTS = 3
 MAX_DIRECTORY_MODULES = 32
 PACKAGE_DIRECTORIES = ("peer", "protocol/soma_protocol", "registry/soma_registry")
 IMPORT_STATEMENT = re.compile(r"(?:from \S+ )?import (?:\([^)]*|.*)")
-SLOW_LIBRARIES = {"croniter", "mcp", "nats", "numpy", "pydantic"}
+SLOW_LIBRARIES = {"croniter", "mcp", "nats", "numpy", "pydantic", "pydantic_core"}
 CORE_EXCLUDED_LIBRARIES = {"jinja2", "mcp", "psutil", "pydantic", "starlette", "uvicorn"}
 
 

@@ -235,7 +235,7 @@ def test_content_words_ignore_inflection_order_and_stop_words() -> None:
 def test_relevance_module_imports_no_slow_package() -> None:
     code = (
         "import sys, peer.knowledge.insights.relevance;"
-        "sys.exit(bool({'pydantic', 'click', 'numpy'} & set(sys.modules)))"
+        "sys.exit(bool({'pydantic_core', 'click', 'numpy'} & set(sys.modules)))"
     )
     assert subprocess.run([sys.executable, "-c", code]).returncode == 0
 

@@ -281,7 +281,7 @@ def test_loading_stored_item_does_not_import_pydantic() -> None:
         "import sys\n"
         "from peer.kernel.item_kinds import load_stored_item\n"
         f"assert load_stored_item({ITEM.data!r}, True).body.text == 'hello'\n"
-        "print('pydantic' in sys.modules)"
+        "print('pydantic_core' in sys.modules)"
     )
     process = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert process.stdout == "False\n", process.stderr

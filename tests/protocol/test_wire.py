@@ -236,7 +236,7 @@ exec({code!r})
             "import soma_protocol.signing, soma_protocol.names, soma_protocol.wire",
         ),
         (
-            ["orjson", "pydantic"],
+            ["orjson", "pydantic", "pydantic_core"],
             "import soma_protocol.names, soma_protocol.wire, soma_protocol.limits",
         ),
         (

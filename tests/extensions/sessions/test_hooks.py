@@ -313,7 +313,8 @@ def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: Pe
     project_modules = {
         name for name in loaded if name.startswith(("peer", "soma_protocol", "soma_registry"))
     }
-    assert project_modules == {
+    # The search for the fast command reads this manifest first, if it is installed.
+    assert project_modules - {"peer.extensions.tasks"} == {
         "peer",
         "peer.kernel.base",
         "peer.kernel.base.agent_access",

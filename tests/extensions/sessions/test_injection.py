@@ -234,7 +234,9 @@ def test_prompt_hook_process_loads_no_slow_package(team: Team) -> None:
     )
     assert FACT in json.loads(process.stdout)["hookSpecificOutput"]["additionalContext"]
     modules = {line.rpartition("|")[2].strip() for line in process.stderr.splitlines()}
-    assert modules.isdisjoint({"click", "pydantic", "numpy", "onnxruntime", "cryptography"})
+    assert modules.isdisjoint(
+        {"click", "pydantic", "pydantic_core", "numpy", "onnxruntime", "cryptography"}
+    )
 
 
 def test_commands_and_tools_share_for_the_current_repository(

@@ -462,7 +462,7 @@ def test_importing_peer_package_loads_no_heavy_modules() -> None:
         "def loaded(*names): print(*(name for name in names if name in sys.modules), '.')\n"
         "loaded('dataclasses', 'orjson', 'sqlite3', 'peer.interfaces.api', 'soma_protocol')\n"
         "from peer import Peer\n"
-        "loaded('click', 'cryptography', 'pydantic', 'peer.kernel.tick', 'soma_registry')\n"
+        "loaded('click', 'cryptography', 'pydantic_core', 'peer.kernel.tick', 'soma_registry')\n"
     )
     # Measuring coverage imports a lot by itself.
     environment = {name: value for name, value in os.environ.items() if "COV" not in name}

@@ -35,7 +35,7 @@ pytestmark = pytest.mark.integration
 
 __all__ = ["start_daemon"]  # A fixture.
 
-SLOW_PACKAGES = {"pydantic", "cryptography", "croniter", "watchdog"}
+SLOW_PACKAGES = {"pydantic", "pydantic_core", "cryptography", "croniter", "watchdog"}
 
 
 @pytest.fixture

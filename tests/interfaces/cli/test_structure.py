@@ -6,21 +6,19 @@ import os
 import pty
 import re
 import subprocess
-import sys
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 
 import click
 import pytest
 
 from peer.interfaces.cli import cli, list_help_sections, list_hidden_commands, main
-from peer.kernel.platform.programs import restrict_search_path
+from peer.kernel.extension_points import list_manifests
+from tests.support.imports import list_imports
 from tests.support.peer_cli import PeerCli, make_network
-from tests.support.tasks.git_repositories import RepositoryPeer
 
 COMMON = {"--home", "--network", "--as", "--json"}
-SLOW = {"pydantic", "cryptography", "croniter", "watchdog", "yaml"}
+SLOW = {"pydantic", "pydantic_core", "cryptography", "croniter", "watchdog", "yaml"}
 
 
 @pytest.fixture(scope="module")
@@ -61,24 +59,6 @@ def test_no_summary_of_a_subcommand_is_cut_off_at_80_columns() -> None:
         assert "...\n" not in help_text.partition("\nCommands:")[2], path
 
 
-def list_imports(peer: PeerCli, *args: str) -> set[str]:
-    """Return the names of the modules that a command imports."""
-    # Coverage and the tests' own PEER_ variables would cause extra imports.
-    ignored = ("COVERAGE", "PEER_CHECKS_", "PEER_WORK_SANDBOX", "PEER_WORK_AWAKE")
-    env = {k: v for k, v in peer.environment.items() if not k.startswith(ignored)}
-    env = restrict_search_path(env)  # A relative PATH entry would cost one more import.
-    process = subprocess.run(
-        [sys.executable, "-X", "importtime", "-m", "peer", *args],
-        capture_output=True,
-        text=True,
-        env=env,
-        cwd=peer.base,
-    )
-    assert process.returncode == 0, process.stderr
-    lines = [line for line in process.stderr.splitlines() if line.startswith("import time:")]
-    return {line.rpartition("|")[2].strip() for line in lines}
-
-
 @pytest.mark.integration
 def test_help_imports_no_command_or_storage_module(peer: PeerCli) -> None:
     loaded = list_imports(peer, "--help")
@@ -86,7 +66,10 @@ def test_help_imports_no_command_or_storage_module(peer: PeerCli) -> None:
         name for name in loaded if name.startswith(("peer", "soma_protocol", "soma_registry"))
     }
     assert project_modules <= {
+        *(manifest.package for manifest in list_manifests()),
         "peer",
+        "peer.extensions",
+        "peer_extensions",
         "peer.interfaces",
         "peer.interfaces.cli",
         "peer.interfaces.cli.groups",
@@ -186,37 +169,35 @@ def test_frequent_commands_do_not_import_unneeded_packages(
     assert not sorted(name for name in list_imports(peer, *args) if name.startswith(prefixes))
 
 
-NEVER_FOR_VIEWS = {
-    "pydantic",
-    "tomlkit",
-    "peer.extensions.forge.clients.connection",
-    "peer.kernel.mail.send",
-    "peer.extensions.engines.sandbox.launch",
-    "peer.trust.stewards.signing",
-    "peer.extensions.tasks.lifecycle.transitions",
-    "peer.extensions.tasks.lifecycle.updates",
-    "peer.extensions.code.merging.refresh",
-    "peer.extensions.tasks.repository.repo_config",
-    "peer.kernel.tick.phases",
-}
+# A home without tasks, sessions or votes has no use for these.
+ONLY_FOR_WORK = (
+    "peer.extensions.code.merging",
+    "peer.extensions.collective.voting",
+    "peer.extensions.engines.sandbox",
+    "peer.extensions.engines.selection",
+    "peer.extensions.memory.embedding",
+    "peer.extensions.sessions.connect",
+    "peer.extensions.tasks.api",
+    "peer.extensions.tasks.dispatch",
+    "peer.extensions.tasks.lifecycle",
+    "peer.extensions.tasks.storage.rows",
+)
 
 
 @pytest.mark.integration
-def test_status_and_task_list_do_not_import_the_code_that_runs_tasks(tmp_path: Path) -> None:
-    """Each of these modules brings in dozens of others."""
-    shop = RepositoryPeer(tmp_path)
-    with closing(shop.peer.home):
-        shop.add_task()
-        shop.run_until_idle("echo right > price.txt")
-    shop.cli("status", "--as", "core")  # Leave no new heartbeats or refs to read.
-    shop.cli("task", "list", "--as", "core")
-    assert not list_imports(shop.cli, "status", "--as", "core") & NEVER_FOR_VIEWS
-    loaded = list_imports(shop.cli, "task", "list", "--as", "core")
-    assert not loaded & {
-        *NEVER_FOR_VIEWS,
-        "peer.kernel.delivery.receive",
-        "peer.kernel.delivery.spending",
-    }
+def test_commands_that_validate_new_files_load_only_the_validation_engine(tmp_path: Path) -> None:
+    """Importing all of pydantic would take as long as the rest of the command."""
+    peer = make_network(tmp_path)
+    peer.tick_all(2)
+    peer("send", "--as", "core", "scout", "hello")
+    for args in (
+        ("tick", "--as", "scout"),  # It receives the message.
+        ("send", "--as", "core", "scout", "again"),  # It finds a new receipt.
+        ("status", "--as", "scout"),  # It receives the second message.
+    ):
+        loaded = list_imports(peer, *args)
+        assert loaded & SLOW == {"pydantic_core", "cryptography"}, args
+        assert not sorted(name for name in loaded if name.startswith(ONLY_FOR_WORK)), args
 
 
 @pytest.mark.integration

@@ -19,7 +19,7 @@ from peer.extensions.engines.selection.ranking import (
 from peer.extensions.engines.selection.status import list_installed_engines
 from peer.extensions.engines.wire import escalate_level
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
-from peer.extensions.tasks.storage.rows import AgentRun
+from peer.extensions.tasks.storage.rows import AgentRun, get_run_engine
 from peer.extensions.tasks.terminal.state import has_interface
 from peer.kernel.base.local_peer import LocalPeer
 
@@ -100,14 +100,3 @@ def _find_vendor(model: str) -> str | None:
         if program.model_pattern and re.match(program.model_pattern, model):
             return program.name
     return None
-
-
-def get_run_engine(run: AgentRun) -> Candidate | None:
-    """Return the engine and model that ran a run, or None for a person or an unknown engine.
-
-    The run of another peer has that peer's address as its `engine`, and the reported engine
-    and model together as its `model`.
-    """
-    if "@" not in run.engine:
-        return Candidate(run.engine, run.model)
-    return Candidate(*run.model.split(" ", 1)) if run.model else None

@@ -11,6 +11,7 @@ from dataclasses import field
 from functools import lru_cache
 from typing import Any, Final, Literal, NamedTuple, TypedDict
 
+from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.tasks.storage.options import (
     DEFAULT_TASK_OPTIONS,
     USER_ORIGIN,
@@ -468,3 +469,14 @@ class AgentRun(NamedTuple):
     reason: str
     state: Lifecycle | Literal["lease-expired", "held"]
     requested_model: str
+
+
+def get_run_engine(run: AgentRun) -> Candidate | None:
+    """Return the engine and model that ran a run, or None for a person or an unknown engine.
+
+    The run of another peer has that peer's address as its `engine`, and the reported engine
+    and model together as its `model`.
+    """
+    if "@" not in run.engine:
+        return Candidate(run.engine, run.model)
+    return Candidate(*run.model.split(" ", 1)) if run.model else None

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from peer.extensions.tasks.dispatch.candidates import get_run_engine
 from peer.extensions.tasks.git.user_repository import name_integration_branch
 from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.context_files import expand_note
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
-from peer.extensions.tasks.storage.rows import AgentRun, Task
+from peer.extensions.tasks.storage.rows import AgentRun, Task, get_run_engine
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.views.progress import summarize_incidents

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import get_args
 
 from peer.extensions.engines.selection.candidate import Candidate
-from peer.extensions.tasks.dispatch.candidates import get_run_engine
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, list_changed_tests
 from peer.extensions.tasks.lifecycle.merge_records import (
     find_pull_request,
@@ -17,7 +16,13 @@ from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.policy.provenance import is_approved
 from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
-from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, AgentRun, Task
+from peer.extensions.tasks.storage.rows import (
+    LOCAL_WORKERS,
+    UNASSIGNED,
+    AgentRun,
+    Task,
+    get_run_engine,
+)
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.views.models import TaskSummary
