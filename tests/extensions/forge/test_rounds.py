@@ -20,7 +20,7 @@ from tests.support.tasks.git_repositories import RepositoryPeer, shop
 __all__ = ["shop"]
 
 # test_pull_request_queues.py has each round without a server.
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 
 def test_conflict_and_discussion_are_settled_in_one_pull_request(
