@@ -28,7 +28,6 @@ class Manifest:
     requires: Sequence[str] = ()  # The names of the extensions that it imports.
     tables = ""  # A file of `CREATE ... IF NOT EXISTS` statements for the home's database.
     settings: Mapping[str, str] = {}  # A `Section` for each header in `settings.toml`.
-    secrets: Mapping[str, str] = {}  # Functions that name a variable or file to hide from agents.
     runners: Mapping[str, str] = {}  # Functions that take a turn, by the kind of runner.
     hooks: Mapping[str, str] = {}  # Subclasses of hook classes, by the name of the base class.
     item_kinds: Mapping[str, str] = {}  # The record class of each kind's body.
@@ -38,7 +37,6 @@ class Manifest:
     conversions: Mapping[str, str] = {}  # SQL files for old tables; see `storage.migrations`.
     item_refusals: Mapping[str, str] = {}  # See `peer.kernel.item_kinds.find_refusal`.
     decision_subjects: Mapping[str, str] = {}  # The `DecisionSubjects` that stewards decide on.
-    caller_checks: Mapping[str, str] = {}  # Admits a command in a run, by the run's variable.
     item_receivers: Mapping[str, str] = {}  # The function that applies a received item, by kind.
     worker_items: Mapping[str, str] = {}  # By kind, a test of the bodies that pool workers send.
     heartbeat_sections: Mapping[str, str] = {}  # A `HeartbeatSection` for each field's name.
@@ -47,9 +45,7 @@ class Manifest:
     command_traits: Mapping[str, Sequence[str]] = {}  # See `list_commands_with`.
     fast_commands: Mapping[str, str] = {}  # Tried before a command is parsed; see `peer.__main__`.
     tools: Mapping[str, str] = {}  # By the kind of MCP server, a function that fills a `Toolbox`.
-    servers: Mapping[str, str] = {}  # By its kind, a function that runs an MCP server on stdio.
     action_traits: Mapping[str, Sequence[str]] = {}  # Kinds of action items, by `ActionTrait`.
-    fetchers: Mapping[str, str] = {}  # Read news before a view; see `fetch_updates`. By any name.
     pages: Mapping[str, str] = {}  # Its `Pages` of the dashboard, under any name.
     options: Mapping[str, str] = {}  # `ExtraOptions` for the commands of others, by their words.
 

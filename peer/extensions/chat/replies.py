@@ -16,13 +16,13 @@ from peer.extensions.chat.state_keys import TELEGRAM_TAILS
 from peer.extensions.chat.task_commands import is_acting_notifier, submit_chat_command
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.engines.export.masking import Masker, collect_secrets
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import record_chat_message
 from peer.extensions.tasks.submission.drafts import reject_draft
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer.attempt_logs import MAX_ATTEMPT_BYTES, read_log_tail
 from peer.extensions.tasks.transfer.live_output import request_output

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from peer.extensions.chat.scan import has_targets, is_scan_due
 from peer.extensions.chat.settings import TELEGRAM
-from peer.extensions.tasks.task_hooks import TaskHooks, WorkerStage
+from peer.extensions.tasks.hooks import TaskHooks, WorkerStage
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task

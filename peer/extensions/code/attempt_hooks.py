@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
-from peer.extensions.tasks.attempt_hooks import AttemptHooks
 from peer.extensions.tasks.storage.worker_files import list_open_workspaces
+from peer.extensions.tasks.worker.hooks import AttemptHooks
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task

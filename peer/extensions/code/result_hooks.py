@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.extensions.tasks.result_hooks import ResultHooks
+from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from soma_protocol.errors import SomaError
 
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 class CommitHooks(ResultHooks):
     """Compares the commits of results with the user's repository."""
+
+    runs_repository_tasks = True
 
     def refresh(self, peer: LocalPeer, *, may_move: bool = True) -> None:
         """Make the merge state and the `peer/` branches follow git."""

@@ -10,9 +10,9 @@ from peer.extensions.code.merging.merge import select_tasks
 from peer.extensions.code.views.diff import format_diff, format_patches, summarize_diff
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import describe_task_state
+from peer.extensions.tasks.hooks import can_open_pull_requests
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.task_hooks import can_open_pull_requests
 from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.tools.task_views import TaskViewer, format_page
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from peer.extensions.forge.schedule import is_poll_due, is_watching
-from peer.extensions.tasks.task_hooks import TaskHooks, WorkerStage
+from peer.extensions.tasks.hooks import TaskHooks, WorkerStage
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.pull_requests import PullRequestSummary, RemoteBase

@@ -13,7 +13,7 @@ class Extension(Manifest):
     hooks = {
         "SessionHooks": "session_hooks:HandoffSessionHooks",
         "MergeHooks": "merge_hooks:HandoffMergeHooks",
-        "TaskHooks": "task_hooks:HandoffTaskHooks",
+        "AttemptHooks": "attempt_hooks:HandoffAttemptHooks",
     }
     tree_queries = {"handoffs": "queries:OPEN_HANDOFFS"}
     tools = {"session": "tools:add_tools"}

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from peer.extensions.handoff.queries import OPEN_HANDOFFS
-from peer.extensions.sessions.session_hooks import SessionHooks
+from peer.extensions.sessions.runtime.hooks import SessionHooks
 from peer.extensions.sessions.storage.presence import PresenceStore
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.extensions.tasks.task_hooks import TaskHooks
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.trust.governance.squads import is_pool_worker
 
 if TYPE_CHECKING:

@@ -15,6 +15,7 @@ class Extension(Manifest):
         "DeliveryHooks": "delivery_hooks:SessionDeliveryHooks",
         "ServiceHooks": "service_hooks:SessionServiceHooks",
         "KnowledgeHooks": "knowledge_hooks:SessionKnowledgeHooks",
+        "CommandHooks": "command_hooks:SessionCommandHooks",
         "ViewHooks": "view_hooks:SessionViewHooks",
     }
     commands = {
@@ -37,6 +38,4 @@ class Extension(Manifest):
     options = {"setup": "setup_step:options"}
     fast_commands = {"hook": "hooks.fast_entry:try_fast_hook"}
     tools = {"session": "tools.server:add_tools"}
-    servers = {"session": "tools.stdio:serve_session"}
     action_traits = {"needs_user": ("stuck_session",)}
-    fetchers = {"sessions": "view_hooks:fetch_updates"}

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.extensions.sessions.listing import Session, format_short_table, list_sessions
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.extensions.sessions.storage.presence import PresenceStore
 from peer.extensions.sessions.views import list_stuck_session_items
 from peer.interfaces.views.hooks import (
     StatusPlace,
@@ -18,18 +16,9 @@ from peer.interfaces.views.models import ActionItem, BriefingEntry, Status
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row
-from peer.kernel.tick.receiving import fetch_presence
-from soma_protocol.errors import HomeError
 
 if TYPE_CHECKING:
-    from peer.interfaces.api.peer import Peer
-
-
-def fetch_updates(peer: Peer, is_repeat: bool) -> None:
-    """Read the heartbeats, because other machines' sessions would time out between ticks."""
-    if is_repeat and peer.home[PresenceStore].list_remote_peers():
-        with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
-            fetch_presence(peer.local)
+    pass
 
 
 class SessionViewHooks(ViewHooks):

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.extensions.sessions.runtime.hooks import SessionHooks
 from peer.extensions.sessions.runtime.presence import list_cluster_sessions
 from peer.extensions.sessions.runtime.registry import (
     list_unrecorded_deaths,
 )
-from peer.extensions.sessions.session_hooks import SessionHooks
 from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer

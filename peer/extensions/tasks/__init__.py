@@ -78,6 +78,7 @@ class Extension(Manifest):
         "KnowledgeHooks": "knowledge_hooks:TaskKnowledgeHooks",
         "ServiceHooks": "service_hooks:TaskServiceHooks",
         "StorageHooks": "storage_hooks:TaskStorageHooks",
+        "CommandHooks": "command_hooks:TaskCommandHooks",
         "ViewHooks": "view_hooks:TaskViewHooks",
     }
     jobs = {"sending": "jobs:SENDING", "ended": "jobs:ENDED", "retention": "jobs:RETENTION"}
@@ -85,7 +86,6 @@ class Extension(Manifest):
         "cancel task": "is a message about a task; stop the task with `peer task cancel ID`"
     }
     decision_subjects = {"run": "dispatch.holds:HeldTasks"}
-    caller_checks = {"PEER_TASK": "policy.permissions:check_calling_task"}
     item_traits = {"unscreened": tuple(item_kinds)}
     item_receivers = dict.fromkeys(item_kinds, "replication.receive:receive_task_message")
     heartbeat_sections = {
@@ -105,4 +105,3 @@ class Extension(Manifest):
         "unquoted": TASK_KINDS,
         "identified": tuple(kind for kind in TASK_KINDS if kind != "unaccepted"),
     }
-    fetchers = {"tasks": "view_hooks:fetch_updates"}

@@ -12,7 +12,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.extensions.tasks.result_hooks import ResultHooks
+from peer.extensions.tasks.hooks import TaskHooks
+from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import (
     DEFAULT_TASK_OPTIONS,
@@ -23,7 +24,6 @@ from peer.extensions.tasks.storage.options import (
 from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.wire.tasks import PLAN, SETTLED_STATES
 from peer.kernel.base.caller import Caller, get_agent_name, require_user
 from peer.kernel.base.clock import sleep_ms

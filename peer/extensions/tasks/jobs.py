@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.state_keys import ENGINES_STAMP
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.state_keys import CAPACITY
 from peer.extensions.tasks.storage.statistics import has_any_task, has_task_work, list_task_roles
 from peer.extensions.tasks.storage.worker_files import list_open_workspaces
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks

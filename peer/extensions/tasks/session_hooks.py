@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from peer.extensions.sessions.session_hooks import SessionHooks, Update
+from peer.extensions.sessions.runtime.hooks import SessionHooks, Update
 from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from peer.extensions.tasks.task_hooks import TaskHooks
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.task_paths import get_skills_dir
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import FACT_INDENT, format_fact
@@ -25,7 +25,6 @@ from peer.kernel.storage import Home
 from peer.trust.governance.goals import load_effective_charters
 
 if TYPE_CHECKING:
-    from peer.interfaces.api.peer import Peer
     from peer.kernel.storage.usage import Usage
 
 MAX_BRIEFED_TASKS = 10
@@ -45,14 +44,6 @@ def _has_added_skills(peer: LocalPeer) -> bool:
     charters = load_effective_charters(peer.home, peer.identity.network)
     has_folder = peer.folder is not None and os.path.lexists(get_skills_dir(peer.folder))
     return has_folder or any(charter.skills for charter in charters)
-
-
-def fetch_updates(peer: Peer, is_repeat: bool) -> None:
-    """Tick if tasks on other machines may have changed."""
-    if has_tasks(peer.local):
-        from peer.extensions.tasks.api import Tasks
-
-        Tasks(peer).sync_tasks()
 
 
 class TaskViewHooks(ViewHooks):

@@ -7,13 +7,12 @@ load only the parts that they use.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
 from peer.interfaces.locator import Locator
 from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_agent_name
-from peer.kernel.extension_points import ExtensionPoint, list_hooks
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.hooks import MailHooks
 from peer.kernel.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
 from soma_protocol.errors import HomeError, SomaError
@@ -28,7 +27,6 @@ if TYPE_CHECKING:
     from peer.kernel.storage.paths import Identity
 
 PeerT = TypeVar("PeerT", bound="PeerBase")
-_FETCHERS = ExtensionPoint[Callable[["Peer", bool], None]]("fetchers")
 
 
 class Invocation(Locator):
@@ -126,12 +124,13 @@ def fetch_updates(peer: Peer, *, is_repeat: bool = False) -> None:
 
     Args:
         peer: The opened peer.
-        is_repeat: Whether a screen is being redrawn. Only the extensions' fetchers run then.
+        is_repeat: Whether a screen is being redrawn. Only the extensions fetch then.
     """
+    from peer.interfaces.api.hooks import CommandHooks
     from peer.kernel.tick.receiving import fetch_presence
 
-    for fetch in _FETCHERS.load_all():
-        fetch(peer, is_repeat)
+    for hooks in list_hooks(CommandHooks):
+        hooks.fetch_updates(peer, is_repeat=is_repeat)
     if not (peer.warning or is_repeat):
         with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
             fetch_presence(peer.local)

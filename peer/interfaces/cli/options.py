@@ -20,17 +20,15 @@ import click
 
 from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_command
 from peer.interfaces.formatting.output import format_examples, print_note
-from peer.kernel.extension_points import ExtensionPoint, list_commands_with, list_hooks
+from peer.kernel.extension_points import list_commands_with, list_hooks
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 
 if TYPE_CHECKING:
     from peer.interfaces.cli.invocation import Invocation
-    from peer.kernel.base.local_peer import LocalPeer
 
 
 C = TypeVar("C", bound=Callable[..., Any])
 R = TypeVar("R")
-_CALLER_CHECKS = ExtensionPoint[Callable[["LocalPeer", str], None]]("caller_checks")
 _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 # The commands of the core that an agent may run, by group. Every other command needs the user.
 _AGENT_COMMANDS = {
@@ -296,7 +294,7 @@ def _check_agent_access(agent: str, task: str) -> None:
     elif agent not in (name, name.partition("@")[0]):
         raise HumanNeededError("the caller is an agent and cannot act as another peer; remove --as")
     if attempt_id:
-        _check_run_access("PEER_TASK", attempt_id)
+        _check_task_access(attempt_id)
 
 
 def is_human_only(command_path: str) -> bool:
@@ -306,13 +304,13 @@ def is_human_only(command_path: str) -> bool:
     return not is_core_command and command_path not in list_commands_with("agent")
 
 
-def _check_run_access(variable: str, run_id: str) -> None:
-    """Raise `HumanNeededError` unless the extension that started a run admits its commands."""
-    check = _CALLER_CHECKS.load(variable)
-    if check is None:
-        raise HumanNeededError(f"{variable} names a run that nothing here can have started")
+def _check_task_access(attempt_id: str) -> None:
+    """Raise `HumanNeededError` unless the extension that runs an attempt admits its commands."""
+    from peer.interfaces.api.hooks import CommandHooks
+
     with _build_invocation().open_peer() as peer:
-        check(peer.local, run_id)
+        if not any(hooks.admits_task_agent(peer, attempt_id) for hooks in list_hooks(CommandHooks)):
+            raise HumanNeededError("PEER_TASK names a run that nothing here can have started")
 
 
 def _build_invocation() -> Invocation:

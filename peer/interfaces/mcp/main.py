@@ -14,6 +14,7 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from peer.interfaces.api.hooks import CommandHooks
 from peer.interfaces.formatting import output
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp import turn_tools
@@ -24,7 +25,7 @@ from peer.kernel.base.caller import (
     TURN_VARIABLE,
     UNREGISTERED,
 )
-from peer.kernel.extension_points import ExtensionPoint
+from peer.kernel.extension_points import ExtensionPoint, list_hooks
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
@@ -34,14 +35,14 @@ if TYPE_CHECKING:
 
 SHUTDOWN_TIMEOUT_S = 2
 _TOOLS = ExtensionPoint[Callable[[Toolbox], None]]("tools")
-_SERVERS = ExtensionPoint[Callable[[Locator], None]]("servers")
 
 
 def serve_stdio(locator: Locator) -> None:
     """Serve MCP requests on stdin and stdout until the client disconnects."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # Otherwise the SDK runs until stdin is closed.
-    serve = _SERVERS.load(_get_server_kind()) or run_server
-    serve(locator)
+    candidates = list_hooks(CommandHooks) if _get_server_kind() == "session" else ()
+    if not any(hooks.serve_session(locator) for hooks in candidates):
+        run_server(locator)
     threads = [thread for thread in threading.enumerate() if thread is not threading.main_thread()]
     for thread in threads:
         thread.join(0 if thread.daemon else SHUTDOWN_TIMEOUT_S)

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 
 from peer.kernel.base.agent_access import list_identity_folders
-from peer.kernel.base.config.settings import Settings
-from peer.kernel.extension_points import ExtensionPoint
 from peer.kernel.platform.encoding import decode_text
 from peer.kernel.storage.paths import get_home_root
 
 _TOKEN_FILE_PREFIX = "key-"  # The name matches `agent_access.SECRET_FILES`.
-_SECRETS = ExtensionPoint[Callable[[Settings], str]]("secrets")
 _TOKEN_FIELD = r'"token": "([^"]{20,})'  # A shorter value could occur in other text by chance.
 
 
@@ -65,8 +62,3 @@ def remove_stored_tokens(folder: str | None, environment: Mapping[str, str]) -> 
         for name, value in environment.items()
         if not any(token in value for token in tokens)
     }
-
-
-def list_secret_sources(settings: Settings) -> list[str]:
-    """Return the names of the variables, and the paths, from which extensions read secrets."""
-    return [get_source(settings) for get_source in _SECRETS.load_all()]

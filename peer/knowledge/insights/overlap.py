@@ -10,8 +10,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from peer.kernel.base.secret_formats import mask_secrets
-from peer.kernel.base.text import one_line
 from soma_protocol.knowledge import extract_keywords
 
 MAX_OVERLAPS = 3  # The number that are reported.
@@ -19,8 +17,6 @@ MIN_SIMILARITY = 0.68  # The Sørensen-Dice coefficient of the weighted words.
 # A longer description also overlaps a short one if it has this share of the short one's words.
 MIN_CONTAINMENT = 0.85
 MIN_CONTAINED_WEIGHT = 2.25
-MAX_TITLE_CHARS = 200
-_MAX_SCREENED_CHARS = 4_000  # Secrets are masked first, because a truncated one is not recognised.
 _MAX_COMPARED_CHARS = 200
 _GENERIC_WEIGHT = 0.25
 _GENERIC_TEXT = (
@@ -66,9 +62,3 @@ def _has_number(stems: Iterable[str]) -> bool:
 
 def _sum_weights(stems: Iterable[str]) -> float:
     return sum(_GENERIC_WEIGHT if stem in _GENERIC_STEMS else 1.0 for stem in stems)
-
-
-def extract_title(text: str) -> str:
-    """Return the first line of a description, shortened to the length that is announced."""
-    first_line = text.strip().splitlines()[0] if text.strip() else ""
-    return one_line(mask_secrets(first_line[:_MAX_SCREENED_CHARS]), MAX_TITLE_CHARS)

@@ -5,12 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.text import one_line
 from peer.knowledge.insights.beliefs import ANNOUNCEMENT_ACTIVE_DAYS
-from peer.knowledge.insights.overlap import MAX_OVERLAPS, extract_title, measure_overlap
+from peer.knowledge.insights.overlap import MAX_OVERLAPS, measure_overlap
 from peer.knowledge.insights.visibility import filter_visible
 from peer.trust.governance.trusted_peers import is_trusted_name
 from soma_protocol.messages import Announcement
 from soma_protocol.records import record
+
+MAX_TITLE_CHARS = 200
+_MAX_SCREENED_CHARS = 4_000  # Secrets are masked first, because a truncated one is not recognised.
 
 _MAX_MANUAL_ANNOUNCEMENTS = 100
 
@@ -66,3 +71,9 @@ def select_overlapping_work(text: str, works: Iterable[AnnouncedWork]) -> list[A
     scored = [(measure_overlap(title, work.text), work) for work in works]
     scored.sort(key=lambda entry: -entry[0])
     return [work for score, work in scored if score][:MAX_OVERLAPS]
+
+
+def extract_title(text: str) -> str:
+    """Return the first line of a description, shortened to the length that is announced."""
+    first_line = text.strip().splitlines()[0] if text.strip() else ""
+    return one_line(mask_secrets(first_line[:_MAX_SCREENED_CHARS]), MAX_TITLE_CHARS)

@@ -26,8 +26,8 @@ from peer.extensions.handoff.take_back import (
     request_stop,
     select_handoff,
 )
+from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.runtime.registry import list_live_sessions, register_session
-from peer.extensions.sessions.session_hooks import list_updates
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome

@@ -40,10 +40,11 @@ from peer.extensions.engines.sandbox.kernel_settings import protect_kernel_setti
 from peer.extensions.engines.sandbox.mirrors import Mirrors
 from peer.extensions.engines.sandbox.paths import find_innermost, has_prefix, match_paths
 from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, relay_port
+from peer.extensions.engines.sandbox.secret_sources import list_secret_sources
 from peer.extensions.engines.sandbox.startup import build_link_script, build_startup_script
 from peer.extensions.engines.settings import WORK
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_files import list_secret_sources, remove_stored_tokens
+from peer.kernel.base.secret_files import remove_stored_tokens
 from peer.kernel.platform.shell import split_command
 from peer.kernel.platform.temporary import open_temporary_directory
 from peer.kernel.storage.paths import (

@@ -34,10 +34,10 @@ from peer.extensions.sessions.hooks.current_session import (
 from peer.extensions.sessions.hooks.home_guard import DENIAL, touches_home
 from peer.extensions.sessions.hooks.tool_triggers import build_match_cache_key
 from peer.extensions.sessions.runtime import registry, waking
+from peer.extensions.sessions.runtime.hooks import SessionHooks
 from peer.extensions.sessions.runtime.inbox import mark_shown_as_read
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.extensions.sessions.runtime.withheld import take_user_notice
-from peer.extensions.sessions.session_hooks import SessionHooks
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.state_keys import AGENT_LIFECYCLE, HOOK_TICK_AT, IS_LEARNING
 from peer.extensions.sessions.storage.agent_sessions import (

@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, TypedDict, Unpack
 
 from peer.extensions.sessions.runtime import EDIT_WINDOW_MS, LOCK_PREFIX
-from peer.extensions.sessions.session_hooks import SessionHooks
+from peer.extensions.sessions.runtime.hooks import SessionHooks
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSession,
     AgentSessionStore,

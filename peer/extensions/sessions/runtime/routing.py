@@ -20,12 +20,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.extensions.sessions.runtime.hooks import SessionHooks, list_updates
 from peer.extensions.sessions.runtime.registry import (
     end_dead_sessions,
     find_successor,
     list_live_sessions,
 )
-from peer.extensions.sessions.session_hooks import SessionHooks, list_updates
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSession,
     AgentSessionStore,

@@ -20,6 +20,7 @@ import re
 from collections import Counter
 from typing import NamedTuple
 
+from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.runtime.inbox import (
     is_for_calling_agent,
     list_assigned_messages,
@@ -31,7 +32,6 @@ from peer.extensions.sessions.runtime.withheld import (
     find_obstacle,
     update_wake_problems,
 )
-from peer.extensions.sessions.session_hooks import list_updates
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage import wakes
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore, RoutedMessage

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.extensions.sessions.session_hooks import list_updates
+from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.storage.wakes import WakeStore

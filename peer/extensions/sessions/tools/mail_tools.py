@@ -10,8 +10,8 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Literal
 
+from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.runtime.inbox import mark_shown
-from peer.extensions.sessions.session_hooks import list_updates
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message, is_urgent

@@ -12,9 +12,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from peer.extensions.tasks.budgets.portions import list_portions
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
 from soma_protocol import DAY_MS

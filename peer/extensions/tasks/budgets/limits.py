@@ -501,3 +501,9 @@ def to_micro_usd(dollars: float) -> int:
 def format_dollars(micro_usd: int) -> str:
     """Format millionths of a dollar as `$0.42`, or as `$0.0042` for less than a cent."""
     return format_usd(micro_usd / 1_000_000)
+
+
+def awaits_relayed_answer(peer: LocalPeer, state: str, notifiers: Sequence[str]) -> bool:
+    """Return whether a task with this state and notifiers can resume without its submitter."""
+    is_asking = state == "needs_input" and bool(notifiers)
+    return is_asking and bool(peer.home.state.get(HAS_SHARED_BOT))

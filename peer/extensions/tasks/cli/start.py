@@ -10,13 +10,13 @@ import click
 
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.launcher import start_worker
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_repair
 from peer.extensions.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
 from peer.extensions.tasks.repository.network_access import decide_access, list_access_requests
 from peer.extensions.tasks.repository.repository_data import name_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.tool_servers.approvals import list_task_requests
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
@@ -137,6 +137,7 @@ def _describe_start(peer: Peer, ids: Sequence[str], status: StartStatus) -> tupl
     fields: Row = {"may_sleep": status.may_sleep, "start": status}
     is_confirmed = not (status.is_pending or status.is_stopped)
     notes = []
+    is_confirmed = not (status.is_pending or status.is_stopped)
     for hooks in list_hooks(TaskHooks):
         more_fields, more_notes = hooks.describe_start(peer.local, tasks, is_confirmed=is_confirmed)
         fields |= more_fields

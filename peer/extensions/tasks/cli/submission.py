@@ -9,6 +9,7 @@ import click
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.cli.start import is_interactive
 from peer.extensions.tasks.formatting.equipment import describe_lacks, describe_model
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle.merge_records import get_target
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.overlap import (
@@ -18,7 +19,6 @@ from peer.extensions.tasks.overlap import (
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation

@@ -21,7 +21,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.heartbeat import AnnouncedTask
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import find_secret
-from peer.knowledge.insights.overlap import extract_title
+from peer.knowledge.insights.team_work import extract_title
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, limits
 from soma_protocol.relay import cluster_of

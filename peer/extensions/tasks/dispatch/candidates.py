@@ -1,4 +1,4 @@
-"""List the engines and models that could run a task, and read those of a past run."""
+"""List the engines and models that could run a task."""
 
 from __future__ import annotations
 
@@ -9,8 +9,6 @@ from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.ranking import (
     has_default_engines,
-    is_engine_name,
-    is_model_name,
     list_connected_engines,
     list_entries,
     list_level_candidates,
@@ -19,15 +17,8 @@ from peer.extensions.engines.selection.ranking import (
 from peer.extensions.engines.selection.status import list_installed_engines
 from peer.extensions.engines.wire import escalate_level
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
-from peer.extensions.tasks.storage.rows import AgentRun, get_run_engine
 from peer.extensions.tasks.terminal.state import has_interface
 from peer.kernel.base.local_peer import LocalPeer
-
-
-def format_shared_engine(run: AgentRun) -> tuple[str | None, str | None]:
-    """Return the engine and model of a run as message fields, each None if it is invalid."""
-    engine, model = get_run_engine(run) or ("", "")
-    return engine if is_engine_name(engine) else None, model if is_model_name(model) else None
 
 
 def list_required_engines(peer: LocalPeer, options: TaskOptions) -> list[str]:

@@ -14,11 +14,12 @@ import subprocess
 from contextlib import suppress
 
 from peer.extensions.engines.settings import WORK
-from peer.extensions.tasks.attempt_hooks import AttemptHooks
 from peer.extensions.tasks.dispatch.idle_workers import remove_marker
 from peer.extensions.tasks.dispatch.shell_logins import is_login_needed
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.merge_state import list_ready_tasks
+from peer.extensions.tasks.policy.hooks import can_run_repository_tasks
 from peer.extensions.tasks.state_keys import INHIBITOR_REFUSED_AT
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.slots import list_worker_slots
@@ -32,7 +33,6 @@ from peer.extensions.tasks.storage.worker_files import (
     name_merge_lock,
     slot_lock_name,
 )
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.workspace.in_use import list_tasks_with_workspace
@@ -176,7 +176,7 @@ def list_free_merge_queues(peer: LocalPeer) -> list[str]:
     return [
         queue_id
         for queue_id in dict.fromkeys([*peer.home[MergeQueueStore].list_changed(), *queue_ids])
-        if list_hooks(AttemptHooks) and not lock.is_held(peer.folder, name_merge_lock(queue_id))
+        if can_run_repository_tasks() and not lock.is_held(peer.folder, name_merge_lock(queue_id))
     ]
 
 

@@ -8,11 +8,11 @@ from textwrap import wrap
 from typing import TYPE_CHECKING, Any
 
 from peer.extensions.tasks.formatting.equipment import describe_lacks, describe_model
+from peer.extensions.tasks.hooks import can_open_pull_requests
 from peer.extensions.tasks.lifecycle.evidence import (
     describe_evidence,
     describe_result,
 )
-from peer.extensions.tasks.task_hooks import can_open_pull_requests
 from peer.extensions.tasks.wire.tasks import PLAN, SETTLED_STATES
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import (

@@ -10,11 +10,11 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.pull_requests import PullRequestSummary
 from peer.extensions.tasks.state_keys import MERGE_RECORD
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
 from soma_protocol.records import replace

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from peer.extensions.tasks.dispatch.candidates import format_shared_engine
 from peer.extensions.tasks.git.message_text import limit_proposal
+from peer.extensions.tasks.lifecycle.run_engines import format_shared_engine
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore

@@ -21,9 +21,9 @@ from collections.abc import Sequence
 
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.wire import AccessLevel
-from peer.extensions.tasks.attempt_hooks import require_support
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
+from peer.extensions.tasks.policy.hooks import require_support
 from peer.extensions.tasks.policy.provenance import (
     get_calling_task,
     is_approved,

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Literal, get_args
 
 from peer.extensions.tasks.budgets.funding import lacks_allowance
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.merge_state import is_baseline_due, is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES, is_unaccepted
@@ -28,7 +29,6 @@ from peer.extensions.tasks.progress.model import AbsenceCode, Progress
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.tool_servers import offers
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.workspace.hints import list_task_hints

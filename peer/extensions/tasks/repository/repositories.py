@@ -15,6 +15,7 @@ from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.rules import read_rules
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.git.working_tree import TreeSnapshot
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.pull_requests import RemoteBase
 from peer.extensions.tasks.repository.copies import list_copied_files
@@ -28,7 +29,6 @@ from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.wire.task_records import MergeQueueState, RepositoryConfig
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import identify_repository

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from peer.extensions.sessions.session_hooks import Update, list_updates
+from peer.extensions.sessions.runtime.hooks import Update, list_updates
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.storage.database import Store

@@ -10,8 +10,8 @@ from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.lifecycle.merge_records import recall_landing
 from peer.extensions.tasks.policy import acceptance
 from peer.extensions.tasks.policy.acceptance import Finding, encode_path
+from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.policy.user_review import list_shown_commits
-from peer.extensions.tasks.result_hooks import ResultHooks
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command

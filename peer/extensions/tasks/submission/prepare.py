@@ -25,6 +25,7 @@ from peer.extensions.tasks.dispatch.engine_offers import check_tool_choice
 from peer.extensions.tasks.dispatch.select_engine import predict_engine
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.git.working_tree import TreeSnapshot
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.confinement import describe_missing_confinement
 from peer.extensions.tasks.policy.provenance import get_calling_task
@@ -53,7 +54,6 @@ from peer.extensions.tasks.submission.eligibility import describe_blocker, descr
 from peer.extensions.tasks.submission.equipment import EquipmentPreview
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.terminal.tmux import require_tmux
 from peer.extensions.tasks.wire.task_messages import Lack
 from peer.extensions.tasks.wire.tasks import PLAN, SHELL, infer_method

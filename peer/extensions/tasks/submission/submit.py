@@ -16,7 +16,6 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
-from peer.extensions.tasks.attempt_hooks import require_support
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.announcements import may_announce_new_task, record_announcements
 from peer.extensions.tasks.dispatch.assign import select_coordinator, validate_remote_task
@@ -29,6 +28,7 @@ from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.lifecycle.transitions import check_dependencies, next_occurrence_ms
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.policy import permissions
+from peer.extensions.tasks.policy.hooks import require_support
 from peer.extensions.tasks.repository import copies, repositories
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 
-from peer.extensions.sessions.session_hooks import list_updates
+from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS, PREVIEW_CHARS, InboxReader
 from peer.extensions.sessions.tools.results import ResultReader
 from peer.extensions.tasks.api import Tasks

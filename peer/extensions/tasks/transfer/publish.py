@@ -12,6 +12,7 @@ A submitter gets a record even if its attachments cannot be packed, with the cau
 from __future__ import annotations
 
 from peer.extensions.tasks.budgets.portions import get_reserved_portion
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import faults, leases, offers, transitions, updates
 from peer.extensions.tasks.lifecycle.context_files import (
     collect_context_files,
@@ -21,7 +22,6 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.transfer import artifacts, records
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.extensions.tasks.wire.task_messages import (

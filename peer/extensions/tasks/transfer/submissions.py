@@ -12,6 +12,7 @@ from typing import Any
 
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.budgets.funding import get_terms
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import faults, leases, updates
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy.notifiers import choose_notifiers
@@ -21,7 +22,6 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import UNASSIGNED, PendingCommand, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.transfer import allowances, artifacts, records
 from peer.extensions.tasks.wire.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskSubmission
 from peer.extensions.tasks.wire.task_records import MergeQueueState

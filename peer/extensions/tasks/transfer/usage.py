@@ -16,8 +16,8 @@ from peer.extensions.tasks.budgets.portions import (
     list_reservations,
     reserve_portion,
 )
-from peer.extensions.tasks.dispatch.candidates import format_shared_engine
 from peer.extensions.tasks.lifecycle import updates
+from peer.extensions.tasks.lifecycle.run_engines import format_shared_engine
 from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts
 from peer.extensions.tasks.storage.rows import MAX_USAGE, AgentRun, Task
 from peer.extensions.tasks.storage.store import TaskStore

@@ -22,8 +22,8 @@ from peer.extensions.tasks.lifecycle.merge_records import (
     is_stranded,
 )
 from peer.extensions.tasks.lifecycle.review_records import find_reviewed_task, list_reviews
+from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.progress.assess import assess_tasks, lacks_commits
-from peer.extensions.tasks.result_hooks import ResultHooks
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.action_kinds import get_task_id

@@ -22,7 +22,6 @@ from peer.extensions.engines.sandbox.policy import (
 from peer.extensions.engines.sandbox.refusals import RefusalFinder
 from peer.extensions.engines.sandbox.spawn import build_unconfined_environment, start_process
 from peer.extensions.engines.wire import Refusal
-from peer.extensions.tasks.attempt_hooks import AttemptHooks
 from peer.extensions.tasks.dispatch.launcher import start_requested_worker
 from peer.extensions.tasks.equipment.loader import Equipment
 from peer.extensions.tasks.equipment.selection import load_task_equipment
@@ -50,7 +49,6 @@ from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer, load_announced_interval_ms
 from peer.kernel.base.secret_formats import mask_prefixed_secrets
 from peer.kernel.delivery.between_ticks import fetch_orders
-from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import get_home_root, make_private_folder
@@ -412,13 +410,16 @@ def _wait_for_previous_attempt(folder: str) -> Iterator[None]:
 
 
 @contextmanager
-def open_attempt(peer: LocalPeer, slot: int, task: Task) -> Iterator[Attempt]:
+def open_attempt(
+    peer: LocalPeer, slot: int, task: Task, attempt_class: type[Attempt]
+) -> Iterator[Attempt]:
     """Create a task's directory, open its log and take its locks for the duration of an attempt.
 
     Args:
         peer: The local peer.
         slot: The worker's slot number.
         task: The task that the worker has claimed.
+        attempt_class: The class that provides the task's workspace.
     """
     folder = get_task_dir(peer, task.id)
     make_private_folder(folder if task.options.repo else locate_working_directory(peer, task))
@@ -429,8 +430,7 @@ def open_attempt(peer: LocalPeer, slot: int, task: Task) -> Iterator[Attempt]:
         open_task_log(folder) as log,
         lock.try_acquire_inheritable(peer.folder, f"agent-{slot}.lock") as lock_fd,
     ):
-        classes = (hooks.select_attempt_class(task) for hooks in list_hooks(AttemptHooks))
-        yield next(filter(None, classes), Attempt)(peer, task, lock_fd, log)
+        yield attempt_class(peer, task, lock_fd, log)
 
 
 @contextmanager

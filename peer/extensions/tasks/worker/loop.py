@@ -12,7 +12,6 @@ from collections.abc import Callable
 from functools import partial
 
 from peer.extensions.sessions.runtime.exchange import fetch_spending, publish_presence
-from peer.extensions.tasks.attempt_hooks import AttemptHooks
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.budgets.portions import set_local_portion
 from peer.extensions.tasks.dispatch import assign, assignee
@@ -26,6 +25,7 @@ from peer.extensions.tasks.dispatch.launcher import (
     update_inhibitor,
 )
 from peer.extensions.tasks.dispatch.shell_logins import wait_with_login
+from peer.extensions.tasks.hooks import TaskHooks, WorkerStage
 from peer.extensions.tasks.learning import feedback, lessons
 from peer.extensions.tasks.lifecycle import faults, merge_state, transitions, updates
 from peer.extensions.tasks.lifecycle.incidents import record_incident
@@ -40,7 +40,6 @@ from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import WAITING_LOCK, slot_lock_name
 from peer.extensions.tasks.submission import submit
-from peer.extensions.tasks.task_hooks import TaskHooks, WorkerStage
 from peer.extensions.tasks.tool_servers.approvals import list_task_requests
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.transfer import artifacts
@@ -48,8 +47,9 @@ from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.worker.adopted_work import find_adopted_outcome
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.fault_handling import repeat_after_faults
+from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.merge_thread import MergeQueueThread
-from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
+from peer.extensions.tasks.worker.orphans import clean_up_attempts
 from peer.extensions.tasks.worker.resumption import resume_attempt
 from peer.extensions.tasks.worker.tool_servers import check_approvals
 from peer.kernel.base import lock

@@ -28,6 +28,7 @@ from peer.extensions.tasks.wire.tasks import AGENT, SHELL, parse_sleep_seconds
 from peer.extensions.tasks.worker.agent_run import run_agent
 from peer.extensions.tasks.worker.attempt import Attempt, follow_output, open_attempt
 from peer.extensions.tasks.worker.fault_handling import pausing_on_full_disk, release_if_faulty
+from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.work import Work, run_and_save
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.config.settings import load_settings
@@ -35,6 +36,7 @@ from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import build_shell_command, split_command
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError, UsageError
@@ -74,7 +76,10 @@ def make_task_runner(
             raise
 
     def run_attempt(peer: LocalPeer, task: Task) -> AttemptOutcome:
-        with open_attempt(peer, slot, task) as attempt, pausing_on_full_disk(attempt):
+        with (
+            open_attempt(peer, slot, task, _select_attempt_class(task)) as attempt,
+            pausing_on_full_disk(attempt),
+        ):
             if attempt.lock_fd is None:
                 return AttemptOutcome(
                     error=_SLOT_BUSY, retry_at_ms=peer.clock.wall_ms() + _SLOT_BUSY_RETRY_MS
@@ -247,3 +252,8 @@ def _run_agent_task(attempt: Attempt, run_engine: Work) -> AttemptOutcome:
         attempt.write_log(description)
         attempt.remarks.append(f"{_OVERLAP_ADVICE} {UNTRUSTED_NOTICE}\n{description}")
     return run_engine(attempt)
+
+
+def _select_attempt_class(task: Task) -> type[Attempt]:
+    classes = (hooks.select_attempt_class(task) for hooks in list_hooks(AttemptHooks))
+    return next(filter(None, classes), Attempt)

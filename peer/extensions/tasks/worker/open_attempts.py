@@ -13,18 +13,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from peer.extensions.engines.file_names import AGENT_LOGIN
-from peer.extensions.tasks.attempt_hooks import AttemptHooks
 from peer.extensions.tasks.storage.worker_files import (
-    ATTEMPT_LOCK,
     OPEN_ATTEMPTS,
-    list_open_attempts,
 )
 from peer.extensions.tasks.task_paths import get_task_dir
-from peer.kernel.base import lock
 from peer.kernel.base.caller import TOOL_PROCESS_SUFFIX
 from peer.kernel.base.child_process import kill_leftover_processes
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.platform.temporary import delete_temporary_directory
 from peer.kernel.storage.paths import make_private_folder
@@ -33,7 +28,7 @@ from peer.kernel.storage.paths import make_private_folder
 @contextmanager
 def record_attempt(peer: LocalPeer, task_id: str, attempt_id: str) -> Iterator[None]:
     """Keep an attempt's record during the `with` block. The caller holds `ATTEMPT_LOCK`."""
-    _clear_orphans(peer, task_id)
+    clear_orphans(peer, task_id)
     path = _locate_record(peer, task_id)
     make_private_folder(str(path.parent))
     with suppress(OSError):  # A full disk must not abort the task.
@@ -51,18 +46,8 @@ def record_directory(peer: LocalPeer, task_id: str, directory: str) -> None:
             file.write(f"{directory}\n")
 
 
-def clean_up_attempts(peer: LocalPeer) -> None:
-    """Kill the processes and delete the temporary files that dead workers have left behind."""
-    for task_id in list_open_attempts(peer):
-        folder = get_task_dir(peer, task_id)
-        with lock.try_acquire(folder if os.path.isdir(folder) else None, ATTEMPT_LOCK) as is_free:
-            if is_free:
-                _clear_orphans(peer, task_id)
-    for hooks in list_hooks(AttemptHooks):
-        hooks.clean_up(peer)
-
-
-def _clear_orphans(peer: LocalPeer, task_id: str) -> None:
+def clear_orphans(peer: LocalPeer, task_id: str) -> None:
+    """Kill the processes and delete the files in a task's record. The caller holds its lock."""
     try:
         text = _locate_record(peer, task_id).read_text(encoding="utf-8", errors="replace")
     except FileNotFoundError:

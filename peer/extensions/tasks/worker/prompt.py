@@ -19,7 +19,6 @@ from peer.extensions.memory.selection.selector import record_shown, select_insig
 from peer.extensions.memory.selection.situation import Situation, identify_task_conversation
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
-from peer.extensions.tasks.attempt_hooks import AttemptHooks
 from peer.extensions.tasks.learning.feedback import LESSON_PREFIX, record_shown_insights
 from peer.extensions.tasks.learning.file_history import open_task_history
 from peer.extensions.tasks.lifecycle.context_files import (
@@ -42,12 +41,12 @@ from peer.extensions.tasks.storage.rows import AgentRun
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.submission.agent_plan import MAX_AGENT_PLAN_TASKS, MAX_DRAFT_BYTES
-from peer.extensions.tasks.task_hooks import TaskHooks
 from peer.extensions.tasks.task_paths import FILES
 from peer.extensions.tasks.views.task_notes import LIMITS_REMINDER, format_note
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
 from peer.extensions.tasks.worker.equipment import describe_equipment
+from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.kernel.base.skill_format import DIRECTORY_PLACEHOLDER
 from peer.kernel.base.text import truncate
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
@@ -348,7 +347,7 @@ def _describe_input_files(attempt: Attempt) -> Iterator[str]:
         directory = os.path.join(attempt.inputs_directory, FILES)
         names = quote_untrusted("\n".join(files))
         yield f"These files for the task are in {directory}:\n{names}"
-    for hooks in list_hooks(TaskHooks):
+    for hooks in list_hooks(AttemptHooks):
         yield from hooks.describe_inputs(attempt.task, attempt.inputs_directory)
 
 

@@ -1,22 +1,18 @@
-"""The places at which an extension lets a worker run tasks that have a repository or a check."""
+"""The places at which an extension takes part in a worker's attempts at tasks."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
-from peer.kernel.extension_points import list_hooks
-from soma_protocol.errors import UsageError
-
 if TYPE_CHECKING:
-    from peer.extensions.tasks.storage.options import TaskOptions
     from peer.extensions.tasks.storage.rows import Task
     from peer.extensions.tasks.worker.attempt import Attempt
     from peer.kernel.base.local_peer import LocalPeer
 
 
 class AttemptHooks:
-    """Hooks for a worker. A subclass provides the checkouts and runs the checks."""
+    """Hooks for a worker, which provide checkouts, run checks and add to prompts."""
 
     def select_attempt_class(self, task: Task) -> type[Attempt] | None:
         """Return the class that provides a task's workspace, or None if a directory suffices."""
@@ -24,6 +20,10 @@ class AttemptHooks:
 
     def describe_workspace(self, attempt: Attempt, *, has_tools: bool) -> Iterable[str]:
         """Return the sections of a prompt that say how the agent's files become its result."""
+        return ()
+
+    def describe_inputs(self, task: Task, inputs_directory: str) -> Iterable[str]:
+        """Return the sections of an agent's prompt that follow the list of its input files."""
         return ()
 
     def describe_commands(self, attempt: Attempt) -> Iterable[str]:
@@ -40,12 +40,3 @@ class AttemptHooks:
 
     def clean_up(self, peer: LocalPeer) -> None:
         """Kill the processes and delete the temporary files that dead workers have left."""
-
-
-def require_support(options: TaskOptions) -> None:
-    """Raise UsageError if a task has a repository or a check, which this machine cannot handle."""
-    if (options.repo or options.check) and not list_hooks(AttemptHooks):
-        raise UsageError(
-            "no extension on this machine runs tasks that have a repository or a check",
-            "install one, or pass --no-repo and remove --check",
-        )

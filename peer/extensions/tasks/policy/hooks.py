@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from peer.kernel.extension_points import list_hooks
+from soma_protocol.errors import UsageError
+
 if TYPE_CHECKING:
     from peer.extensions.tasks.policy.acceptance import Finding
+    from peer.extensions.tasks.storage.options import TaskOptions
     from peer.extensions.tasks.storage.rows import Task
     from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.base.text import Row
@@ -14,6 +18,8 @@ if TYPE_CHECKING:
 
 class ResultHooks:
     """Hooks for the results of tasks. All but `filter_gated_paths` may run git."""
+
+    runs_repository_tasks = False
 
     def refresh(self, peer: LocalPeer, *, may_move: bool = True) -> None:
         """Update the stored state after changes outside peer. It must be cheap if there are none.
@@ -42,3 +48,17 @@ class ResultHooks:
 
     def check_deletion(self, peer: LocalPeer, task: Task) -> None:
         """Raise SomaError if an old task's directory has files that exist nowhere else."""
+
+
+def can_run_repository_tasks() -> bool:
+    """Return whether an extension provides checkouts, checks and merge queues."""
+    return any(hooks.runs_repository_tasks for hooks in list_hooks(ResultHooks))
+
+
+def require_support(options: TaskOptions) -> None:
+    """Raise UsageError if a task has a repository or a check, which this machine cannot handle."""
+    if (options.repo or options.check) and not can_run_repository_tasks():
+        raise UsageError(
+            "no extension on this machine runs tasks that have a repository or a check",
+            "install one, or pass --no-repo and remove --check",
+        )

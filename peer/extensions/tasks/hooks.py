@@ -6,7 +6,7 @@ task depends on a hook, because a peer that lacks the extension must enforce it 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Literal
 
 from peer.kernel.extension_points import list_hooks
@@ -73,10 +73,6 @@ class TaskHooks:
         `may_embed` is False in a tick, which must not load the embedding model.
         """
         return {}
-
-    def describe_inputs(self, task: Task, inputs_directory: str) -> Iterable[str]:
-        """Return the sections of an agent's prompt that follow the list of its input files."""
-        return ()
 
     def fetch_base(self, peer: LocalPeer, path: str, branch: str) -> RemoteBase | None:
         """Fetch the remote's branch at which a pull request from the clone at `path` starts."""

@@ -6,13 +6,13 @@ import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from peer.extensions.tasks.task_hooks import TaskHooks
+from peer.extensions.tasks.worker.hooks import AttemptHooks
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
 
 
-class HandoffTaskHooks(TaskHooks):
+class HandoffAttemptHooks(AttemptHooks):
     """The prompt of a handoff."""
 
     def describe_inputs(self, task: Task, inputs_directory: str) -> Iterator[str]:
