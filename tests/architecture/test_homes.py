@@ -18,6 +18,7 @@ STORES = {"db", *(name for name in vars(Home) if name[0] != "_")} - {
     "unload",
     "close",
 }
+STORE_USE = re.compile(rf"home(?:\[|\.(?:{'|'.join(STORES)})\b(?!\"))")
 SQL = re.compile(r"\b(?:SELECT .+ FROM|UPDATE \w+ SET|DELETE FROM|INSERT (?:OR \w+ )?INTO) ")
 # Exempt are the helpers, planted bugs (which quote product code) and tests of the storage itself.
 EXEMPT = (
@@ -27,13 +28,13 @@ EXEMPT = (
     "crash/planted_bugs.py",
     "knowledge/test_full_text_search.py",
     "extensions/collective/test_migration.py",
+    "extensions/memory/test_vectors.py",
     "extensions/tasks/test_statistics.py",
     "kernel/storage/test_schema.py",
     "kernel/storage/test_paths.py",
     "kernel/storage/test_quarantine_limits.py",
     "kernel/storage/test_query_cache.py",
     "kernel/storage/test_statistics.py",
-    "kernel/storage/test_vectors.py",
     "kernel/storage/test_wal_preallocation.py",
     "kernel/delivery/test_outbox_floods.py::test_one_author_filling_the_quarantine_does_not_evict_another_authors_content",
     "kernel/delivery/test_outbox_floods.py::test_quarantine_tracks_a_limited_number_of_possibly_half_written_files",
@@ -53,6 +54,8 @@ def accesses_storage(node: ast.AST) -> bool:
     match node:
         case ast.Attribute(ast.Attribute(attr=owner) | ast.Name(id=owner), store):
             return owner.lstrip("_") == "home" and store in STORES
+        case ast.Subscript(ast.Attribute(attr=owner) | ast.Name(id=owner), ast.Name()):
+            return owner.lstrip("_") == "home"
         case ast.Constant(str(text)):
             return bool(SQL.search(text))
     return False
@@ -62,7 +65,7 @@ def find_storage_accesses() -> Iterator[str]:
     """Yield `file::function:line` for each use of a home's stores or of SQL in the tests."""
     for file in sorted(TESTS.rglob("*.py")):
         text = file.read_text(encoding="utf-8")
-        if not re.search(rf"home\.(?:{'|'.join(STORES)})\b(?!\")", text) and not SQL.search(text):
+        if not STORE_USE.search(text) and not SQL.search(text):
             continue  # Parsing every file would take seconds.
         for definition in ast.parse(text).body:
             location = f"{file.relative_to(TESTS).as_posix()}::{getattr(definition, 'name', '')}"

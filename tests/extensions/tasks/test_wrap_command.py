@@ -116,6 +116,7 @@ def test_cancelled_task_is_killed_through_the_wrapper(cli: PeerCli) -> None:
     pid = cli.base / "pid"
     stop = f"{sys.executable} {cli.base / 'stop'}"
     (cli.base / "stop").write_text(
+        "from peer.extensions.tasks.storage.store import TaskStore\n"
         "from peer.kernel.base.local_peer import open_peer\n"
         "from peer.kernel.storage.paths import select_identity\n"
         f"peer = open_peer(*select_identity({str(cli.home)!r}, 'peers', 'core', None))\n"

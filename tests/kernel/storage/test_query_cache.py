@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 
 import pytest
 
+from peer.kernel.extension_points import list_manifests
 from peer.kernel.storage import Home, create_home, open_home, state_keys
 from peer.kernel.storage.key_value import KeyValueStore
 from peer.kernel.storage.state_keys import IntKey, KeyFamily, TextKey
@@ -153,9 +155,19 @@ def test_value_of_the_wrong_type_is_refused(home: Home) -> None:
         home.state.put_all({X1: "one"})
 
 
-def test_each_declared_key_is_stored_under_its_own_name() -> None:
-    for name, key in vars(state_keys).items():
-        if isinstance(key, state_keys.Key):
-            assert key.name == name.lower()
-        elif isinstance(key, KeyFamily):
-            assert key.prefix == f"{name.lower()}:"
+def test_each_declared_key_is_stored_under_its_own_unique_name() -> None:
+    modules = [state_keys] + [
+        import_module(f"{manifest.package}.state_keys")
+        for manifest in list_manifests()
+        if Path(manifest.get_path("state_keys.py")).exists()
+    ]
+    declared: dict[str, object] = {}
+    for module in modules:
+        for name, key in vars(module).items():
+            if isinstance(key, state_keys.Key):
+                assert key.name == name.lower()
+            elif isinstance(key, KeyFamily):
+                assert key.prefix == f"{name.lower()}:"
+            else:
+                continue
+            assert declared.setdefault(name, key) is key, f"{module.__name__} repeats {name}"
