@@ -271,7 +271,7 @@ def test_veto_is_kept_for_newcomers_when_its_signer_is_revoked(stewards: Steward
     stewards.sign(stewards.roster("smith"), "kay")
     stewards.tick()
     for name in ("core", "scout", "smith"):
-        stored = stewards.network.peers[name].home.documents.list_by_type(DECISION)
+        stored = homes.list_documents(stewards.network.peers[name], DECISION)
         decisions = [parse_readable_body(Decision, document) for document in stored]
         assert {(entry.decision, entry.scope, entry.subject) for entry in decisions} == {
             ("deny", "lab.eu", REQUEST_HASH)

@@ -17,10 +17,10 @@ class Extension(Manifest):
     }
     command_traits = {"agent": ("task diff", "task fetch")}
     hooks = {
-        "AttemptHooks": "attempt_hooks:CheckoutHooks",
-        "ResultHooks": "result_hooks:CommitHooks",
-        "DemoHooks": "demo.night:NightAct",
-        "SimulationHooks": "simulation.hooks:TaskWorkload",
+        "AttemptHooks": "attempt_hooks:CodeAttemptHooks",
+        "ResultHooks": "result_hooks:CodeResultHooks",
+        "DemoHooks": "demo_hooks:CodeDemoHooks",
+        "SimulationHooks": "simulation_hooks:CodeSimulationHooks",
         "ServiceHooks": "service_hooks:CodeServiceHooks",
         "ViewHooks": "view_hooks:CodeViewHooks",
     }

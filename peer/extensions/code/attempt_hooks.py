@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from peer.kernel.base.local_peer import LocalPeer
 
 
-class CheckoutHooks(AttemptHooks):
+class CodeAttemptHooks(AttemptHooks):
     """Provides checkouts and runs the merge queues."""
 
     def select_attempt_class(self, task: Task) -> type[Attempt] | None:

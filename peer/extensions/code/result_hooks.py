@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from peer.kernel.base.text import Row
 
 
-class CommitHooks(ResultHooks):
+class CodeResultHooks(ResultHooks):
     """Compares the commits of results with the user's repository."""
 
     runs_repository_tasks = True

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.interfaces.demo import run
+from peer.interfaces.demo import run, scenes
 from peer.interfaces.demo.narrator import WIDTH
 from peer.kernel.platform.processes import find_processes_by_variable
 from soma_protocol.errors import SomaError, UsageError
@@ -63,7 +63,7 @@ def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None
     assert lines[-1].strip() == summary["dashboard"]
     dashboard = shlex.split(summary["dashboard"])
     agents = peer("agent", "list", "--json", *dashboard[dashboard.index("web") + 1 :]).json
-    assert {row["name"] for row in agents} == {"lead", *run.EXPERTS}
+    assert {row["name"] for row in agents} == {"lead", *scenes.EXPERTS}
     assert [row["name"] for row in agents if row["state"] == "paused"] == ["stock"]
 
 
@@ -71,7 +71,7 @@ def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None
 def test_demo_fails_and_ends_its_processes_if_the_liar_tells_the_truth(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(run, "LIES", (run.LIE, "parcel limit: 31 kg", "pickup time: 17:00"))
+    monkeypatch.setattr(scenes, "LIES", (scenes.LIE, "parcel limit: 31 kg", "pickup time: 17:00"))
     with pytest.raises(SomaError, match="promo@shop"):
         run.run_demo(str(tmp_path), lambda line: None)
     assert list_processes(tmp_path) == []

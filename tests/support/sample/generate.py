@@ -33,7 +33,7 @@ import tempfile
 from collections.abc import Sequence
 from dataclasses import replace
 
-from peer.interfaces.demo.run import AGENTS_FOLDER
+from peer.interfaces.demo.scenes import AGENTS_FOLDER
 from peer.kernel.storage.paths import IdentityRole, list_identities, save_identity
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.signing import Signer

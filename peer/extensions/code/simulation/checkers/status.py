@@ -12,7 +12,6 @@ from peer.simulation.instance import Instance
 from peer.simulation.parsing import strip_cluster
 from peer.simulation.world import World
 from soma_protocol import HOUR_MS
-from soma_registry.memory import MemoryShare
 
 MAX_SILENT_ROUNDS = 4  # A lease, and the round in which the last heartbeat is read.
 MAX_BACKOFF_MS = HOUR_MS
@@ -35,7 +34,7 @@ class StatusChecker(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._reached_ms: dict[str, int] = {}
-        self._isolated_operations: dict[str, tuple[MemoryShare, int]] = {}
+        self._isolated_operations: dict[str, tuple[object, int]] = {}  # Partition and time.
         self._states: dict[str, set[tuple[str, int, int, str]]] = {}
         self._active_ms = 0
 

@@ -6,13 +6,14 @@ import os
 import re
 
 from peer.extensions.code.demo.project import ENGINE_FILE, write_project
-from peer.interfaces.demo.run import Demo, DemoHooks, require_output
+from peer.interfaces.demo.hooks import DemoHooks
+from peer.interfaces.demo.scenes import Demo, require_output
 from peer.kernel.platform.programs import find_program, get_console_python
 from peer.kernel.platform.shell import join_command
 from soma_protocol.errors import SomaError
 
 
-class NightAct(DemoHooks):
+class CodeDemoHooks(DemoHooks):
     """A scripted agent works through a plan, and the user merges its results."""
 
     def prepare(self) -> dict[str, str]:

@@ -19,10 +19,10 @@ from soma_protocol.governance.documents import COORDINATOR_ROLE_PREFIX, SQUAD_RO
 REGISTERED_MODULES = (faults, night, status, tasks)
 
 
-class TaskWorkload(SimulationHooks):
+class CodeSimulationHooks(SimulationHooks):
     """Tasks from every peer to one squad, or the plans of one user for a repository."""
 
-    scenario_folder = os.path.join(os.path.dirname(__file__), "scenarios")
+    scenario_folder = os.path.join(os.path.dirname(__file__), "simulation", "scenarios")
     traffic_kinds = ("task",)
     user_traffic_kinds = ("plan", "command")
 
