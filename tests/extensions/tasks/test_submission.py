@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.extensions.tasks import attempt_hooks
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.commands import do
+from peer.extensions.tasks.policy import hooks as result_hooks
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import prepare, submit
@@ -177,7 +177,7 @@ def test_repository_or_check_is_refused_without_an_extension_that_runs_it(
 ) -> None:
     peer = network.peers["core"]
     stored = submit.add_task(peer, TEXT)._replace(options=options)
-    monkeypatch.setattr(attempt_hooks, "list_hooks", lambda _: [])
+    monkeypatch.setattr(result_hooks, "list_hooks", lambda _: [])
     with pytest.raises(UsageError, match="no extension"):
         submit.add_task(peer, TEXT, options=options)
     with pytest.raises(UsageError, match="no extension"):

@@ -249,12 +249,6 @@ def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) ->
     ]
 
 
-def awaits_relayed_answer(peer: LocalPeer, state: str, notifiers: Sequence[str]) -> bool:
-    """Return whether a task with this state and notifiers can resume without its submitter."""
-    is_asking = state == "needs_input" and bool(notifiers)
-    return is_asking and bool(peer.home.state.get(HAS_SHARED_BOT))
-
-
 def can_restart(task: Task, action: str) -> bool:
     """Return whether a command on a task can lead to new attempts, also at other tasks."""
     # Withdrawing a commit can put later ones into conflict.
