@@ -12,11 +12,9 @@ def rest(turn: Turn) -> None:
     """Do nothing."""
 
 
-def wake(team: Team, name: str) -> list[tuple[str, str]]:
-    """Start a turn, and return the value and the state of each vote in its briefing."""
+def wake(team: Team, name: str) -> None:
     team.api().send(name, "Hello.")
     team.run()
-    return [(row["value"], row["state"]) for row in team.briefings[name][-1].sections["votes"]]
 
 
 def test_teammate_sees_unannounced_work_but_not_the_text_of_its_messages(make_team) -> None:

@@ -15,7 +15,7 @@ from peer.trust.stewards.decisions import find_decision_subject, sign_decision
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from tests.agents.conftest import make_team
-from tests.agents.test_teamwork import rest, wake
+from tests.agents.test_teamwork import rest
 from tests.support.turns import OWNER, Team
 
 __all__ = ["make_team"]
@@ -33,6 +33,13 @@ def make_voter(yes: bool) -> Callable[[Turn], None]:
                 Votes(turn.peer).vote(proposal["id"], yes)
 
     return vote
+
+
+def wake(team: Team, name: str) -> list[tuple[str, str]]:
+    """Start a turn, and return the value and the state of each vote in its briefing."""
+    team.api().send(name, "Hello.")
+    team.run()
+    return [(row["value"], row["state"]) for row in team.briefings[name][-1].sections["votes"]]
 
 
 def start_vote(team: Team, text: str = "release-day Tuesday") -> None:
