@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import pytest
 
-from peer import Turn
 from peer.agents.turns import limits
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import format_status
@@ -17,30 +15,10 @@ from peer.trust.stewards.charters import build_next_charter, get_base_charter
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.governance.documents import Budget
 from soma_protocol.health_issues import HealthIssue
-from tests.support import homes
+from tests.support.agents.turn_helpers import answer, ask, make_paid_team
 from tests.support.turns import OWNER, Team
 
 NAMES = ("design", "ops", "research", "sales", "writing")
-
-
-def answer(turn: Turn) -> str:
-    return "Birch charges 14 euros."
-
-
-def make_paid_team(make_team: Callable[..., Team], *names: str) -> Team:
-    """Return a team in which each turn costs a dollar."""
-
-    def take_turn(turn: Turn) -> str:
-        homes.charge_last_turn(team[turn.agent], "api small", 100, 1_000_000)
-        return answer(turn)
-
-    team = make_team(**dict.fromkeys(names, take_turn))
-    return team
-
-
-def ask(team: Team, name: str = "research") -> None:
-    team.api().send(name, "What does Birch charge?", kind="question")
-    team.run(2)
 
 
 def sign_budget(team: Team, resource: str, amount: int) -> None:

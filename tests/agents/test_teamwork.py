@@ -5,11 +5,8 @@ from __future__ import annotations
 from datetime import timedelta
 
 from peer import Turn
+from tests.support.agents.turn_helpers import rest
 from tests.support.turns import OWNER, Team
-
-
-def rest(turn: Turn) -> None:
-    """Do nothing."""
 
 
 def wake(team: Team, name: str) -> None:

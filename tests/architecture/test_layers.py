@@ -309,7 +309,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/interfaces/web/pages.py": {"_load_templates"},
     "protocol/soma_protocol/cache.py": {"_active_caches"},
     "protocol/soma_protocol/signing.py": {"_load_public_key"},
-    "protocol/soma_protocol/wire.py": {"_adapters", "_converters", "_validators"},
+    "protocol/soma_protocol/wire.py": {"_converters", "_validators"},
     "protocol/soma_protocol/words.py": {"_compile_cjk_run"},
     "registry/soma_registry/interface.py": {"_import_blake2b", "split_path"},
     "registry/soma_registry/nats_connection.py": {"_get_event_loop", "get_connection"},

@@ -84,3 +84,12 @@ class Account(PeerCli):
         """Repeat a command until it lists something, and return that list."""
         wait_until(lambda: self(*arguments, "--json").json)
         return self(*arguments, "--json").json
+
+
+def add_agent(account: Account, name: str, *options: str, **files: str) -> Path:
+    directory = account.directory / name
+    directory.mkdir()
+    for file_name, text in files.items():
+        (directory / file_name.replace("_", ".")).write_text(text)
+    account("agent", "add", name, str(directory), *options, "--yes")
+    return directory

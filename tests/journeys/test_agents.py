@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 from peer.agents.turns.launcher import MAX_RUNNING_TURNS
-from tests.journeys.team import Account
+from tests.journeys.team import Account, add_agent
 from tests.support.polling import wait_until
 
 pytestmark = [pytest.mark.posix, pytest.mark.integration]
@@ -30,15 +30,6 @@ def turn(turn: Turn) -> str:
 SLOW_ONCE = (
     "if [ -e pid ]; then echo 42; else echo $$ $PPID > pid.new; mv pid.new pid; sleep 600; fi"
 )
-
-
-def add_agent(account: Account, name: str, *options: str, **files: str) -> Path:
-    directory = account.directory / name
-    directory.mkdir()
-    for file_name, text in files.items():
-        (directory / file_name.replace("_", ".")).write_text(text)
-    account("agent", "add", name, str(directory), *options, "--yes")
-    return directory
 
 
 def read_log(account: Account, name: str) -> list[Any]:

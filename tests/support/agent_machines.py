@@ -16,6 +16,8 @@ from peer.kernel.storage.paths import select_identity
 from peer.trust.governance.trusted_peers import is_trusted_name
 from tests.support.peer_cli import PeerCli
 
+ADD = ("agent", "add")
+
 
 class Machine(PeerCli):
     """The commands of one home."""

@@ -10,8 +10,7 @@ from typing import Any
 import pytest
 
 from tests.journeys.conftest import laptop
-from tests.journeys.team import Account
-from tests.journeys.test_agents import add_agent
+from tests.journeys.team import Account, add_agent
 
 __all__ = ["laptop"]
 

@@ -15,7 +15,7 @@ from peer.trust.stewards.decisions import find_decision_subject, sign_decision
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from tests.agents.conftest import make_team
-from tests.agents.test_teamwork import rest
+from tests.support.agents.turn_helpers import rest
 from tests.support.turns import OWNER, Team
 
 __all__ = ["make_team"]

@@ -8,8 +8,7 @@ import pytest
 
 from peer.extensions.engines.sandbox.probe import SandboxProblem
 from peer.extensions.engines.turns import command_options
-from tests.interfaces.cli.test_agent_add import ADD
-from tests.support.agent_machines import Machine, create_laptop
+from tests.support.agent_machines import ADD, Machine, create_laptop
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from peer.knowledge.insights.curation.editing import edit_insight
 from peer.knowledge.insights.relevance import Scope
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight, InsightTriggers
-from tests.agents.test_linked_insights import FACT, QUESTION, LinkedTeam
+from tests.support.agents.linked_team import FACT, QUESTION, LinkedTeam
 
 
 @pytest.mark.parametrize("is_task", [False, True])

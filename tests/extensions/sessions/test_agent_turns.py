@@ -13,8 +13,8 @@ from peer.kernel.base.caller import TURN_PROGRAM, UNREGISTERED, Caller
 from peer.kernel.mail.wake_report import NotWoken, explain_sent
 from soma_protocol.records import replace
 from tests.agents.conftest import make_team
-from tests.agents.test_owner_views import answer
 from tests.support.agents.sessions import SessionOpener, open_session
+from tests.support.agents.turn_helpers import answer
 from tests.support.peer_cli import make_network
 from tests.support.turns import OWNER
 

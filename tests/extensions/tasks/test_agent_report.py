@@ -5,7 +5,7 @@ from __future__ import annotations
 from peer.extensions.tasks.views.report import build_report
 from soma_protocol import HOUR_MS
 from tests.agents.conftest import make_team
-from tests.agents.test_owner_views import ask, make_paid_team
+from tests.support.agents.turn_helpers import ask, make_paid_team
 from tests.support.turns import OWNER
 
 __all__ = ["make_team"]

@@ -16,11 +16,9 @@ from peer.service.installation import hosted_agents
 from peer.service.scheduling.service import allow_service_on_demand
 from soma_protocol.errors import SomaError
 from tests.support import homes
-from tests.support.agent_machines import Machine, create_laptop
+from tests.support.agent_machines import ADD, Machine, create_laptop
 from tests.support.polling import wait_until
 from tests.support.scheduler_tools import FakeSchedulerTools
-
-ADD = ("agent", "add")
 
 
 @pytest.fixture
