@@ -366,8 +366,7 @@ class Instance:
 
     def newest_row_id(self, own: int) -> int:
         """Return the row id of the newest own (`own=1`) or received (`own=0`) item, or 0."""
-        row = self.home.db.read_one(f"SELECT max(row_id) FROM item WHERE is_local = {own:d}")
-        return 0 if row is None or row[0] is None else int(row[0])
+        return self.home.db.read_int(f"SELECT max(row_id) FROM item WHERE is_local = {own:d}")
 
     def _wrap_handler(self, handler: Handler | None) -> Handler:
         """Wrap a handler so that each item it handles is counted when the transaction commits."""

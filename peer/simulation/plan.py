@@ -31,6 +31,7 @@ OPT_IN_FAULTS = (
 RATES_PERMILLE = (1, 2, 3, 4, 6, 8, 11, 15, 20, 27, 36, 46, 60)
 MAX_PEERS = 1_000
 # Peer names used when a scenario does not provide enough.
+TRAFFIC_KINDS = ("note", "question", "insight", "alert", "announcement")
 DEFAULT_NAMES = ("core", "librarian", "scout", "smith", "warden", "scribe", "miller")
 CLUSTER = "lab"  # The cluster name in a scenario without links.
 BRIDGES_PER_LINK = 2  # With two bridges, one may fail or be hostile.
@@ -48,7 +49,7 @@ class Scenario:
         ticks: The number of rounds with faults.
         quiet: The number of fault-free rounds that follow.
         every_ms: The length of a round, which is each peer's tick interval.
-        drive: The drive type, one of `DRIVE_TYPES`.
+        drive: The drive type, a key of `DRIVE_LAGS`.
         names: The names of the first peers.
         traffic: The messages per hundred ticks of a peer, by kind.
         faults: The injections per thousand ticks of a peer, or "random" to derive them from the

@@ -43,7 +43,6 @@ class InjectedFault:
         at_ms: The simulated time since the start of the run.
         peer: The peer in whose slot the fault was injected.
         text: A description of the details.
-        until_ms: The time at which the fault ended, or None if it was instantaneous.
     """
 
     key: str
@@ -52,7 +51,6 @@ class InjectedFault:
     at_ms: int
     peer: str
     text: str
-    until_ms: int | None
 
 
 @record
@@ -74,9 +72,6 @@ class RoundStats:
         quarantined: The files that this round's ticks quarantined.
         problems: The problems that those ticks reported.
         paused: How many of those ticks were paused.
-        health: For each observer, one letter per peer in the order of `RunResult.names`: a(live),
-            l(ate), s(uspect), d(ead), h(alted), r(evoked) or u(nknown). `.` marks the observer
-            itself, and `-` means that the observer was absent or did not tick.
     """
 
     number: int
@@ -94,7 +89,6 @@ class RoundStats:
     quarantined: int
     problems: int
     paused: int
-    health: dict[str, str]
 
 
 @record
@@ -158,19 +152,9 @@ _SUMMED_FIELDS = (
 
 
 def merge_rounds(rounds: Sequence[RoundStats]) -> RoundStats:
-    """Combine the statistics of the same round in several clusters.
-
-    Observers have no liveness state for peers in other clusters, so those positions are `-`.
-    """
-    peer_count = sum(len(stats.health) for stats in rounds)
-    health = dict[str, str]()
-    offset = 0
-    for stats in rounds:
-        for observer, letters in stats.health.items():
-            health[observer] = ("-" * offset + letters).ljust(peer_count, "-")
-        offset += len(stats.health)
+    """Combine the statistics of the same round in several clusters."""
     sums = {name: sum(getattr(stats, name) for stats in rounds) for name in _SUMMED_FIELDS}
-    return replace(rounds[0], at_ms=max(stats.at_ms for stats in rounds), health=health, **sums)
+    return replace(rounds[0], at_ms=max(stats.at_ms for stats in rounds), **sums)
 
 
 def merge_results(results: Sequence[RunResult]) -> RunResult:

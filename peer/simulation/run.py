@@ -19,7 +19,6 @@ import heapq
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -43,16 +42,6 @@ CACHE_ENTRIES_PER_PEER = 10  # A heartbeat alone needs three: signature, parsed 
 
 RoundCallback = Callable[[RoundStats, int], None]
 Event = tuple[int, int, Callable[[], None]]
-
-STATE_LETTERS = {
-    "alive": "a",
-    "late": "l",
-    "suspect": "s",
-    "dead": "d",
-    "halted": "h",
-    "revoked": "r",
-    "unknown": "u",
-}
 
 
 def run_simulation(plan: Plan, on_round: RoundCallback | None = None) -> RunResult:
@@ -255,7 +244,6 @@ def _inject_faults(world: World, instance: Instance, rates: dict[str, int]) -> N
         if not world.plan.allows_fault(key) or not _is_running(world, instance):
             continue
         honest_count = len(world.list_honest_members())
-        world.reset_fault_end()
         description = faults.load_faults()[fault](world, instance, world.make_rng("strike", key))
         if description is None and len(world.list_honest_members()) < honest_count:
             description = "the peer turned hostile, but has no target yet"
@@ -271,7 +259,6 @@ def _choose_fault_target(world: World, planned: dict[str, Any]) -> str:
 
 def _sample_round(world: World) -> RoundStats:
     files = dict(walk_files(world.drive.store, ""))
-    names = sorted(world.instances)
     honest_names = {member.name for member in world.list_honest_members()}
     totals = world.round_totals
     return RoundStats(
@@ -290,37 +277,7 @@ def _sample_round(world: World) -> RoundStats:
         quarantined=totals["quarantined"],
         problems=totals["problems"],
         paused=totals["paused"],
-        health={
-            world.display_name(name): _encode_liveness(world.instances[name], names)
-            for name in names
-        },
     )
-
-
-def _encode_liveness(instance: Instance, names: list[str]) -> str:
-    if instance.report is None or not instance.is_member or not instance.powered_on:
-        return "-" * len(names)
-    letters = {name: STATE_LETTERS[state] for name, _, _, state in instance.neighbours.values()}
-    letters[instance.name] = "."
-    return "".join([letters.get(name, "u") for name in names])
-
-
-def _pad_liveness(stats: RoundStats, names: tuple[str, ...]) -> RoundStats:
-    """Extend a round's liveness letters to all peers of the run, in the order of `names`."""
-    present = list(stats.health)
-    if present == list(names):
-        return stats
-    letters = {
-        observer: dict(zip(present, states, strict=True))
-        for observer, states in stats.health.items()
-    }
-    health = {
-        observer: "".join(
-            "." if name == observer else letters.get(observer, {}).get(name, "-") for name in names
-        )
-        for observer in names
-    }
-    return replace(stats, health=health)
 
 
 def _build_result(world: World, rounds: list[RoundStats], violations: list[Any]) -> RunResult:
@@ -354,7 +311,7 @@ def _build_result(world: World, rounds: list[RoundStats], violations: list[Any])
         violations=tuple(violations),
         injected_faults=tuple(world.injected_faults),
         reactions={fault: dict(sorted(counts.items())) for fault, counts in reactions.items()},
-        rounds=tuple(_pad_liveness(stats, names) for stats in rounds),
+        rounds=tuple(rounds),
         latencies=tuple(sorted(world.ledger.latencies)),
         totals=dict(sorted(totals.items())),
         digest=world.digest(),

@@ -18,8 +18,8 @@ from peer.kernel.storage import state_keys
 from peer.simulation.hooks import SimulationHooks, TimedAction
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL
+from peer.simulation.plan import TRAFFIC_KINDS
 from peer.simulation.rng import SeededRng
-from peer.simulation.scenario import TRAFFIC_KINDS
 from peer.simulation.world import World
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question

@@ -10,7 +10,7 @@ from __future__ import annotations
 import heapq
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2b
 from typing import Any, TypeVar
@@ -113,7 +113,6 @@ class World:
         self._undo: dict[int, Callable[[], object]] = {}
         self._event_count = 0
         self._trace = blake2b(digest_size=32)
-        self._until_ms: int | None = None
         view = self.drive.mount("the steward", SeededRng(self.seed, "steward"))
         encrypted = plan.scenario.encrypted
         self.steward = SimulatedSteward(
@@ -154,18 +153,11 @@ class World:
         """
         self.schedule(delay_ms, partial(self._run_recovery, self._event_count + 1))
         self._undo[self._event_count] = undo
-        self._until_ms = self.now_ms + delay_ms
-
-    def reset_fault_end(self) -> None:
-        """Forget when the previous fault ends, so that the next one reports its own end time."""
-        self._until_ms = None
 
     def _run_recovery(self, event_id: int) -> None:
         undo = self._undo.pop(event_id, None)
         if undo is not None and undo() is False:
-            until_ms = self._until_ms
             self.schedule_recovery(self.every_ms // 2, undo)
-            self._until_ms = until_ms
 
     def next_event_ms(self) -> int | None:
         """Return the simulated time of the next scheduled event, or None if there is none."""
@@ -180,10 +172,6 @@ class World:
     def start_quiet_phase(self) -> None:
         """End all active faults and cancel the scheduled events, so the network can converge."""
         self.quiet = True
-        self.injected_faults = [
-            replace(fault, until_ms=self.now_ms) if (fault.until_ms or 0) > self.now_ms else fault
-            for fault in self.injected_faults
-        ]
         for view in self.drive.views.values():
             view.catch_up()
             view.interceptors.clear()
@@ -361,7 +349,6 @@ class World:
         for checker in self.checkers:
             checker.after_operation(instance, "tick", after[0] - calls)
         instance.release_snapshot()
-        self._until_ms = None  # Discard an end time set during the tick.
 
     def send_message(self, instance: Instance, to: Sequence[str], body: Body) -> None:
         """Simulate `peer send` in a separate process, under observation by the checkers.
@@ -514,10 +501,9 @@ class World:
             text: A description of the details.
         """
         injected = InjectedFault(
-            key, fault, self.round, self.now_ms, self.display_name(peer_name), text, self._until_ms
+            key, fault, self.round, self.now_ms, self.display_name(peer_name), text
         )
         self.injected_faults.append(injected)
-        self._until_ms = None
         self.add_to_digest(f"{key} {text}".encode())
 
     def add_to_digest(self, data: bytes) -> None:

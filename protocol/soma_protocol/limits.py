@@ -106,14 +106,5 @@ progress_events_max = 8  # Per message.
 refused_max = 64
 damaged_max = 64
 
-# Summaries of clusters.
-summary_bytes_max = 512 * 1024
-summary_alerts_max = 5
-summary_topics_max = 64
-summary_votes_max = 16
-summary_ballots_max = 2_000
-regional_proposal_bytes_max = 4_096
-summaries_max = 256  # Per bundle.
-bundle_bytes_max = 1024 * 1024
-sketches_bytes_max = 4 * 1024 * 1024  # One bridge's file of sketches.
+# Questions between clusters.
 question_visits_max = 18  # Other clusters that one question may reach.

@@ -22,8 +22,6 @@ from soma_registry.platform import O_NOFOLLOW, UNSUPPORTED_ERRNOS, open_director
 PROBE_FOLDER = ".probe"
 _TIMING_SAMPLES = 5
 _EVENT_TIMEOUT_S = 1.0
-_TEST_MTIME_NS = 1_234_567_891_234_567_891  # Not a multiple of any coarser resolution.
-_RESOLUTIONS_NS = (2_000_000_000, 1_000_000_000, 10_000_000, 1_000_000, 1_000, 100, 1)
 _CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | O_NOFOLLOW
 
 
@@ -36,8 +34,6 @@ class DriveCapabilities:
         supports_exclusive_create: Whether exclusive creation fails for an existing file.
         syncs_files: Whether files can be synced.
         syncs_folders: Whether directories can be synced.
-        case_insensitive: Whether file names ignore case.
-        mtime_resolution_ns: The resolution of modification times.
         write_ms: The median time to write and rename a small file.
         list_ms: The median time to list a folder.
         supports_change_events: Whether a file watcher is notified of a local change.
@@ -47,8 +43,6 @@ class DriveCapabilities:
     supports_exclusive_create: bool
     syncs_files: bool
     syncs_folders: bool
-    case_insensitive: bool
-    mtime_resolution_ns: int
     write_ms: int
     list_ms: int
     supports_change_events: bool
@@ -94,8 +88,6 @@ def _run_probes(directory: str, now_ms: Callable[[], int]) -> DriveCapabilities:
         supports_exclusive_create=_supports_exclusive_create(directory),
         syncs_files=all(synced),
         syncs_folders=_supports_folder_sync(directory),
-        case_insensitive=os.path.exists(os.path.join(directory, "FILE-0")),
-        mtime_resolution_ns=_measure_mtime_resolution_ns(os.path.join(directory, "file-0")),
         write_ms=int(median(write_times_ms)),
         list_ms=int(median(list_times_ms)),
         supports_change_events=_supports_change_events(directory),
@@ -181,13 +173,6 @@ def _supports_change_events(directory: str) -> bool:
 def silence_watchdog_logging() -> None:
     """Suppress the harmless errors that the `watchdog` library logs when its threads stop."""
     logging.getLogger("watchdog.observers.inotify").setLevel(logging.CRITICAL)
-
-
-def _measure_mtime_resolution_ns(path: str) -> int:
-    """Return the resolution at which the drive stores modification times."""
-    os.utime(path, ns=(_TEST_MTIME_NS, _TEST_MTIME_NS))
-    stored_ns = os.stat(path).st_mtime_ns
-    return next((step for step in _RESOLUTIONS_NS if stored_ns % step == 0), 1)
 
 
 def _remove_probe_folder(parent: str, now_ms: Callable[[], int]) -> None:

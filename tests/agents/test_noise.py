@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from peer.kernel.base.agent_config import AgentConfig, save_agent_config
-from peer.kernel.storage.problems import ProblemKind
 from tests.support import homes
 from tests.support.network import Network, make_network
 
@@ -52,7 +51,7 @@ def test_dead_agent_of_a_running_machine_is_reported_by_machines_only(host: str)
 @pytest.mark.parametrize(
     ("kind", "authors"), [("junk_files", {"server"}), ("knowledge_limit", {"server", *AGENTS})]
 )
-def test_agent_escalates_only_its_own_problems(kind: ProblemKind, authors: set[str]) -> None:
+def test_agent_escalates_only_its_own_problems(kind: str, authors: set[str]) -> None:
     """HEALTH-11."""
     network = make_machines("server")
     for name in ("server", *AGENTS):

@@ -21,8 +21,6 @@ GOOD = DriveCapabilities(
     supports_exclusive_create=True,
     syncs_files=True,
     syncs_folders=True,
-    case_insensitive=False,
-    mtime_resolution_ns=1,
     write_ms=0,
     list_ms=0,
     supports_change_events=True,
@@ -35,7 +33,6 @@ def run_probe(folder: Path) -> DriveCapabilities:
 
 def test_drive_check_finds_no_weaknesses_on_a_local_disk(tmp_path: Path) -> None:
     capabilities = run_probe(tmp_path)
-    assert capabilities.mtime_resolution_ns <= 1_000
     assert capabilities.supports_change_events
     assert list_drive_weaknesses(capabilities) == []
     assert list(tmp_path.iterdir()) == []
@@ -85,20 +82,6 @@ def test_drive_check_reports_missing_fsync_support(
     monkeypatch.setattr(os, "fsync", make_failing_call(errno.EINVAL))
     (weakness,) = list_drive_weaknesses(run_probe(tmp_path))
     assert "durable" in weakness
-
-
-def test_drive_check_reports_coarse_timestamps_and_case_insensitive_names(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    real_utime = os.utime
-    exists = os.path.exists
-    monkeypatch.setattr(
-        os, "utime", lambda path, ns: real_utime(path, ns=(0, ns[1] // 10**10 * 10**10))
-    )
-    monkeypatch.setattr(os.path, "exists", lambda path: exists(str(path).replace("FILE", "file")))
-    names, timestamps = list_drive_weaknesses(run_probe(tmp_path))
-    assert "case-insensitive" in names
-    assert " 2 s" in timestamps
 
 
 def test_drive_check_reports_missing_support_for_exclusive_file_creation(

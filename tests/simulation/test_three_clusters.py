@@ -24,7 +24,6 @@ def test_insights_reach_all_clusters_despite_one_lost_and_one_lying_bridge() -> 
         "eu": 6,
         "plant": 4,
     }
-    assert {len(letters) for stats in result.rounds for letters in stats.health.values()} == {14}
 
 
 @pytest.mark.slow

@@ -19,6 +19,8 @@ from soma_protocol.errors import NotFoundError, UsageError
 
 DEFAULT_A2A_PORT = 8421
 
+A2A_LOCK = "a2a.lock"  # Held by the server for A2A clients.
+
 
 class A2aOptions(NamedTuple):
     """The options of `peer web` that apply only with `--a2a`."""
@@ -69,7 +71,7 @@ def _serve_a2a(invocation: Invocation, port: int, options: A2aOptions) -> None:
     public_url = options.public_url and a2a_server.validate_public_url(options.public_url)
     folder, identity = invocation.identity()
     address = f"{server.ADDRESS}:{port}"
-    with lock.try_acquire(folder, lock.A2A_LOCK) as is_server:
+    with lock.try_acquire(folder, A2A_LOCK) as is_server:
         if not is_server and any(options):
             raise UsageError(
                 "the A2A server is already running; stop it first, or pass only --a2a to replace "

@@ -22,6 +22,7 @@ from peer.extensions.collective.state_keys import (
     SUMMARY_BUNDLE,
     SUMMARY_REVISION,
 )
+from peer.extensions.collective.wire.limits import bundle_bytes_max
 from peer.extensions.collective.wire.summary import (
     MAX_CLOCK_LEAD_MS,
     MAX_RENEWAL_MS,
@@ -39,7 +40,7 @@ from peer.trust.governance.remote_members import (
     get_remote_roster,
     list_cluster_roots,
 )
-from soma_protocol import canonical, limits, wire
+from soma_protocol import canonical, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import (
     INVALID_FILE_ERRORS,
@@ -119,7 +120,7 @@ def _fetch_bundle(peer: LocalPeer, bridge: str, digest: str | None) -> bool:
     links = list_bridge_links(peer, bridge)
     previous = {stored.entry.cluster: stored for stored in _load_from_bridge(peer, bridge)}
     try:
-        data = peer.share.read(layout.summaries_path(bridge), limits.bundle_bytes_max)
+        data = peer.share.read(layout.summaries_path(bridge), bundle_bytes_max)
         # Each summary is checked for canonical form on its own, so that one cannot spoil the rest.
         bundle = wire.validate(SummaryBundle, data, "SUM-6")
     except (MissingError, ShareDeniedError, UnknownKeyError):
@@ -139,7 +140,7 @@ def _fetch_bundle(peer: LocalPeer, bridge: str, digest: str | None) -> bool:
             )
         except RuleError as error:
             rejected[entry.cluster] = error.reason
-    free_bytes = limits.bundle_bytes_max
+    free_bytes = bundle_bytes_max
     for cluster, stored in previous.items():
         if cluster not in accepted:
             free_bytes -= len(canonical.encode_unchecked(stored.entry.summary))

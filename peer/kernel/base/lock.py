@@ -25,7 +25,6 @@ TAKEOVER_LOCK = "takeover.lock"  # Held while another daemon waits for the servi
 SIGNING_LOCK = "sign.lock"
 SETUP_LOCK = "setup.lock"  # In the home. Held while a setup creates or joins a network.
 WEB_LOCK = "web.lock"  # Held by the dashboard's server.
-A2A_LOCK = "a2a.lock"  # Held by the server for A2A clients.
 _RETRY_INTERVAL_MS = 50
 _MAX_ATTEMPTS = 6_000  # Five minutes in total, because the holder may be waiting for a passphrase.
 _POLL_LOCK = "glance.lock"

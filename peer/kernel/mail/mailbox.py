@@ -248,7 +248,7 @@ class Mailbox:
             sender=self._shorten(stored.author),
             to=self._shorten(stored.audience),
             kind=kind,
-            text=self._render_text(kind, body) if understood else "",
+            text=self._render_text(stored.author, kind, body) if understood else "",
             at=format_timestamp(value["at"]),
             thread=value.get("thread") or stored.thread,
             read=bool(stored.is_local) or stored.read_at is not None,
@@ -310,7 +310,7 @@ class Mailbox:
         policy = load_policy(self.home, self.identity.network, author)
         return {"goals": goal_ids, "goal_warning": policy.check_goals(goal_ids)}
 
-    def _render_text(self, kind: str, body: Row) -> str:
+    def _render_text(self, author: str, kind: str, body: Row) -> str:
         """Return the display text of a body of any kind, with quoted text marked by `>`."""
         if not body:  # It was erased.
             return ""
@@ -323,8 +323,8 @@ class Mailbox:
         quoted = _extract_text(held_body) or "(no text)"
         to = self._shorten(body["audience"])
         heading = f"requests approval to send this {held_item.get('kind', 'item')} to {to}:"
-        if held_item.get("kind") == "task":
-            heading = "requests approval to run this task:"
+        if body["audience"] == author:  # See `effect_for_audience`.
+            heading = f"requests approval to run this {held_item.get('kind', 'item')}:"
         return "\n> ".join([heading, *quoted.split("\n")])
 
     def _shorten(self, address: str) -> str:

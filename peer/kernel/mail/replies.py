@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import Literal
 
 from peer.kernel.base.caller import get_agent_name
@@ -93,7 +94,7 @@ def send_reply(
     recipients, target_id = (
         ([message.author], message.id) if sender_only else _resolve_reply_target(peer, message)
     )
-    if len(recipients) > 1 and not _is_stored_locally(peer, target_id):
+    if len(recipients) > 1 and peer.home.knowledge.get(target_id) is None:
         # The referring peer's copy of the question cannot be verified, so quote it in the answer.
         text += _quote_question(peer, message)
         validate_text(text)
@@ -177,10 +178,6 @@ def _resolve_reply_target(peer: LocalPeer, message: StoredMessage) -> tuple[list
     if asker not in members or _contradicts_original(peer, item.head.re, asker, item.body):
         return [message.author], message.id
     return [asker, message.author], item.head.re
-
-
-def _is_stored_locally(peer: LocalPeer, item_id: str) -> bool:
-    return peer.home.knowledge.get(item_id) is not None
 
 
 def _contradicts_original(peer: LocalPeer, item_id: str, asker: str, referred: Question) -> bool:
@@ -386,14 +383,8 @@ def wait_for_stage(
             receive()  # A receipt from another cluster also arrives as a message.
             continue
         for recipient in recipients:
-            _poll_receipt(peer, recipient)
-
-
-def _poll_receipt(peer: LocalPeer, recipient: str) -> None:
-    try:
-        read_receipt(peer, recipient)
-    except ShareError:
-        return  # The drive may become available again before the timeout.
+            with suppress(ShareError):
+                read_receipt(peer, recipient)
 
 
 def _has_reached_stage(peer: LocalPeer, message: StoredMessage, stage: Stage) -> bool:

@@ -130,7 +130,6 @@ def build_insight(
     supersedes: tuple[str, ...] = (),
     repository: str | None = None,
     squad: str | None = None,
-    task: str | None = None,
 ) -> Insight:
     """Validate user input and build the body of an insight.
 
@@ -141,7 +140,6 @@ def build_insight(
         supersedes: The full ids of the insights that it replaces.
         repository: The identifier of the repository that it applies to, or None for all.
         squad: The squad that it applies to, or None for all peers.
-        task: The id of the task whose lesson it is.
 
     Raises:
         UsageError: An argument is invalid.
@@ -159,7 +157,6 @@ def build_insight(
         supersedes=supersedes,
         repository=repository,
         squad=squad,
-        task=task,
     )
 
 

@@ -26,17 +26,16 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
     return data.decode(_detect_encoding(data), errors)
 
 
-def open_text(path: str, errors: str = "strict", newline: str | None = None) -> io.TextIOWrapper:
+def open_text(path: str, newline: str | None = None) -> io.TextIOWrapper:
     """Open a user's text file for reading, in the encoding that `decode_text` would choose.
 
     Args:
         path: The file.
-        errors: The error handler, as for `open`.
         newline: The translation of line endings, as for `open`.
     """
     file = open(path, "rb")  # noqa: SIM115 - the wrapper closes it
     try:
-        return io.TextIOWrapper(file, _detect_encoding(file.peek(2)), errors, newline)
+        return io.TextIOWrapper(file, _detect_encoding(file.peek(2)), newline=newline)
     except OSError:
         file.close()
         raise

@@ -176,6 +176,11 @@ class Database:
             raise self._translate_error(error) from error
         return row
 
+    def read_int(self, sql: str, *values: object) -> int:
+        """Return the first value of a query's first row, or 0 if there is none or it is NULL."""
+        row = self.read_one(sql, *values)
+        return 0 if row is None else int(row[0] or 0)
+
     def require_full_text_search(self) -> None:
         """Raise `SomaError` if SQLite was built without FTS5."""
         row = self.read_one("SELECT sqlite_compileoption_used('ENABLE_FTS5')")
@@ -231,12 +236,6 @@ class Database:
         finally:
             self._version_pinned = False
             self._version = None
-
-    def get_next_row_id(self, expression: str) -> int:
-        """Evaluate `NEXT_ITEM_ID_SQL` or `NEXT_PAGE_ID_SQL` to get the next unused row id."""
-        row = self.read_one(f"SELECT {expression}")
-        assert row is not None
-        return int(row[0])
 
     def write(self, sql: str, *values: object) -> int:
         """Run a modifying statement inside a transaction, and return the number of changed rows."""

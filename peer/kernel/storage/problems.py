@@ -8,7 +8,7 @@ open until it is resolved. `peer.interfaces.views.action_items` shows the open o
 from __future__ import annotations
 
 from collections.abc import Container
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from peer.kernel.storage.database import Store
 from soma_protocol import DAY_MS
@@ -17,66 +17,11 @@ if TYPE_CHECKING:
     from soma_protocol.health_issues import IssueState
     from soma_protocol.messages import Severity
 
-# A comment names the subject, if the kind has one.
-ProblemKind = Literal[
-    "auto_send_limit",
-    "blocked_download",  # The sender's address.
-    "cluster_budget",  # The budget's resource, amount and period.
-    "conflicting_documents",  # Their type, scope and version.
-    "conflicting_root",  # Its digest.
-    "dead_peer",  # Its name.
-    "denied_command",  # The short task ID.
-    "denied_item",  # Its id.
-    "discarded_items",
-    "document_quota",
-    "ended_epoch",  # The address of the peer that still uses it.
-    "engine_cooldown",  # The engine.
-    "expired_messages",  # Their audience.
-    "feedback_limit",  # The pull request's URL.
-    "forbidden_item",  # Its effect and kind.
-    "forge",  # The URL of the repository that cannot be polled.
-    "forked_stream",  # Its author and epoch.
-    "git_history",
-    "health_check",  # The key of the issue that the check found.
-    "invalid_receipt",  # Its author and the local epoch.
-    "joining",
-    "junk_files",
-    "knowledge_limit",
-    "lost_attachments",
-    "lost_tasks",  # The name of their coordinator.
-    "machine_fault",  # The fault, as heartbeats state it.
-    "merge_mismatch",  # The short ID of a task that differs from its merged pull request.
-    "message",  # The id of the alert, or other item, for which a handler opened the problem.
-    "missing_login",  # The engine.
-    "network_access",  # The repository's key.
-    "new_member",  # Its name.
-    "no_mailbox",
-    "no_sandbox",
-    "notification",  # The channel that fails.
-    "outage",
-    "paused",
-    "publication",  # The short ID of the task that cannot be published.
-    "refused_page",  # Its recipient and number, and the rule.
-    "rekey",  # The fingerprint of the new key.
-    "relocation",
-    "retained_files",
-    "revoked_key",
-    "root_expiry",  # The root's digest.
-    "stale_approvals",
-    "stranded_tasks",  # The ID of their merge queue.
-    "tool_approval",  # The key of an MCP server's approval.
-    "tool_server",  # The same, for a server that cannot start.
-    "undelivered_messages",  # Their audience.
-    "unverified_alert",  # Its alleged author and its id. The problem's author is the bridge.
-    "withheld_document",  # Its digest.
-    "withheld_overflow",  # The signers' keys.
-    "withheld_wake",  # The reason.
-]
 
 OUTAGE_REMEDY = "find the cause with `peer doctor`"
 HISTORY_DAYS = 90
 # Problems of these kinds expire, because there may never be an event that resolves them.
-_LIFETIME_DAYS: dict[ProblemKind, int] = {
+_LIFETIME_DAYS: dict[str, int] = {
     "auto_send_limit": 1,
     "denied_command": 1,
     "denied_item": HISTORY_DAYS,
@@ -96,7 +41,7 @@ class Problem(NamedTuple):
 
     Attributes:
         author: The address of the peer whose item the text quotes, or "" for a local problem.
-        subject: Distinguishes the problems of one kind; see `ProblemKind`.
+        subject: Distinguishes the problems of one kind, such as by a peer's name.
         severity: `info`, `warn`, or `critical` if a person has to act.
         since_ms: The wall-clock time at which it was opened.
         item: The id of the item that the text quotes, or of a health check's first alert.
@@ -109,7 +54,7 @@ class Problem(NamedTuple):
         alert_count: For a health check, the number of alerts.
     """
 
-    kind: ProblemKind
+    kind: str
     author: str
     subject: str
     severity: Severity
@@ -140,7 +85,7 @@ class ProblemStore(Store):
 
     def open(
         self,
-        kind: ProblemKind,
+        kind: str,
         severity: Severity,
         text: str,
         remedy: str,
@@ -158,7 +103,7 @@ class ProblemStore(Store):
 
     def open_or_update(
         self,
-        kind: ProblemKind,
+        kind: str,
         severity: Severity,
         text: str,
         remedy: str,
@@ -189,7 +134,7 @@ class ProblemStore(Store):
             item,
         )
 
-    def resolve(self, kind: ProblemKind, now_ms: int, subject: str = "", author: str = "") -> None:
+    def resolve(self, kind: str, now_ms: int, subject: str = "", author: str = "") -> None:
         """Resolve a problem at the wall-clock time `now_ms`, if it is open."""
         self._db.write(
             "UPDATE problem SET resolved_at = ?"
@@ -200,18 +145,18 @@ class ProblemStore(Store):
             subject,
         )
 
-    def resolve_all(self, kind: ProblemKind, now_ms: int, keep: Container[str] = ()) -> None:
+    def resolve_all(self, kind: str, now_ms: int, keep: Container[str] = ()) -> None:
         """Resolve the open problems of a kind, except those whose subject is in `keep`."""
         for problem in self.list_open(kind):
             if problem.subject not in keep:
                 self.resolve(kind, now_ms, problem.subject, problem.author)
 
-    def list_open(self, *kinds: ProblemKind) -> list[Problem]:
+    def list_open(self, *kinds: str) -> list[Problem]:
         """Return the open problems of the given kinds, or of all kinds, oldest first."""
         rows = self._db.read_cached(f"{_SELECT} WHERE resolved_at IS NULL {_ORDER}")
         return [Problem(*row) for row in rows if not kinds or row[0] in kinds]
 
-    def get_subjects(self, kind: ProblemKind) -> set[str]:
+    def get_subjects(self, kind: str) -> set[str]:
         """Return the subjects of the open problems of a kind."""
         return {problem.subject for problem in self.list_open(kind)}
 

@@ -27,7 +27,7 @@ def summarize_knowledge(db: Database) -> str:
 
 def get_last_item_row_id(db: Database) -> int:
     """Return the row id of the newest stored item, or 0 if there is none."""
-    return _query_count(db, "SELECT coalesce(max(row_id), 0) FROM item")
+    return db.read_int("SELECT coalesce(max(row_id), 0) FROM item")
 
 
 def has_question_since(db: Database, day: int) -> bool:
@@ -61,8 +61,7 @@ def list_published_alerts(db: Database) -> list[bytes]:
 
 def count_unacknowledged_messages(db: Database) -> dict[str, int]:
     """Count the outgoing messages without a receipt, as `queued`, `delivered` and `expired`."""
-    waiting = _query_count(
-        db,
+    waiting = db.read_int(
         "SELECT count(*) FROM item WHERE state = 'waiting' AND audience <> 'all'"
         " AND kind <> 'relay'",
     )
@@ -76,8 +75,7 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
             " AND item.state = 'paged' AND item.kind <> 'relay' GROUP BY 1"
         )
     )
-    expired = _query_count(
-        db,
+    expired = db.read_int(
         "SELECT count(*) FROM item WHERE is_local = 1 AND state = 'expired' AND kind <> 'relay'",
     )
     return {
@@ -124,8 +122,3 @@ def get_open_page_positions(db: Database, audience: str) -> dict[int, OpenPagePo
         audience,
     )
     return {row_id: OpenPagePosition(rank, bool(in_outbox)) for row_id, rank, in_outbox in rows}
-
-
-def _query_count(db: Database, sql: str) -> int:
-    row = db.read_one(sql)
-    return 0 if row is None else int(row[0])

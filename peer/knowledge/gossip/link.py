@@ -14,7 +14,6 @@ from peer.kernel.storage import state_keys
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.knowledge.relays import ItemSource
 from peer.kernel.storage.paths import get_home_root, list_identities
-from peer.kernel.storage.problems import ProblemKind
 from peer.trust.governance import policy
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.muting import is_muted
@@ -262,7 +261,7 @@ def store_forwarded_alert(peer: LocalPeer, alert: Item, bridge: str) -> None:
     authors = ForwardedAuthors(home, get_authorization(peer).roster, now_ms)
     first_id = alert.head.re or alert.id
     # An unverified alert is filed under its bridge, so that it cannot replace a genuine one.
-    kind: ProblemKind = "unverified_alert"
+    kind: str = "unverified_alert"
     subject, reporter = f"{author}:{first_id}", bridge
     max_problems = MAX_UNVERIFIED_PROBLEMS_PER_BRIDGE
     home.problems.resolve(kind, now_ms, subject, reporter)

@@ -16,7 +16,6 @@ from soma_registry.probe import DriveCapabilities
 WatchMode = Literal["native", "polling"]
 MIN_NETWORK_POLL_S = 2  # On CIFS and NFS, an earlier read may return stale data.
 _SLOW_MS = 100
-_COARSE_NS = 1_000_000_000
 
 
 @record
@@ -85,12 +84,6 @@ def list_drive_weaknesses(probe: DriveCapabilities) -> list[str]:
         weaknesses.append("exclusive file creation is not supported")
     if not (probe.syncs_files and probe.syncs_folders):
         weaknesses.append("the drive does not confirm that writes are durable")
-    if probe.case_insensitive:
-        weaknesses.append("file names are case-insensitive")
-    if probe.mtime_resolution_ns >= _COARSE_NS:
-        weaknesses.append(
-            f"file timestamps have a resolution of {probe.mtime_resolution_ns // _COARSE_NS} s"
-        )
     if max(probe.write_ms, probe.list_ms) >= _SLOW_MS:
         weaknesses.append(
             f"the drive is slow: a write takes {probe.write_ms} ms and a listing {probe.list_ms} ms"

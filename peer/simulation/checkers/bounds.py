@@ -345,8 +345,7 @@ class QuiescenceChecker(Checker):
         return all(name in live_names for name in names)
 
     def _count_rows(self, instance: Instance, from_clause: str) -> int:
-        row = instance.home.db.read_one(f"SELECT count(*) FROM {from_clause}")
-        return 0 if row is None else int(row[0])
+        return instance.home.db.read_int(f"SELECT count(*) FROM {from_clause}")
 
     def _count_unknown_documents(self, instance: Instance) -> int:
         """Count the files in the steward folders that match no document in the peer's home."""

@@ -18,7 +18,7 @@ from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.governance.escalations import SentEscalation
-from peer.kernel.storage.problems import Problem, ProblemKind
+from peer.kernel.storage.problems import Problem
 from peer.trust.governance import approval_requests
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.policy import is_within_auto_send_limit
@@ -31,7 +31,7 @@ MAX_REPORTS = 8  # The first report and seven reminders.
 MAX_TEXT_CHARS = 4_000
 MAX_ESCALATIONS_PER_REMOTE_PEER = 3  # The oldest open problems of each peer are chosen.
 # Every member that reads the shared folder finds these by itself.
-_COMMON_PROBLEMS: frozenset[ProblemKind] = frozenset(
+_COMMON_PROBLEMS: frozenset[str] = frozenset(
     (
         "conflicting_documents",
         "conflicting_root",

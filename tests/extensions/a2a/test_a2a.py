@@ -13,6 +13,7 @@ from starlette.testclient import TestClient
 
 from peer.extensions.a2a import ledger, rpc, tokens
 from peer.extensions.a2a import server as a2a_server
+from peer.extensions.a2a.web_options import A2A_LOCK
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.context_files import collect_context_files
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
@@ -401,7 +402,7 @@ def test_client_cannot_act_as_a_steward(cli: PeerCli) -> None:
 
 
 def test_command_replaces_the_token_of_a_running_server(cli: PeerCli, client: Client) -> None:
-    with lock.try_acquire(str(cli.get_peer_dir("scout")), lock.A2A_LOCK):
+    with lock.try_acquire(str(cli.get_peer_dir("scout")), A2A_LOCK):
         printed = cli("web", "--a2a", "--as", "scout", "--json").json
         cli("web", "--a2a", "--as", "scout", "--public-url", PUBLIC_URL, code=2)
     assert set(printed) == {"url", "token", "name"}

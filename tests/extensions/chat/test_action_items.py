@@ -19,12 +19,22 @@ from peer.interfaces.views.action_items import summarize_action_items
 from peer.interfaces.views.briefing import build_briefing
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.problems import ProblemKind
 from soma_protocol.messages import Severity
 from tests.support import homes
 from tests.support.network import make_network
 from tests.support.tasks.network import make_governed_network, start_task
 from tests.support.views import assert_views_agree, read_as_agent
+
+PROBLEM_KINDS = """
+    auto_send_limit blocked_download cluster_budget conflicting_documents conflicting_root dead_peer
+    denied_command denied_item discarded_items document_quota ended_epoch engine_cooldown
+    expired_messages feedback_limit forbidden_item forge forked_stream git_history health_check
+    invalid_receipt joining junk_files knowledge_limit lost_attachments lost_tasks machine_fault
+    merge_mismatch message missing_login network_access new_member no_mailbox no_sandbox
+    notification outage paused publication refused_page rekey relocation retained_files revoked_key
+    root_expiry stale_approvals stranded_tasks tool_approval tool_server undelivered_messages
+    unverified_alert withheld_document withheld_overflow withheld_wake
+"""
 
 
 def assert_all_views_agree(peer: LocalPeer, *kinds: str) -> None:
@@ -43,7 +53,7 @@ def assert_all_views_agree(peer: LocalPeer, *kinds: str) -> None:
 
 def test_every_view_shows_a_problem_of_any_kind_until_it_is_resolved() -> None:
     core = make_network().peers["core"]
-    for kind in get_args(ProblemKind):
+    for kind in PROBLEM_KINDS.split():
         for severity in get_args(Severity):
             homes.open_problem(core, core.name, severity, "it broke", "repair it", kind=kind)
             assert_all_views_agree(core, kind)

@@ -27,6 +27,12 @@ from peer.extensions.collective.voting.proposals import (
 )
 from peer.extensions.collective.voting.regional import RegionalVotes
 from peer.extensions.collective.wire import voting
+from peer.extensions.collective.wire.limits import (
+    bundle_bytes_max,
+    summaries_max,
+    summary_bytes_max,
+    summary_topics_max,
+)
 from peer.extensions.collective.wire.summary import (
     SUMMARY,
     BundleEntry,
@@ -151,8 +157,8 @@ def test_forged_summaries_are_unverified_and_show_no_figures(region: Region) -> 
         region.forge(network=region.plant.network),
         region.forge(roster=99),
         region.forge(at=region.eu.clock.wall_ms() + 2 * DAY_MS),
-        region.forge(topics=("tin",) * (limits.summary_topics_max + 1)),
-        region.forge(topics=("x" * limits.summary_bytes_max,)),
+        region.forge(topics=("tin",) * (summary_topics_max + 1)),
+        region.forge(topics=("x" * summary_bytes_max,)),
     ):
         lab = region.publish(entry)["lab.eu"]
         assert (lab.summary, lab.health, lab.totals) == ("unverified", "unknown", None)
@@ -191,8 +197,8 @@ def test_oversized_or_malformed_bundle_affects_only_its_own_link(region: Region)
     """SUM-6."""
     entry = wire.dump(region.forge())
     for data in (
-        canonical.encode({"summaries": [entry], "padding": "x" * limits.bundle_bytes_max}),
-        canonical.encode({"summaries": [entry] * (limits.summaries_max + 1)}),
+        canonical.encode({"summaries": [entry], "padding": "x" * bundle_bytes_max}),
+        canonical.encode({"summaries": [entry] * (summaries_max + 1)}),
         b"[" * 100_000,
         b"\xff",
     ):
@@ -206,8 +212,8 @@ def test_bundle_stays_within_limits_and_keeps_nearest_clusters(padding: int) -> 
     far = [BundleEntry(cluster=f"c{i}.us", via=("us",), summary=summary) for i in range(400)]
     data = encode_bundle([*far, BundleEntry(cluster="us", summary=summary)])
     entries = canonical.decode(data)["summaries"]
-    assert len(data) <= limits.bundle_bytes_max
-    assert 100 < len(entries) <= limits.summaries_max
+    assert len(data) <= bundle_bytes_max
+    assert 100 < len(entries) <= summaries_max
     assert entries[0]["cluster"] == "us"
 
 

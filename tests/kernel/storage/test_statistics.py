@@ -61,8 +61,8 @@ def test_count_queries_do_not_scan_the_whole_item_table(network: Network) -> Non
             plans.extend(str(row[3]) for row in read(f"EXPLAIN QUERY PLAN {sql}", *values))
             return read(sql, *values)
 
-        def read_one(self, sql: str, *values: object) -> tuple[object, ...] | None:
-            return next(iter(self.read(sql, *values)), None)
+        def read_int(self, sql: str, *values: object) -> object:
+            return self.read(sql, *values)[0][0]
 
     statistics.count_unacknowledged_messages(PlanRecorder())  # type: ignore[arg-type]
     assert plans

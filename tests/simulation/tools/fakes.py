@@ -52,13 +52,12 @@ def make_result(
             quarantined=0,
             problems=0,
             paused=0,
-            health=dict.fromkeys(names, "." * len(names)),
         )
         for number in range(last + 1)
     )
     faults = tuple(
         InjectedFault(
-            key, key.split(":")[2], int(key.split(":")[1]), 0, key.split(":")[0], "injected", None
+            key, key.split(":")[2], int(key.split(":")[1]), 0, key.split(":")[0], "injected"
         )
         for key in fault_keys
     )

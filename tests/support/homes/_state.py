@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.retention import AgeCutoff
-from peer.kernel.storage.problems import Problem, ProblemKind
+from peer.kernel.storage.problems import Problem
 from peer.kernel.storage.turns import TurnRecord
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Severity
@@ -100,7 +100,7 @@ def open_problem(
     remedy: str,
     now_ms: int = 1,
     *,
-    kind: ProblemKind = "health_check",
+    kind: str = "health_check",
     author: str = "",
 ) -> None:
     """Open a problem, or replace the content of the open one."""
@@ -110,7 +110,7 @@ def open_problem(
 
 
 def resolve_problem(
-    owner: HomeOwner, subject: str, now_ms: int = 1, *, kind: ProblemKind = "health_check"
+    owner: HomeOwner, subject: str, now_ms: int = 1, *, kind: str = "health_check"
 ) -> None:
     """Resolve a problem."""
     with _get_home(owner).db.atomic():

@@ -24,12 +24,12 @@ from peer.extensions.tasks.repository.repo_config import (
     sets_commands,
 )
 from peer.extensions.tasks.repository.repositories import name_queue, prepare_submission
+from peer.extensions.tasks.repository.toml_source import decode_source
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.hints import describe_refusals
 from peer.extensions.tasks.workspace.runner import AccessNeededError, CheckBlockedError
 from peer.kernel.base.caller import require_user
-from peer.kernel.base.config.toml_source import decode_source
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.shell import join_command
 from soma_protocol.errors import UsageError

@@ -12,6 +12,7 @@ from hashlib import sha256
 from peer.extensions.collective.state_keys import SUMMARY_REVISION
 from peer.extensions.collective.statistics import has_any_vote, summarize_votes
 from peer.extensions.collective.summaries import RENEWAL_TICKS, ClusterDirectory, is_stale
+from peer.extensions.collective.wire.limits import summary_alerts_max, summary_topics_max
 from peer.extensions.collective.wire.summary import (
     MAX_RENEWAL_MS,
     SPENDING_DAYS,
@@ -77,7 +78,7 @@ def build_summary(peer: LocalPeer, *, for_export: bool) -> Summary:
     totals = replace(_measure_cluster(peer), critical=len(alerts))
     quoted = [
         _quote_alert(peer, alert)
-        for alert in alerts[: limits.summary_alerts_max]
+        for alert in alerts[:summary_alerts_max]
         if not (for_export and is_blocked_by_charter(peer, alert.head.author, Alert.kind))
     ]
     summary = Summary(
@@ -201,7 +202,7 @@ def _list_topics(peer: LocalPeer) -> tuple[str, ...]:
     counts = Counter(topic for topics in by_node.values() for topic in topics)
     ranked = sorted(counts.keys() - {LOCAL_TOPIC}, key=lambda topic: (-counts[topic], topic))
     # Sorting by name keeps the summary unchanged when only the frequencies change.
-    return tuple(sorted(ranked[: limits.summary_topics_max]))
+    return tuple(sorted(ranked[:summary_topics_max]))
 
 
 def list_cluster_orders(peer: LocalPeer) -> dict[str, Order]:

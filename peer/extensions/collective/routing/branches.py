@@ -28,6 +28,7 @@ from peer.extensions.collective.wire.branches import (
     list_claim_filters,
     split_visits,
 )
+from peer.extensions.collective.wire.limits import sketches_bytes_max
 from peer.extensions.collective.wire.sketch import is_saturated, merge_sketches
 from peer.extensions.collective.wire.summary import is_inside
 from peer.kernel.base.local_peer import LocalPeer
@@ -39,7 +40,7 @@ from peer.knowledge.questions.history import is_discredited, is_disputed
 from peer.knowledge.questions.lookup import match_stored_insights
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import is_muted
-from soma_protocol import canonical, limits
+from soma_protocol import canonical
 from soma_protocol.errors import (
     INVALID_FILE_ERRORS,
     MissingError,
@@ -82,7 +83,7 @@ def fetch_sketches(peer: LocalPeer) -> None:
         with suppress(
             MissingError, ShareDeniedError, UnknownKeyError, RuleError, *INVALID_FILE_ERRORS
         ):
-            data = peer.share.read(layout.sketches_path(bridge), limits.sketches_bytes_max)
+            data = peer.share.read(layout.sketches_path(bridge), sketches_bytes_max)
             if sha256(data).hexdigest() == digest:
                 with peer.home.transaction(durable=False):
                     state.put(SKETCH_FILE[bridge], data)

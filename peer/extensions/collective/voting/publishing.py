@@ -23,6 +23,7 @@ from peer.extensions.collective.voting.store import (
 from peer.extensions.collective.voting.tally import get_open_version
 from peer.extensions.collective.voting.team import MIN_VOTERS, list_team_votes, select_voters
 from peer.extensions.collective.wire import voting
+from peer.extensions.collective.wire.limits import regional_proposal_bytes_max
 from peer.extensions.collective.wire.voting import (
     Electorate,
     Proposal,
@@ -43,7 +44,7 @@ from soma_protocol.messages import Item
 from soma_protocol.page import ALL, verify_page_allowing_erasures
 from soma_registry import outbox
 
-_MAX_REGIONAL_TEXT_BYTES = limits.regional_proposal_bytes_max - 1_024  # The rest is for the head.
+_MAX_REGIONAL_TEXT_BYTES = regional_proposal_bytes_max - 1_024  # The rest is for the head.
 _CHARTER_KEYS = ("goal", "goals", "value", "values")
 
 

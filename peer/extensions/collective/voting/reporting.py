@@ -13,10 +13,14 @@ from peer.extensions.collective.voting.proposals import list_proposals
 from peer.extensions.collective.voting.regional import ClusterTally, RegionalVotes
 from peer.extensions.collective.voting.store import VoteStore
 from peer.extensions.collective.voting.tally import get_round_state
+from peer.extensions.collective.wire.limits import (
+    regional_proposal_bytes_max,
+    summary_ballots_max,
+    summary_votes_max,
+)
 from peer.extensions.collective.wire.summary import ClusterBallots, RegionalProposal, Summary
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.remote_members import count_cluster_resets
-from soma_protocol import limits
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
 
@@ -69,8 +73,8 @@ def add_votes(peer: LocalPeer, summary: Summary) -> Summary:
     """Return the summary with as many proposals and ballots as its limits allow."""
     return replace(
         summary,
-        proposals=tuple(islice(_iter_proposals(peer), limits.summary_votes_max)),
-        ballots=tuple(islice(_iter_ballots(peer), limits.summary_votes_max)),
+        proposals=tuple(islice(_iter_proposals(peer), summary_votes_max)),
+        ballots=tuple(islice(_iter_ballots(peer), summary_votes_max)),
     )
 
 
@@ -93,14 +97,14 @@ def _iter_proposals(peer: LocalPeer) -> Iterator[RegionalProposal]:
             message = peer.home.messages.get(status.id)
         except NotFoundError:
             continue
-        if message.has_content and len(message.data) <= limits.regional_proposal_bytes_max:
+        if message.has_content and len(message.data) <= regional_proposal_bytes_max:
             yield RegionalProposal(item=message.data.decode(), agreed=status.state == "agreed")
 
 
 def _iter_ballots(peer: LocalPeer) -> Iterator[ClusterBallots]:
     """Yield the local members' ballots by proposal, those on undecided proposals first."""
     votes = RegionalVotes(peer)
-    free_count = limits.summary_ballots_max
+    free_count = summary_ballots_max
     for vote in sorted(votes.list_received(), key=lambda vote: vote.is_reported_agreed):
         electors = votes.get_local_electorate(vote)
         if electors is None:

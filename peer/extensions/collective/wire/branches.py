@@ -13,13 +13,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from hashlib import sha256
 from typing import Annotated, NamedTuple
 
+from peer.extensions.collective.wire.limits import sketches_bytes_max, summaries_max
 from peer.extensions.collective.wire.sketch import (
     SKETCH_BYTES,
     find_matching_filters,
     is_in_filters,
     score_sketches,
 )
-from soma_protocol import canonical, limits, wire
+from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError
 from soma_protocol.records import record
 from soma_protocol.wire import AtMost, ClusterName
@@ -165,14 +166,14 @@ class BranchSketch:
 class SketchFile:
     """The sketches of one bridge's links."""
 
-    sketches: Annotated[tuple[BranchSketch, ...], AtMost(limits.summaries_max)]
+    sketches: Annotated[tuple[BranchSketch, ...], AtMost(summaries_max)]
 
 
 def encode_sketches(sketches: Mapping[str, bytes]) -> bytes:
     """Encode as many of a bridge's sketches as the limits allow, given by linked cluster."""
     entries = []
-    free_bytes = limits.sketches_bytes_max - len('{"sketches":[]}')
-    for cluster, sketch in sorted(sketches.items())[: limits.summaries_max]:
+    free_bytes = sketches_bytes_max - len('{"sketches":[]}')
+    for cluster, sketch in sorted(sketches.items())[:summaries_max]:
         entry = {"cluster": cluster, "data": canonical.encode_base64(zlib.compress(sketch))}
         free_bytes -= len(canonical.encode_unchecked(entry)) + 1
         if free_bytes >= 0:

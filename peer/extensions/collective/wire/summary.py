@@ -12,6 +12,16 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Annotated, Any, Final, Literal
 
+from peer.extensions.collective.wire.limits import (
+    bundle_bytes_max,
+    regional_proposal_bytes_max,
+    summaries_max,
+    summary_alerts_max,
+    summary_ballots_max,
+    summary_bytes_max,
+    summary_topics_max,
+    summary_votes_max,
+)
 from soma_protocol import DAY_MS, canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError
@@ -87,11 +97,11 @@ class OrderConfirmation:
 class RegionalProposal:
     """The encoded item of a region's proposal, and whether the signer saw it pass."""
 
-    item: Annotated[str, Length(1, limits.regional_proposal_bytes_max)]
+    item: Annotated[str, Length(1, regional_proposal_bytes_max)]
     agreed: bool = False
 
 
-Ballots = Annotated[tuple[tuple[Key, Signature], ...], AtMost(limits.summary_ballots_max)]
+Ballots = Annotated[tuple[tuple[Key, Signature], ...], AtMost(summary_ballots_max)]
 
 
 @record(kw_only=True)
@@ -125,11 +135,11 @@ class Summary:
     halted: bool = False
     totals: Totals
     region: Totals | None = None
-    alerts: Annotated[tuple[OpenAlert, ...], AtMost(limits.summary_alerts_max)] = ()
-    topics: Annotated[tuple[Word, ...], AtMost(limits.summary_topics_max)] = ()
+    alerts: Annotated[tuple[OpenAlert, ...], AtMost(summary_alerts_max)] = ()
+    topics: Annotated[tuple[Word, ...], AtMost(summary_topics_max)] = ()
     orders: Annotated[tuple[OrderConfirmation, ...], AtMost(limits.heads_max)] = ()
-    proposals: Annotated[tuple[RegionalProposal, ...], AtMost(limits.summary_votes_max)] = ()
-    ballots: Annotated[tuple[ClusterBallots, ...], AtMost(limits.summary_votes_max)] = ()
+    proposals: Annotated[tuple[RegionalProposal, ...], AtMost(summary_votes_max)] = ()
+    ballots: Annotated[tuple[ClusterBallots, ...], AtMost(summary_votes_max)] = ()
 
 
 @record(kw_only=True)
@@ -154,14 +164,14 @@ class SummaryBundle:
         sketches: The hash of the bridge's file of sketches, if it has one.
     """
 
-    summaries: Annotated[tuple[BundleEntry, ...], AtMost(limits.summaries_max)]
+    summaries: Annotated[tuple[BundleEntry, ...], AtMost(summaries_max)]
     sketches: Hash | None = None
 
 
 @memoized
 def verify_summary(data: bytes) -> Summary:
     """Parse a summary and verify its self-signature, or raise RuleError (SUM-1, SUM-3)."""
-    return verify_peer_document(data, SUMMARY, Summary, "SUM", {}, limits.summary_bytes_max)
+    return verify_peer_document(data, SUMMARY, Summary, "SUM", {}, summary_bytes_max)
 
 
 def check_summary_signer(summary: Summary, roster: Roster | None) -> None:
@@ -189,15 +199,13 @@ def check_summary_signer(summary: Summary, roster: Roster | None) -> None:
 def encode_bundle(entries: Iterable[BundleEntry], sketches_hash: str | None = None) -> bytes:
     """Encode as many summaries as the limits allow, the nearest and then the smallest first."""
     sized = [(len(canonical.encode_unchecked(wire.dump(entry))) + 1, entry) for entry in entries]
-    free_bytes = limits.bundle_bytes_max - len(
-        '{"sketches":"","summaries":[]}' + (sketches_hash or "")
-    )
+    free_bytes = bundle_bytes_max - len('{"sketches":"","summaries":[]}' + (sketches_hash or ""))
     fitting: list[BundleEntry] = []
     for size, entry in sorted(sized, key=lambda pair: (len(pair[1].via), pair[0], pair[1].cluster)):
         if size <= free_bytes and len(entry.route) <= limits.path_max:
             fitting.append(entry)
             free_bytes -= size
-    bundle = SummaryBundle(summaries=tuple(fitting[: limits.summaries_max]), sketches=sketches_hash)
+    bundle = SummaryBundle(summaries=tuple(fitting[:summaries_max]), sketches=sketches_hash)
     return canonical.encode_unchecked(wire.dump(bundle))
 
 

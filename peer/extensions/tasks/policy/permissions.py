@@ -278,7 +278,7 @@ def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> P
 
 def is_approval_requested(peer: LocalPeer, task: Task) -> bool:
     """Return whether an open request covers a task with its present setup and checks."""
-    return peer.home.approvals.is_task_requested(name_approval(peer, task))
+    return peer.home.approvals.has_open_request(name_approval(peer, task))
 
 
 def find_missing_approval(
@@ -368,7 +368,7 @@ def request_run_approval(peer: LocalPeer, task: Task, decision: PolicyDecision) 
             "send the task to a permanent member with --on NAME"
         )
     name = name_approval(peer, task)
-    if peer.home.approvals.is_task_requested(name):
+    if peer.home.approvals.has_open_request(name):
         return
     commands = list_commands(peer, task)
     request = TaskRequest(task=task.id, method=task.method, text=task.text, check=commands)

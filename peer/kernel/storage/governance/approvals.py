@@ -83,17 +83,17 @@ class ApprovalStore(Store):
             self._db.read_one("SELECT 1 FROM approval_request WHERE cause = ?", cause) is not None
         )
 
-    def list_approved_hashes(self, task_id: str) -> list[str]:
-        """Return the hashes of the approved requests to run a task."""
+    def list_approved_hashes(self, subject: str) -> list[str]:
+        """Return the hashes of the approved requests whose cause is `SUBJECT:...`."""
         sql = (
             "SELECT hash FROM approval_request WHERE cause > ? AND cause < ? AND state = 'approved'"
         )
-        return [row[0] for row in self._db.read(sql, f"{task_id}:", f"{task_id};")]
+        return [row[0] for row in self._db.read(sql, f"{subject}:", f"{subject};")]
 
-    def is_task_requested(self, task_id: str) -> bool:
-        """Return whether a request to run a task awaits a steward's decision."""
+    def has_open_request(self, subject: str) -> bool:
+        """Return whether a request whose cause is `SUBJECT:...` awaits a steward's decision."""
         sql = "SELECT 1 FROM approval_request WHERE cause > ? AND cause < ? AND state = 'open'"
-        return self._db.read_one(sql, f"{task_id}:", f"{task_id};") is not None
+        return self._db.read_one(sql, f"{subject}:", f"{subject};") is not None
 
     def list_unfinished(self) -> list[ApprovalRecord]:
         """Return the requests that are open, or approved but not yet sent, oldest first."""
@@ -261,10 +261,9 @@ class ApprovalStore(Store):
             since_ms: Only items written after this wall-clock time count.
             exclude: The item kinds that do not count.
         """
-        row = self._db.read_one(
+        return self._db.read_int(
             f"SELECT count(*) {self._build_written_clause(published, exclude)}", since_ms
         )
-        return 0 if row is None else int(row[0])
 
     def get_written_time_ms(
         self, *, published: bool, since_ms: int, exclude: Iterable[str], ordinal: int

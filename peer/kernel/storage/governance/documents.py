@@ -54,7 +54,6 @@ class StoredAdmission:
 
     ticket: str
     data: bytes
-    stored_at: int
 
 
 class DocumentStore(Store):
@@ -152,7 +151,7 @@ class DocumentStore(Store):
 
     def list_admissions(self, ticket_keys: Iterable[str]) -> list[StoredAdmission]:
         """Return the admissions for the tickets with these public keys."""
-        query = "SELECT ticket, data, stored_at FROM admission WHERE ticket = ? ORDER BY data"
+        query = "SELECT ticket, data FROM admission WHERE ticket = ? ORDER BY data"
         return [StoredAdmission(*row) for key in ticket_keys for row in self._db.read(query, key)]
 
     def list_admitted_holders(self, key_id: str) -> set[str]:
@@ -181,8 +180,7 @@ class DocumentStore(Store):
     def list_signers_and_sizes(self, types: Iterable[str]) -> list[tuple[str, int]]:
         """Return the signing keys and the size in bytes of every document of these types."""
         listed = ", ".join(f"'{type_}'" for type_ in types)
-        rows = self._db.read(f"SELECT keys, length(data) FROM document WHERE type IN ({listed})")
-        return [(row[0], row[1]) for row in rows]
+        return self._db.read(f"SELECT keys, length(data) FROM document WHERE type IN ({listed})")
 
     def get(self, digest: str) -> StoredDocument | None:
         """Return the document with this digest, or None."""

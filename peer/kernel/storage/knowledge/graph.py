@@ -296,12 +296,11 @@ class KnowledgeStore(Store):
 
         Ranking by authors keeps one prolific peer from promoting its own topics.
         """
-        rows = self._db.read(
+        return self._db.read(
             "SELECT topic, count(*) FROM node_topic JOIN node"
             " ON node.row_id = node_topic.node_row_id WHERE node.kind = 'insight' GROUP BY topic"
             " ORDER BY count(DISTINCT node.author) DESC, 2 DESC, topic"
         )
-        return [(row[0], row[1]) for row in rows]
 
     def has_subject(self, subject: str) -> bool:
         """Return whether any node has this topic, author address or `@cluster`."""
@@ -312,11 +311,10 @@ class KnowledgeStore(Store):
 
     def count_without_topic(self) -> int:
         """Count the insights that have no topic."""
-        row = self._db.read_one(
+        return self._db.read_int(
             "SELECT count(*) FROM node WHERE kind = 'insight'"
             " AND NOT EXISTS (SELECT 1 FROM node_topic WHERE node_topic.node_row_id = node.row_id)"
         )
-        return 0 if row is None else int(row[0])
 
     def find_by_prefix(self, prefix: str) -> list[KnowledgeNode]:
         """Return up to 100 nodes whose item id starts with a prefix."""
@@ -585,10 +583,9 @@ class KnowledgeStore(Store):
 
     def get_outgoing_links(self, row_id: int) -> list[tuple[str, str]]:
         """Return the sorted (link type, target id) pairs of a node's outgoing edges."""
-        rows = self._db.read(
+        return self._db.read(
             "SELECT link, target FROM edge WHERE source = ? ORDER BY link, target", row_id
         )
-        return [(row[0], row[1]) for row in rows]
 
     def list_outgoing_edges(self, row_ids: Sequence[int]) -> list[KnowledgeEdge]:
         """Return the outgoing edges of these nodes, sorted by node, link type and target."""
@@ -660,7 +657,7 @@ class KnowledgeStore(Store):
             kind: If given, only nodes of this kind count.
             exclude_author: An address whose nodes do not count.
         """
-        row = self._db.read_one(
+        return self._db.read_int(
             "SELECT count(*) FROM node WHERE row_id > ?1 AND row_id <= ?2 AND (?3 IS NULL"
             " OR kind = ?3) AND author <> ?4",
             after,
@@ -668,17 +665,14 @@ class KnowledgeStore(Store):
             kind,
             exclude_author,
         )
-        return 0 if row is None else int(row[0])
 
     def get_newest_row_id(self) -> int:
         """Return the row id of the newest node, or 0 if the graph is empty."""
-        row = self._db.read_one("SELECT max(row_id) FROM node")
-        return 0 if row is None or row[0] is None else int(row[0])
+        return self._db.read_int("SELECT max(row_id) FROM node")
 
     def get_highest_assigned_row_id(self) -> int:
         """Return the highest row id ever assigned, even if that node has been deleted."""
-        row = self._db.read_one("SELECT seq FROM sqlite_sequence WHERE name = 'node'")
-        return 0 if row is None else int(row[0])
+        return self._db.read_int("SELECT seq FROM sqlite_sequence WHERE name = 'node'")
 
     def erase(self, author: str, item_id: str, strip: Callable[[bytes], bytes]) -> bool:
         """Remove a published item from the graph. An opinion loses only its text.

@@ -465,11 +465,10 @@ class KnowledgeIndex(Store):
 
     def count(self, node_filter: NodeFilter) -> int:
         """Count the searchable nodes that pass a filter."""
-        row = self._db.read_one(
+        return self._db.read_int(
             f"SELECT count(*) FROM node WHERE node.kind IN ({_KINDS}){node_filter.sql}",
             *node_filter.values,
         )
-        return 0 if row is None else int(row[0])
 
     def _list_row_ids(self, node_filter: NodeFilter, order: str, max_hits: int) -> list[int]:
         rows = self._db.read(

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage.database import Database, Store, make_placeholders, split_batches
-from peer.kernel.storage.problems import ProblemKind
 from soma_protocol.messages import Item
 from soma_protocol.page import ALL
 
@@ -28,7 +27,7 @@ _READABLE_SQL = "understood = 1 AND state NOT IN ('erased', 'cancelled', 'expire
 class AlertProblem(NamedTuple):
     """The open problem of an alert that `bridge` forwarded from the linked cluster `source`."""
 
-    kind: ProblemKind
+    kind: str
     author: str
     subject: str
     bridge: str
@@ -96,20 +95,19 @@ class RelayStore(Store):
             source: The cluster.
             since_day: The first day that counts, as the home's age.
         """
-        row = self._db.read_one(
+        return self._db.read_int(
             "SELECT count(DISTINCT id) FROM forwarded_item WHERE bridge = ? AND day >= ?"
             " AND source = ?",
             bridge,
             since_day,
             source,
         )
-        return 0 if row is None else int(row[0])
 
     def list_forwarded_authors(
         self, bridge: str, source: str, since_day: int
     ) -> list[tuple[str, int]]:
         """Return the author and the day of each item that a bridge has forwarded, oldest first."""
-        rows = self._db.read(
+        return self._db.read(
             "SELECT node.author, forwarded_item.day FROM forwarded_item JOIN node"
             " ON node.id = forwarded_item.id WHERE bridge = ? AND forwarded_item.day >= ?"
             " AND source = ? ORDER BY forwarded_item.day, node.row_id",
@@ -117,7 +115,6 @@ class RelayStore(Store):
             since_day,
             source,
         )
-        return [(author, day) for author, day in rows]
 
     def get_last_forward_ms(self, bridge: str) -> int | None:
         """Return the wall-clock time at which a bridge's latest forwarded page arrived, or None."""
@@ -165,7 +162,7 @@ class RelayStore(Store):
             Tuples of the row id, the encoded item and its signing key, which is None for a local
             relay.
         """
-        rows = self._db.read(
+        return self._db.read(
             "SELECT item.row_id, data, incoming_stream.key FROM item LEFT JOIN incoming_stream"
             " ON incoming_stream.row_id = item.stream_row_id WHERE kind = 'relay'"
             " AND understood = 1 AND item.audience = ? AND item.row_id > ?"
@@ -174,7 +171,6 @@ class RelayStore(Store):
             after,
             max_relays,
         )
-        return [(row[0], row[1], row[2]) for row in rows]
 
     def list_outgoing_relays(self, item_id: str) -> list[tuple[str, int | None, int | None]]:
         """Return the wrappers (relays) in which a message to another cluster was given to bridges.
@@ -182,13 +178,12 @@ class RelayStore(Store):
         Returns:
             Tuples of the bridge's address and the times of writing and acknowledgement, if any.
         """
-        rows = self._db.read(
+        return self._db.read(
             "SELECT item.audience, delivered_at, acknowledged_at FROM item LEFT JOIN outgoing_page"
             " USING (epoch, audience, seq) WHERE item.thread = ? AND item.thread <> item.id"
             " AND item.kind = 'relay' AND item.is_local = 1 ORDER BY item.row_id",
             item_id,
         )
-        return [(row[0], row[1], row[2]) for row in rows]
 
     def count_own_replies(self, thread_prefix: str) -> int:
         """Count the local peer's replies in the threads whose id starts with `thread_prefix`."""
@@ -301,7 +296,7 @@ class RelayStore(Store):
             since_ms: The earliest wall-clock time of arrival.
             max_alerts: The limit. The local authors and bridges take turns, newest alerts first.
         """
-        rows = self._db.read(
+        return self._db.read(
             "SELECT row_id, data FROM item WHERE row_id IN (SELECT max(row_id) FROM item"
             " LEFT JOIN forwarded_item USING (id) WHERE row_id > ? AND kind = 'alert'"
             " AND audience = 'all' AND stored_at >= ? GROUP BY author, thread,"
@@ -312,7 +307,6 @@ class RelayStore(Store):
             since_ms,
             max_alerts,
         )
-        return [(row[0], row[1]) for row in rows]
 
     def get_alert(self, item_id: str) -> Item | None:
         """Return a published alert, or None if the item is unknown, erased or of another kind."""
@@ -335,14 +329,13 @@ class RelayStore(Store):
 
     def list_forwarded_alerts(self, bridge: str, since_day: int) -> list[tuple[str, str, int]]:
         """Return (id, author, day) for each alert that a bridge has forwarded since a day."""
-        rows = self._db.read(
+        return self._db.read(
             "SELECT id, author, min(forwarded_item.day) FROM forwarded_item"
             " CROSS JOIN item USING (id) WHERE bridge = ? AND forwarded_item.day >= ?"
             " AND kind = 'alert' GROUP BY id",
             bridge,
             since_day,
         )
-        return [(row[0], row[1], row[2]) for row in rows]
 
     def list_alert_problems(self) -> list[AlertProblem]:
         """Return the open problems of forwarded alerts."""

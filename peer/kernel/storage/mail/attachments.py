@@ -84,12 +84,11 @@ class AttachmentStore(Store):
 
     def list_finished(self) -> list[tuple[str, str]]:
         """Return the (item id, hash) of outgoing attachments that recipients no longer need."""
-        rows = self._db.read(
+        return self._db.read(
             f"SELECT item.id, sha256 {_FROM_OPEN_ATTACHMENTS} AND item.state <> 'waiting'"
             " AND (outgoing_page.row_id IS NULL OR outgoing_page.acknowledged_at IS NOT NULL"
             " OR item.state = 'erased')"
         )
-        return [(row[0], row[1]) for row in rows]
 
     def mark_finished(self, finished: Iterable[tuple[str, str]]) -> None:
         """Mark (item id, hash) pairs as no longer needed in the shared folder."""

@@ -12,11 +12,10 @@ from __future__ import annotations
 import io
 import os
 from _thread import get_ident
-from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from peer.kernel.platform.files import (
     CAN_RENAME_OPEN_FILES,
@@ -29,14 +28,10 @@ from peer.kernel.platform.locks import try_lock
 from peer.kernel.storage.paths import make_private_folder, open_private
 from soma_protocol.errors import HomeError
 
-if TYPE_CHECKING:
-    from concurrent.futures import Future, ThreadPoolExecutor
-
 BLOB_FOLDER = "blobs"
 CHUNK_BYTES = 1024 * 1024
 PARTIAL_SUFFIX = ".part"
 TEMP_SUFFIX = ".new"
-_MAX_QUEUED_CHUNKS = 2
 
 
 class BlobInfo(NamedTuple):
@@ -83,39 +78,6 @@ class BlobStore(Protocol):
         """Delete a stored file if it exists."""
 
 
-class _BackgroundHasher:
-    """A SHA-256 that hashes large chunks in a thread, in parallel with disk I/O."""
-
-    def __init__(self) -> None:
-        self._sha256 = sha256()
-        self._pool: ThreadPoolExecutor | None = None
-        self._pending: deque[Future[None]] = deque()
-
-    def update(self, chunk: bytes) -> None:
-        if len(chunk) < CHUNK_BYTES:
-            self._wait(0)
-            self._sha256.update(chunk)
-            return
-        if self._pool is None:
-            from concurrent.futures import ThreadPoolExecutor
-
-            self._pool = ThreadPoolExecutor(1)
-        self._pending.append(self._pool.submit(self._sha256.update, chunk))
-        self._wait(_MAX_QUEUED_CHUNKS)
-
-    def hexdigest(self) -> str:
-        self._wait(0)
-        return self._sha256.hexdigest()
-
-    def close(self) -> None:
-        if self._pool is not None:
-            self._pool.shutdown()
-
-    def _wait(self, max_pending: int) -> None:
-        while len(self._pending) > max_pending:
-            self._pending.popleft().result()
-
-
 class FolderBlobStore:
     """A `BlobStore` in a directory of the home, which is created on first use."""
 
@@ -126,7 +88,7 @@ class FolderBlobStore:
         """Store a file durably and return its hash and size."""
         make_private_folder(self._folder)
         temporary = self._get_path(f"{os.getpid()}-{get_ident()}{TEMP_SUFFIX}")
-        hasher = _BackgroundHasher()
+        hasher = sha256()
         size = 0
         try:
             with open(open_private(temporary, os.O_WRONLY | os.O_TRUNC), "wb", buffering=0) as file:
@@ -138,9 +100,8 @@ class FolderBlobStore:
             replace_file(temporary, self._get_path(hasher.hexdigest()))
             sync_folder(self._folder)
         except OSError as error:
-            raise self._wrap_error(error) from error
+            raise wrap_disk_error(self._folder, error) from error
         finally:
-            hasher.close()
             with suppress(OSError):  # It was renamed, or a later cleanup will remove it.
                 os.unlink(temporary)
         return BlobInfo(hasher.hexdigest(), size)
@@ -152,7 +113,7 @@ class FolderBlobStore:
                 while chunk := file.read(CHUNK_BYTES):
                     yield chunk
         except OSError as error:
-            raise self._wrap_error(error) from error
+            raise wrap_disk_error(self._folder, error) from error
 
     def get_size(self, name: str) -> int | None:
         """Return the size in bytes of the file with this hash, or None if it is missing."""
@@ -177,7 +138,7 @@ class FolderBlobStore:
         except FileNotFoundError:
             return {}
         except OSError as error:
-            raise self._wrap_error(error) from error
+            raise wrap_disk_error(self._folder, error) from error
         return sizes
 
     def delete(self, name: str) -> None:
@@ -187,13 +148,10 @@ class FolderBlobStore:
         except FileNotFoundError:
             return
         except OSError as error:
-            raise self._wrap_error(error) from error
+            raise wrap_disk_error(self._folder, error) from error
 
     def _get_path(self, name: str) -> str:
         return os.path.join(self._folder, name)
-
-    def _wrap_error(self, error: OSError) -> HomeError:
-        return wrap_disk_error(self._folder, error)
 
 
 class _PartialFile:
@@ -204,7 +162,7 @@ class _PartialFile:
         self._name = name
         self._path = os.path.join(folder, partial_name)
         self.size = 0
-        self._hasher = _BackgroundHasher()
+        self._hasher = sha256()
         try:
             self._file = self._open_locked()
             with open(self._path, "rb", buffering=0) as file:
@@ -261,7 +219,6 @@ class _PartialFile:
             os.unlink(self._path)
 
     def close(self) -> None:
-        self._hasher.close()
         self._file.close()
 
 

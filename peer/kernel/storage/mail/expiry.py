@@ -127,9 +127,8 @@ class ExpiryStore(Store):
 
     def count_expired(self, audience: str) -> int:
         """Count the expired messages to a recipient that the user has not dismissed."""
-        row = self._db.read_one(
+        return self._db.read_int(
             f"SELECT {COUNT_NON_RELAY_SQL} FROM item WHERE is_local = 1 AND state = 'expired' AND "
             "audience = ?",
             audience,
         )
-        return 0 if row is None else int(row[0] or 0)

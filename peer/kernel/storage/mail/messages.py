@@ -267,8 +267,7 @@ class MessageStore(Store):
     def count_inbox(self, *, include_read: bool = False, row_ids: list[int] | None = None) -> int:
         """Count the messages that `list_inbox` returns when it has no limit."""
         where = _build_inbox_condition(include_read, row_ids)
-        row = self._db.read_one(f"SELECT count(*) FROM item WHERE {where}")
-        return 0 if row is None else int(row[0])
+        return self._db.read_int(f"SELECT count(*) FROM item WHERE {where}")
 
     def get(self, prefix: str, *, cancelled: bool = False) -> StoredMessage:
         """Return the item whose id starts with a prefix.

@@ -266,5 +266,4 @@ class QuarantineStore(Store):
 
     def count(self) -> int:
         """Count the quarantine entries."""
-        row = self._db.read_one("SELECT count(*) FROM quarantine")
-        return 0 if row is None else int(row[0])
+        return self._db.read_int("SELECT count(*) FROM quarantine")

@@ -314,7 +314,7 @@ class ReceivedStore(Store):
                 item.head.priority,
             )
             for row_id, (position, item) in enumerate(
-                items, start=self._db.get_next_row_id(NEXT_ITEM_ID_SQL)
+                items, start=self._db.read_int(f"SELECT {NEXT_ITEM_ID_SQL}")
             )
         ]
         stored_count = self._db.write_many(
@@ -575,8 +575,7 @@ class ReceivedStore(Store):
         self._db.write(
             "UPDATE item SET failed_attempts = failed_attempts + 1 WHERE row_id = ?", row_id
         )
-        row = self._db.read_one("SELECT failed_attempts FROM item WHERE row_id = ?", row_id)
-        return 0 if row is None else int(row[0])
+        return self._db.read_int("SELECT failed_attempts FROM item WHERE row_id = ?", row_id)
 
     def get_processed_seq(self, stream: IncomingStream) -> int:
         """Return the page number up to which a sequence of pages (stream) is fully processed."""
@@ -684,8 +683,7 @@ class ReceivedStore(Store):
 
     def get_receipt_number(self, author: str) -> int:
         """Return the number of the latest receipt for an author, or 0 if there is none."""
-        row = self._db.read_one("SELECT seq FROM outgoing_receipt WHERE author = ?", author)
-        return 0 if row is None else int(row[0])
+        return self._db.read_int("SELECT seq FROM outgoing_receipt WHERE author = ?", author)
 
     def allocate_receipt_number(self, author: str) -> int:
         """Increment and return the number of the receipt for an author."""

@@ -111,7 +111,7 @@ class SentStore(Store):
         if not items:
             return
         location = (None, None, state) if page is None else (page.epoch, page.seq, "paged")
-        first_row_id = self._db.get_next_row_id(NEXT_ITEM_ID_SQL)
+        first_row_id = self._db.read_int(f"SELECT {NEXT_ITEM_ID_SQL}")
         self._db.write_many(
             "INSERT INTO item (row_id, id, is_local, author, audience, kind, thread, auto, depth,"
             " understood, data, epoch, seq, state, position, stored_at, priority, due_ms)"
@@ -165,14 +165,13 @@ class SentStore(Store):
         Relays and the kinds of extensions are excluded, because they have their own limits.
         """
         # Without INDEXED BY, SQLite recompiles this for every value of `since_ms`.
-        row = self._db.read_one(
+        return self._db.read_int(
             "SELECT count(*) FROM item INDEXED BY item_auto"
             " WHERE audience = ? AND stored_at > ? AND is_local = 1"
             f" AND auto = 1 AND kind IN ({MAIL_KINDS_SQL})",
             audience,
             since_ms,
         )
-        return 0 if row is None else int(row[0])
 
     def is_local(self, item_id: str) -> bool:
         """Return whether the local peer wrote an item."""
@@ -193,12 +192,11 @@ class SentStore(Store):
 
     def count_automatic_questions(self, thread: str) -> int:
         """Count the questions that local handlers sent in a thread."""
-        row = self._db.read_one(
+        return self._db.read_int(
             "SELECT count(*) FROM item WHERE thread = ? AND thread <> id AND is_local = 1"
             " AND auto = 1 AND kind = 'question'",
             thread,
         )
-        return 0 if row is None else int(row[0])
 
     def list_pending_audiences(self) -> list[str]:
         """Return the sorted recipients (or `all`) for which something remains to be sent.
@@ -363,11 +361,10 @@ class SentStore(Store):
 
     def count_open_pages(self, audience: str) -> int:
         """Count the unacknowledged pages for an audience."""
-        row = self._db.read_one(
+        return self._db.read_int(
             "SELECT count(*) FROM outgoing_page WHERE audience = ? AND acknowledged_at IS NULL",
             audience,
         )
-        return 0 if row is None else int(row[0])
 
     def get_page(self, epoch: str, audience: str, seq: int) -> SentPage | None:
         """Return the outgoing page with this recipient and sequence number, or None.
