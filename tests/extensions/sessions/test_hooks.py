@@ -325,6 +325,7 @@ def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: Pe
         "peer.extensions.sessions",
         "peer.extensions.sessions.hooks",
         "peer.extensions.engines.edit_tools",
+        "peer.extensions.sessions.hooks.fast_entry",
         "peer.extensions.sessions.hooks.fast_hook",
         "peer.extensions.sessions.hooks.home_guard",
         "peer.kernel.platform",

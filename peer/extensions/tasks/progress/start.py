@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal, get_args
 
-from peer.extensions.tasks.budgets.funding import lacks_allowance
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.merge_state import is_baseline_due, is_paused_by_baseline
@@ -335,6 +334,8 @@ def _describe_local_role(peer: LocalPeer, task: Task, local_names: set[str]) -> 
         return "it is one of the workers"
     if peer.short_name(task.options.reviewer) in local_names:
         return "it is the reviewer"
+    from peer.extensions.tasks.budgets.funding import lacks_allowance  # It is slow to import.
+
     if lacks_allowance(peer, task):
         return "the work waits for the charter's budget to recover"
     return ""
