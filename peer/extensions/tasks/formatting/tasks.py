@@ -311,7 +311,7 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
     if (request := task.pull_request) and request.branch:
         yield f"  PR         {sanitize_line(request.url or request.branch)} ({request.state})"
     yield f"  method     {sanitize_line(', '.join(settings))}"
-    if task.model or task.worker_models:
+    if task.model:
         yield f"  model      {describe_model(task)}"
     for line in describe_lacks([task]):
         yield from _wrap_fact("lacks", line)

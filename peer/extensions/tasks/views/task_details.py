@@ -40,9 +40,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
     return {
         "options": wire.dump_changed(task.options),
         "destination": describe_squad(peer, task.options.squad) if task.options.squad else None,
-        "origin": wire.dump_changed(
-            replace(task.origin, account="", model="", worker_models=None, lacks=())
-        ),
+        "origin": wire.dump_changed(replace(task.origin, account="", model="", lacks=())),
         "failed_attempts": task.failed_attempts,
         "key": task.key,
         "attempts": _summarize_attempts(peer, task),

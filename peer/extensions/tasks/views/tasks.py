@@ -105,7 +105,6 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         agent=str(ran or runs[-1].engine) if runs else None,
         engine=ran.engine if ran else None,
         model=(ran.model if ran else task.origin.model) or None,
-        worker_models=None if ran else task.origin.worker_models,
         lacks=_list_lacks(task),
         lease_renewed_at=_get_last_renewal(peer, task),
         lifecycle=_get_agent_lifecycle(peer, task, runs),
