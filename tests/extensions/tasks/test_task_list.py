@@ -1,4 +1,4 @@
-"""Tests of the dashboard's task list and of a plan's timeline."""
+"""Tests of the dashboard's task list."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.web import task_list
-from peer.extensions.tasks.web.timeline import build_timeline
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import PageRequest
@@ -65,7 +65,7 @@ def test_answer_is_shown_before_the_coordinator_confirms_it() -> None:
 
 
 @pytest.mark.parametrize("coordinator", ["core", "scout"])
-def test_timeline_has_the_workers_times_although_the_submitter_slept(coordinator: str) -> None:
+def test_attempt_has_the_workers_times_although_the_submitter_slept(coordinator: str) -> None:
     network = make_squad_network("core", "scout")
     network.roles[coordinator] += ("coordinator/dev",)
     network.sign_roster(network.members())
@@ -83,7 +83,5 @@ def test_timeline_has_the_workers_times_although_the_submitter_slept(coordinator
     assert run_slot(scout, 0, work)
     network.clock.advance(8 * HOUR_MS)
     network.run_rounds(2)
-    timeline = build_timeline(core, [homes.get_task(core, task.id)])
-    assert timeline is not None
-    [bar] = timeline.machines["scout"]
-    assert (bar.started_at, bar.ended_at) == (started_ms, started_ms + 120_000)
+    times = core.home[TaskStore].get_attempt_times(homes.get_task(core, task.id))
+    assert [*times.values()] == [(started_ms, started_ms + 120_000)]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from functools import partial
 
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.progress.start import assess_start
@@ -11,8 +10,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.drafts import edit_draft
 from peer.extensions.tasks.web.phases import classify_task, describe_state
 from peer.extensions.tasks.web.task_list import build_task_row
-from peer.extensions.tasks.web.tasks import build_task_page, name_task
-from peer.extensions.tasks.web.timeline import build_timeline
+from peer.extensions.tasks.web.tasks import build_task_page
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import filters
@@ -50,8 +48,6 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
     values = {
         "drawing": draw_graph(nodes, edges, in_columns=False),
         "rows": task_rows,
-        "name_task": partial(name_task, peer),
-        "timeline": build_timeline(peer.local, rows),
         "summary": ", ".join(f"{count} {state}" for state, count in counts.items()),
         "has_unmerged": any(classify_task(task) == "unmerged" for task in tasks),
         "cost": sum(task.cost for task in tasks),
