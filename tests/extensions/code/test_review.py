@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.code.merging.gate import list_findings
-from peer.extensions.code.web import changes, highlight, merging
+from peer.extensions.code.web import changes, merging
 from peer.extensions.engines.base.transcript import append_transcript
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
 from peer.extensions.engines.programs.codex.engine import CodexEngine
@@ -59,7 +59,6 @@ def test_review_page_shows_the_change_and_returns_line_comments(
     assert_is_inert(page)
     text = ParsedPage(page).text
     assert all(part in text for part in ("price.txt", "wrong", "right", f"first\n{HOSTILE}"))
-    assert '<span class="keyword">import</span>' in page
     assert "Done." in page.partition('id="transcript"')[2].partition('id="output"')[0]
 
     comment = {re.findall(r'data-comment="([\w-]+)"', page)[-1]: "Name the currency."}
@@ -69,11 +68,6 @@ def test_review_page_shows_the_change_and_returns_line_comments(
     web.post(path, 303, form="b", commit=str(shop.reload(task).code.saved), **comment)
     [note] = homes.list_task_notes(shop.peer, task)
     assert "\n| price.txt:1: right\nName the currency." in note.text
-
-
-def test_code_stays_plain_if_highlighting_takes_too_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(highlight, "TIMEOUT_S", 0)
-    assert highlight.highlight_snippets((("slow.py", ("pass",)),)) == [[[("", "pass")]]]
 
 
 def test_transcript_pairs_parallel_tool_calls_with_their_results(

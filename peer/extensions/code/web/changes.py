@@ -15,7 +15,6 @@ from itertools import groupby
 from peer.extensions.code.merging.diff import FileDiff, TaskDiff, read_task_diff, read_unmerged_diff
 from peer.extensions.code.merging.merge import select_tasks
 from peer.extensions.code.views.diff import describe_file_change
-from peer.extensions.code.web.highlight import highlight_snippets
 from peer.extensions.code.web.patches import DiffLine, mark_changed_words, parse_patch
 from peer.extensions.tasks.formatting.findings import escape_path
 from peer.extensions.tasks.repository.repositories import open_mirror
@@ -130,30 +129,14 @@ def _number_lines(lines: Sequence[DiffLine], start: int = 0) -> list[Row]:
 
 
 def _add_blocks(files: Sequence[Row]) -> None:
-    """Highlight each file's lines, and group them into `blocks` of changed or unchanged lines.
-
-    Each side of each hunk is highlighted by itself, so an unclosed string affects nothing else.
-    """
-    sides = []
-    for file in files:
-        for is_gap, group in groupby(file["lines"], lambda line: line["kind"] == "gap"):
-            hunk = list(group)
-            sides += [
-                (file["path"], [line for line in hunk if line[number]])
-                for number in ("old_number", "new_number")
-                if not is_gap
-            ]
-    snippets = tuple((path, tuple(line["text"] for line in lines)) for path, lines in sides)
-    for (_, lines), rows in zip(sides, highlight_snippets(snippets), strict=True):
-        for line, tokens in zip(lines, rows, strict=True):
-            line["tokens"] = tokens
+    """Group each file's lines into `blocks` of changed or unchanged lines, and mark words."""
     for file in files:
         groups = groupby(file["lines"], lambda line: line["kind"] in ("added", "removed"))
         file["blocks"] = [(is_changed, list(group)) for is_changed, group in groups]
         for _, block in file["blocks"]:
             removed = [line for line in block if line["kind"] == "removed"]
             for old, new in zip(removed, block[len(removed) :], strict=False):
-                old["tokens"], new["tokens"] = mark_changed_words(old["tokens"], new["tokens"])
+                old["parts"], new["parts"] = mark_changed_words(old["text"], new["text"])
 
 
 def build_lines_fragment(peer: Peer, request: PageRequest) -> Page:

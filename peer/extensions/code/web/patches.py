@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher
-from itertools import accumulate, groupby
 from typing import NamedTuple
 
-from peer.extensions.code.web.highlight import Token
 from peer.interfaces.formatting.output import sanitize_text
+
+Part = tuple[bool, str]  # Whether a part of a line has changed, and its text.
 
 MAX_COMPARED_WORDS = 80  # Of one line. The comparison takes at least quadratic time.
 _MIN_SIMILARITY = 0.5
@@ -64,31 +63,18 @@ def parse_patch(patch: str) -> list[DiffLine]:
     return lines
 
 
-def mark_changed_words(old: list[Token], new: list[Token]) -> tuple[list[Token], list[Token]]:
-    """Add the CSS class `word` to the differences of two lines, if the lines are similar."""
-    old_words = _WORD.findall("".join(text for _, text in old))
-    new_words = _WORD.findall("".join(text for _, text in new))
+def mark_changed_words(old: str, new: str) -> tuple[list[Part], list[Part]]:
+    """Split two similar lines into equal and changed parts. Other lines get no parts."""
+    old_words = _WORD.findall(old)
+    new_words = _WORD.findall(new)
     if max(len(old_words), len(new_words)) > MAX_COMPARED_WORDS:
-        return old, new
+        return [], []
     matcher = SequenceMatcher(str.isspace, old_words, new_words)
     if matcher.ratio() < _MIN_SIMILARITY:
-        return old, new
-    edits = [edit for edit in matcher.get_opcodes() if edit[0] != "equal"]
-    return (
-        list(_mark_words(old, old_words, [edit[1:3] for edit in edits])),
-        list(_mark_words(new, new_words, [edit[3:5] for edit in edits])),
-    )
-
-
-def _mark_words(
-    tokens: Sequence[Token], words: Sequence[str], spans: Sequence[tuple[int, int]]
-) -> Iterator[Token]:
-    offsets = [0, *accumulate(map(len, words))]
-    marked = {offset for start, end in spans for offset in range(offsets[start], offsets[end])}
-    token_offset = 0
-    for css_class, text in tokens:
-        characters = enumerate(text, token_offset)
-        for is_marked, run in groupby(characters, lambda pair: pair[0] in marked):
-            part = "".join(character for _, character in run)
-            yield f"{css_class} word".strip() if is_marked else css_class, part
-        token_offset += len(text)
+        return [], []
+    old_parts = []
+    new_parts = []
+    for kind, old_start, old_end, new_start, new_end in matcher.get_opcodes():
+        old_parts.append((kind != "equal", "".join(old_words[old_start:old_end])))
+        new_parts.append((kind != "equal", "".join(new_words[new_start:new_end])))
+    return old_parts, new_parts
