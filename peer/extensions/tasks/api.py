@@ -655,22 +655,6 @@ class Tasks:
             data["budget"] = validate_new_budget(self.peer.local, budget)
         return self._finish_change(self._submit_command(id, "retry", data=data))
 
-    def repair_baseline(self, id: str) -> TaskSummary:
-        """Submit a task that repairs a failing check before the waiting tasks start; return it.
-
-        Args:
-            id: The id of a task that its baseline has stopped, or a prefix of it.
-
-        Raises:
-            UsageError: The task does not wait for a check that has run and failed.
-            HumanNeededError: The caller is an agent.
-        """
-        from peer.extensions.tasks.submission.repair import submit_repair
-
-        return self._finish_change(
-            submit_repair(self.peer.local, self.peer.home[TaskStore].get(id))
-        )
-
     def accept_task(self, id: str) -> TaskSummary:
         """Accept one task's result as `accept_results` does, and return the updated task."""
         self.accept_results([id])

@@ -554,7 +554,6 @@ def _format_next_actions(task: TaskSummary) -> Iterator[str]:
         actions = ("peer task diff {}", task.merge_command, "peer task reject {} WHY")
     elif task.state == "needs_input" and task.question is None:
         actions = ("peer task rebase {}", "peer task retry {} --no-baseline", "peer task cancel {}")
-        actions = (*["peer task retry {} --repair"] * task.details["can_repair"], *actions)
     elif task.state == "needs_input" and task.details["result_metadata"].get("unfinished"):
         actions = ("peer task answer {} TEXT", "peer task accept {}", "peer task cancel {}")
     elif task.state == "failed" and task.waits_for:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.git.user_repository import name_integration_branch
-from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.context_files import expand_note
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import AgentRun, Task, get_run_engine
@@ -46,7 +45,6 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
         "attempts": _summarize_attempts(peer, task),
         "incidents": summarize_incidents(peer, [task]),
         "check": get_check_result(task),
-        "can_repair": baselines.can_repair(peer, task),
         "notes": [
             {
                 "at": format_timestamp(note.at),
