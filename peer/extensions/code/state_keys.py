@@ -2,5 +2,4 @@
 
 from peer.kernel.storage.state_keys import TextKey
 
-EDITED_MESSAGES = TextKey("edited_messages")
 WEB_MERGE = TextKey("web_merge")

@@ -1,4 +1,4 @@
-"""An agent's commit message reaches the user's branch through their editor and their hook."""
+"""An agent's commit message reaches the user's branch through their hook."""
 
 from __future__ import annotations
 
@@ -9,12 +9,11 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.code.merging.commit_message import MessageOptions, list_commit_messages
+from peer.extensions.code.merging.commit_message import list_commit_messages
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.merging.message_hook import HookBlockedError, HookRejectedError
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.tasks.storage.rows import Task
-from soma_protocol.errors import SecretError, SomaError
 from tests.support.repositories import run_git
 from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks
 from tests.support.tasks.git_repositories import shop as plain_shop
@@ -120,28 +119,19 @@ def test_secret_in_a_proposal_goes_back_to_the_agent_and_is_then_masked(
     assert list_texts(shop, task) == [task.result_metadata.commit_message] == ["Use [secret]"]
 
 
-def test_edit_outlasts_a_rejection_by_the_hook(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_rejection_by_the_hook_can_be_overridden(shop: RepositoryPeer) -> None:
     """MORN-21."""
     task = run_task(shop, propose("Subject\n\n#12 reports it."))
     write_hook(shop, "echo no ticket; exit 1")
-    run_git(shop.repo, "config", "core.editor", 'test -f "$1" && sed -i.old s/Subject/Edited/')
-    monkeypatch.delenv("GIT_EDITOR", raising=False)
-    assert "no ticket" in shop.cli("task", "merge", "--edit", "--as", "core", code=1).stderr
+    assert "no ticket" in shop.cli("task", "merge", "--as", "core", code=1).stderr
     assert read_log(shop, "%(trailers)") == []
     call(shop, "merge", "--no-verify")
-    assert read_log(shop, "%B") == ["Edited", "", "#12 reports it.", "", f"Peer-Task: {task.id}"]
+    assert read_log(shop, "%B") == ["Subject", "", "#12 reports it.", "", f"Peer-Task: {task.id}"]
 
 
 def test_empty_or_secret_message_and_a_broken_hook_merge_nothing(shop: RepositoryPeer) -> None:
     """MORN-21, MORN-22."""
-    task = run_task(shop, propose("Subject"))
-    with pytest.raises(SomaError):
-        merge_tasks(shop.peer, (), messages=MessageOptions(editor=lambda *_: "\n"))
-    with pytest.raises(SecretError):
-        merge_tasks(shop.peer, (), messages=MessageOptions(editor=lambda *_: f"Use {TOKEN}"))
-    assert list_texts(shop, task) == ["Use [secret]"]
+    run_task(shop, propose("Subject"))
     for script, error in (
         (f'echo {TOKEN} >> "$1"', HookRejectedError),
         (': > "$1"', HookRejectedError),

@@ -296,10 +296,9 @@ def test_failure_of_one_branch_is_reported_and_its_task_can_go_into_another(
     assert "merge" not in list_actions(page)
     assert f'href="/tasks/{bad.id}"' in page
     form = fill_decision(web.get(f"/tasks/{bad.id}"))
-    web.post(f"/tasks/{bad.id}/message", 303, **form, **{f"message-{bad.id}-0": "Charge 1"})
     web.post("/merge", 303, **form, into="release")
     wait_for_merge(web)
-    assert run_git(shop.repo, "log", "-1", "--format=%s", "release") == "Charge 1"
+    assert bad.id in run_git(shop.repo, "log", "-1", "--format=%(trailers)", "release")
 
 
 def test_rebase_after_a_conflict_with_another_branch_uses_that_branch(

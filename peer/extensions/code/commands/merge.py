@@ -17,7 +17,6 @@ from peer.extensions.code.commands.acceptance import (
 from peer.extensions.code.merging.commit_message import MessageOptions
 from peer.extensions.code.merging.errors import MergeError, QueueFailure
 from peer.extensions.code.merging.gate import AcceptanceNeededError
-from peer.extensions.code.merging.message_editor import open_editor
 from peer.extensions.code.merging.unmerged import list_tasks_elsewhere
 from peer.extensions.code.views.diff import format_diff
 from peer.extensions.code.views.merge import format_merge
@@ -82,7 +81,6 @@ def show_task_diff(invocation: Invocation, id: str, stat: bool, path: str, into:
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @_into_option
 @click.option("--no-recheck", is_flag=True, help="Do not repeat the checks of another coordinator")
-@click.option("--edit", is_flag=True, help="Edit each commit message in git's editor")
 @click.option(
     "--signoff/--no-signoff", default=None, help="Add Signed-off-by (default: git's format.signOff)"
 )
@@ -93,7 +91,6 @@ def merge_tasks(
     *,
     into: str,
     no_recheck: bool,
-    edit: bool,
     signoff: bool | None,
     no_verify: bool,
     pull_request: bool = False,
@@ -109,8 +106,7 @@ def merge_tasks(
     A task from `peer do --uncommitted` changes only your files, unless you have since committed.
     """
     peer = invocation.open_peer()
-    editor = open_editor if edit else None
-    messages = MessageOptions(editor=editor, signoff=signoff, verify=not no_verify)
+    messages = MessageOptions(signoff=signoff, verify=not no_verify)
     prefixes = [prefix.lower() for prefix in ids]
     ask_about_findings(peer, prefixes, into, pull_request=pull_request)
     try:

@@ -1,19 +1,15 @@
-"""Show and edit the messages with which tasks are merged, and complete them for a merge (MORN-20).
+"""Show the messages with which tasks are merged, and complete them for a merge (MORN-20).
 
 Each landed commit carries its agent's proposal. Another peer may have written that commit, so its
-message is cleaned again here. An edit replaces it, and never leaves the submitter. Edits are stored
-by the commit's position in its task, so they outlast a failed merge and a rebase.
+message is cleaned again here.
 """
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Sequence
 
-from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.message_hook import HookRejectedError, run_message_hook
 from peer.extensions.code.merging.unmerged import TaskCommit, UserBranch
-from peer.extensions.code.state_keys import EDITED_MESSAGES
 from peer.extensions.tasks.git import saved_work
 from peer.extensions.tasks.git.message_text import (
     MAX_MESSAGE_BYTES,
@@ -21,15 +17,12 @@ from peer.extensions.tasks.git.message_text import (
     Message,
     parse_message,
 )
-from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.lifecycle.merge_records import recall_landing
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.artifacts import unpack_received
-from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
 from soma_protocol.errors import SecretError, UsageError
@@ -44,13 +37,11 @@ class CommitMessage(JsonModel):
         task: The task's ID.
         index: The commit's position in the task, from 0. Most tasks have only one commit.
         text: The message without the trailer `Peer-Task`. Escape it before displaying it.
-        is_edited: Whether the user has replaced the proposal.
     """
 
     task: str
     index: int
     text: str
-    is_edited: bool
 
 
 @record(kw_only=True)
@@ -58,12 +49,10 @@ class MessageOptions:
     """The user's choices for the messages of a merge.
 
     Attributes:
-        editor: Receives the repository and each message, and returns the edited text.
         signoff: Whether to add `Signed-off-by`. None follows git's `format.signOff`.
         verify: Whether to run the `commit-msg` hook.
     """
 
-    editor: Callable[[UserRepository, CommitMessage], str] | None = None
     signoff: bool | None = None
     verify: bool = True
 
@@ -83,27 +72,6 @@ def list_commit_messages(peer: LocalPeer, task: Task) -> list[CommitMessage]:
     has_result = task.state == "review" and task.result_metadata.changed
     commits = list_shown_commits(task) if has_result else task.code.landed
     return [_load_message(peer, task, index) for index in range(len(commits))]
-
-
-def edit_commit_message(peer: LocalPeer, task: Task, text: str, index: int = 0) -> CommitMessage:
-    """Replace the message with which one of a task's commits will be merged.
-
-    Raises:
-        HumanNeededError: The caller is an agent.
-        SecretError: The text contains a secret.
-        UsageError: The task has no such commit, or the text is empty or too long.
-    """
-    require_user(peer.caller, "edit commit messages")
-    if not 0 <= index < len(list_commit_messages(peer, task)):
-        raise UsageError(
-            f"task {task.id[:8]} has no such commit to merge", f"see `peer task show {task.id[:8]}`"
-        )
-    text = _validate_message(peer, text, f"the commit message of task {task.id[:8]}").format()
-    with peer.home.transaction():
-        edits = _load_edits(peer)
-        edits.setdefault(task.id, {})[str(index)] = text
-        peer.home.state.put(EDITED_MESSAGES, json.dumps(edits))
-    return CommitMessage(task.id, index, text, True)
 
 
 def is_reworded(branch: UserBranch, task: Task, reviewed: Sequence[str]) -> bool:
@@ -146,7 +114,7 @@ def complete_messages(
     log: Callable[[str], None],
     screen: Callable[[Task, str], str] = lambda task, text: text,
 ) -> list[str]:
-    """Return the final messages of replayed commits, after the user's editor and hook.
+    """Return the final messages of replayed commits, after the user's hook.
 
     Args:
         peer: The local peer.
@@ -154,10 +122,10 @@ def complete_messages(
         commits: The result of its `replay_commits`.
         options: The user's choices.
         log: Receives progress messages.
-        screen: Rewrites each message that the user has not edited.
+        screen: Rewrites each message.
 
     Raises:
-        SomaError: The user or the hook refused a message, or the hook cannot run.
+        SomaError: The hook refused a message, or cannot run.
     """
     repository = branch.repository
     signoff = options.signoff
@@ -167,10 +135,7 @@ def complete_messages(
     texts = []
     for task, _, commit in commits:
         message = _load_message(peer, task, task.code.landed.index(branch.originals[commit]))
-        if options.editor is not None:
-            log("")  # The editor needs the terminal.
-            message = _save_editor_text(peer, task, message, options.editor(repository, message))
-        text = message.text if message.is_edited else screen(task, message.text)
+        text = screen(task, message.text)
         texts.append(parse_message(text).add_trailers(trailers).format(task.id))
     if options.verify:
         tasks = [step.task for step in commits]
@@ -180,35 +145,13 @@ def complete_messages(
 
 
 def _load_message(peer: LocalPeer, task: Task, index: int) -> CommitMessage:
-    if edited := _load_edits(peer).get(task.id, {}).get(str(index)):
-        return CommitMessage(task.id, index, edited, True)
     queue = peer.home[MergeQueueStore].get(task.code.queue)
     mirror = open_mirror(peer, queue)
     if index < len(task.code.landed):
         message = saved_work.read_message(peer, mirror, task, task.code.landed[index])
     else:
         message = saved_work.propose_message(peer, mirror, task, queue.state.tip)
-    return CommitMessage(task.id, index, message.format(), False)
-
-
-def _save_editor_text(
-    peer: LocalPeer, task: Task, message: CommitMessage, text: str
-) -> CommitMessage:
-    if not parse_message(text).prose:
-        raise MergeError(
-            f"the commit message of task {task.id[:8]} is empty, so the branch is unchanged"
-        )
-    if text.strip() == message.text:
-        return message
-    try:
-        return edit_commit_message(peer, task, text, message.index)
-    except SecretError as error:
-        masked = saved_work.mask_message(peer, text)
-        edit_commit_message(peer, task, masked, message.index)
-        raise SecretError(
-            f"{error.problem}, so the branch is unchanged",
-            "your text is saved without it, so merge again with --edit",
-        ) from error
+    return CommitMessage(task.id, index, message.format())
 
 
 def _accept_hook_text(peer: LocalPeer, task: Task, text: str) -> str:
@@ -223,7 +166,7 @@ def _accept_hook_text(peer: LocalPeer, task: Task, text: str) -> str:
 
 
 def _validate_message(peer: LocalPeer, text: str, label: str) -> Message:
-    """Parse a message from the user or a hook. `label` names it in an error."""
+    """Parse a message from a hook. `label` names it in an error."""
     if len(text.encode(errors="replace")) > MAX_MESSAGE_BYTES:
         raise UsageError(f"{label} is too long", f"use at most {MAX_MESSAGE_BYTES:,} bytes")
     message = parse_message(text)
@@ -232,14 +175,3 @@ def _validate_message(peer: LocalPeer, text: str, label: str) -> Message:
     if secret := saved_work.find_message_secret(peer, message.format()):
         raise SecretError(f"{label} contains {secret}", "remove it")
     return message
-
-
-def _load_edits(peer: LocalPeer) -> dict[str, dict[str, str]]:
-    """Return the edited messages of unmerged tasks, by task ID and index."""
-    store = peer.home[TaskStore]
-    edits = json.loads(peer.home.state.get(EDITED_MESSAGES) or "{}")
-    return {
-        task_id: texts
-        for task_id, texts in edits.items()
-        if store.exists(task_id) and not store.get(task_id).is_merged
-    }

@@ -150,8 +150,8 @@ def _require_success(end: StepResult, tasks: Sequence[Task]) -> None:
     error = HookRejectedError(
         f"the {HOOK} hook failed on the message of task {tasks[end.index - 1].id[:8]}, so the "
         "branch is unchanged",
-        "merge again with --edit to correct the message. If the hook lacks a program, add it to "
-        "`setup` in .peer.toml, or skip the hook with --no-verify",
+        "if the hook lacks a program, add it to `setup` in .peer.toml. Otherwise merge again with "
+        "--no-verify, and reword the commit with git",
     )
     error.check_output = output
     raise error

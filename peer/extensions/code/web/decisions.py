@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.extensions.code.merging.commit_message import edit_commit_message, list_commit_messages
+from peer.extensions.code.merging.commit_message import list_commit_messages
 from peer.extensions.code.merging.gate import list_findings
 from peer.extensions.code.merging.unmerged import describe_target
 from peer.extensions.tasks.api import Tasks
@@ -19,7 +19,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.web.tasks import require_shown_result
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web.models import Form, FormResult
+from peer.interfaces.web.models import Form
 from peer.kernel.base.text import Row
 from soma_protocol.errors import HumanNeededError, SomaError
 
@@ -107,16 +107,6 @@ def accept_findings(peer: Peer, task_ids: Sequence[str], findings: Sequence[Find
     return format_task_command("accept", task_ids, paths).strip()
 
 
-def store_messages(peer: Peer, task_ids: Sequence[str], form: Form) -> None:
-    """Store the commit messages of some tasks that differ in a form's `message-TASK-INDEX`."""
-    for task_id in task_ids:
-        task = peer.home[TaskStore].get(task_id)
-        for message in list_commit_messages(peer.local, task):
-            text = form.get(f"message-{task_id}-{message.index}", message.text)
-            if text.replace("\r\n", "\n").strip() != message.text.strip():
-                edit_commit_message(peer.local, task, text, message.index)
-
-
 def accept_result(peer: Peer, task_id: str, form: Form) -> str:
     """Accept the result that a form names, and return the equivalent command.
 
@@ -126,14 +116,4 @@ def accept_result(peer: Peer, task_id: str, form: Form) -> str:
     """
     require_shown_result(peer, task_id, form)
     findings = require_ticked_findings(peer, [task_id], form)
-    store_messages(peer, [task_id], form)
     return accept_findings(peer, [task_id], findings)
-
-
-def save_messages(peer: Peer, form: Form, id: str) -> FormResult:
-    """Handle the form that edits a task's commit messages without merging it."""
-    task_id = peer.home[TaskStore].get(id).id
-    require_shown_result(peer, task_id, form)
-    store_messages(peer, [task_id], form)
-    command = f"peer task merge {task_id[:8]} --edit"
-    return FormResult(f"/tasks/{task_id}", "The message was saved for the merge.", command)

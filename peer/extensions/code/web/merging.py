@@ -193,7 +193,6 @@ def start_merge(peer: Peer, form: Form) -> FormResult:
     options = {name: form[name].strip() for name in _OPTION_FIELDS if form.get(name, "").strip()}
     command = _format_command(task_ids, options)
     findings = decisions.require_ticked_findings(peer, task_ids, form)
-    decisions.store_messages(peer, task_ids, form)
     if findings:
         flagged_ids = [finding.task for finding in findings]
         command = f"{decisions.accept_findings(peer, flagged_ids, findings)} && {command}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from functools import partial
 
-from peer.extensions.code.web import changes, decisions, merging, review
+from peer.extensions.code.web import changes, merging, review
 from peer.extensions.tasks.web.tasks import name_task
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Page, Pages
@@ -33,7 +33,6 @@ PAGES = Pages(
     forms={
         "/merge": merging.start_merge,
         "/rebase": merging.rebase_tasks,
-        "/tasks/{id}/message": decisions.save_messages,
         "/tasks/{id}/{action}": review.control_task,
     },
     files={"/changes/{key}/{side}": changes.read_preview},
@@ -43,5 +42,5 @@ PAGES = Pages(
         "merge.html": lambda peer, page: page.with_values(name_task=partial(name_task, peer)),
         "tasks.html": lambda peer, page: page.with_values(run=merging.load_merge_run(peer)),
     },
-    text_fields=("comment-", "message-"),
+    text_fields=("comment-",),
 )
