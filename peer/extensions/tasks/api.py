@@ -232,7 +232,6 @@ class Tasks:
         task: TaskSummary,
         seconds: float,
         *,
-        wait_if_deferred: bool = True,
         on_change: Callable[[TaskSummary], object] | None = None,
     ) -> TaskSummary:
         """Block until a task has finished or needs a human, and return its new state.
@@ -243,7 +242,6 @@ class Tasks:
         Args:
             task: The task to wait for.
             seconds: The timeout.
-            wait_if_deferred: If False, also return when the task is postponed.
             on_change: Called with the task at the start, and whenever it has changed.
 
         Raises:
@@ -256,7 +254,7 @@ class Tasks:
             if on_change and row != previous:
                 on_change(self._as_task(row))
             previous = row
-            return _is_finished_or_blocked(row) or (row.state == "waiting" and not wait_if_deferred)
+            return _is_finished_or_blocked(row)
 
         task = self._wait_until(task, seconds, is_over)
         self._publish_results([self.peer.home[TaskStore].get(task.id)])
