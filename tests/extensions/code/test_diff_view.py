@@ -76,10 +76,9 @@ def test_missing_final_newline_is_attributed_to_its_line() -> None:
 
 
 def test_changed_words_are_marked_only_in_similar_lines() -> None:
-    old = [("keyword", "return"), ("", " net + tax")]
-    _, new = mark_changed_words(old, [("keyword", "return"), ("", " gross + tax")])
-    assert new == [("keyword", "return"), ("", " "), ("word", "gross"), ("", " + tax")]
-    assert mark_changed_words(old, [("", "pass")]) == (old, [("", "pass")])
+    _, new = mark_changed_words("return net + tax", "return gross + tax")
+    assert new == [(False, "return "), (True, "gross"), (False, " + tax")]
+    assert mark_changed_words("return net + tax", "pass") == ([], [])
 
 
 def test_large_or_many_files_never_displace_a_small_one() -> None:
