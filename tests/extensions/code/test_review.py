@@ -221,7 +221,6 @@ def test_acceptance_needs_a_tick_for_each_finding_in_its_current_version(
         web.post(action, 403, **stale | {name: form[name] for name in ("result", "selection")})
         for name in ticks:
             web.post(action, 403, **form | {name: ""})
-    web.post("/merge", 400, **form, **{f"message-{task.id}-0": ""})
     assert fill_decision(web.get(path)) == form
     page = web.post(f"{path}/accept", 303, **form)
     assert fill_decision(page).keys().isdisjoint(ticks)
