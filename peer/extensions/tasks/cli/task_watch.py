@@ -1,14 +1,11 @@
 """Follow the list of tasks for `peer task list --watch`.
 
-A terminal gets a table that is redrawn in place. Any other output gets one line for each change.
 The tasks are read again only if the database has changed, and the shared folder is polled only if
 another peer has one of the user's tasks.
 """
 
 from __future__ import annotations
 
-import os
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -24,12 +21,10 @@ from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.formatting import output
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.screen import open_screen
-from peer.kernel.platform.terminal import is_output_closed, is_terminal
+from peer.kernel.platform.terminal import is_output_closed
 from peer.trust.governance.squads import describe_squad
 from soma_protocol.errors import NotFoundError, SomaError
 
@@ -130,22 +125,13 @@ class TaskWatch:
         return describe_task_state(task)
 
 
-def watch_tasks(invocation: Invocation, watch: TaskWatch) -> None:
-    """Show the tasks until Ctrl-C is pressed or the output has no reader."""
-    has_screen = is_terminal(sys.stdout) and os.environ.get("TERM") != "dumb"
-    with suppress(KeyboardInterrupt):
-        if has_screen and not invocation.json:
-            _draw_table(watch)
-        else:
-            _print_changes(watch, as_json=invocation.json)
-
-
-def _draw_table(watch: TaskWatch) -> None:
+def draw_table(watch: TaskWatch) -> None:
+    """Redraw the table in place until Ctrl-C is pressed or the terminal is closed."""
     has_colour = click.get_current_context().color is not False
     clock = watch.peer.local.clock
     drawn = None
     lines: list[str] = []
-    with open_screen() as screen:
+    with suppress(KeyboardInterrupt), open_screen() as screen:
         while not is_output_closed():
             tasks = watch.poll()
             inputs = (tasks, screen.get_size(), clock.wall_ms() // 1000 * 1000)
@@ -155,22 +141,3 @@ def _draw_table(watch: TaskWatch) -> None:
                 lines = lines if has_colour else [click.unstyle(line) for line in lines]
             screen.draw(lines)
             sleep_ms(_FRAME_MS)
-
-
-def _print_changes(watch: TaskWatch, *, as_json: bool) -> None:
-    printed: dict[str, str] = {}
-    warning = None
-    while not is_output_closed():
-        tasks = watch.poll()
-        if watch.peer.warning not in (None, warning):
-            output.print_warning(watch.peer.warning)
-        warning = watch.peer.warning
-        lines = {
-            live.task.id: output.encode_json(live.to_json()) if as_json else live.format_line()
-            for live in reversed(tasks)
-        }
-        for task_id, line in lines.items():
-            if printed.get(task_id) != line:
-                click.echo(line)
-        printed = lines
-        sleep_ms(_LOG_INTERVAL_MS)

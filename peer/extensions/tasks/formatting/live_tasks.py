@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from peer.interfaces.formatting.output import ID_CHARS, dim, sanitize_line
 from peer.interfaces.formatting.terminal import display_width, pad_to_width
-from peer.kernel.base.text import Row, format_usd
+from peer.kernel.base.text import format_usd
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.views.models import TaskSummary
@@ -44,16 +44,6 @@ class LiveTask(NamedTuple):
     def cost(self) -> str:
         """The task's cost, or a dash if none was reported."""
         return format_usd(self.task.cost) if self.task.cost else "-"
-
-    def to_json(self) -> Row:
-        """Return the task's JSON fields, with `peer` and `activity`."""
-        return self.task.to_json() | {"peer": self.peer, "activity": self.activity}
-
-    def format_line(self) -> str:
-        """Format the task as one line of plain text, without its time."""
-        cells = (self.task.id[:ID_CHARS], self.state, self.task.engine or "-", self.peer, self.cost)
-        text = f"{_format_title(self.task, 40)} · {self.activity}".removesuffix(" · ")
-        return _GAP.join(map(sanitize_line, (*cells, text)))
 
 
 def format_live_table(

@@ -1,4 +1,4 @@
-"""`peer task list --watch` on a pseudo-terminal and in a pipe."""
+"""`peer task list --watch` on a pseudo-terminal."""
 
 from __future__ import annotations
 
@@ -123,35 +123,8 @@ def test_table_fits_the_terminal_before_and_after_a_resize(peer: PeerCli) -> Non
         wait_until(lambda: max(map(display_width, watcher.get_rows(8))) <= 40)
 
 
-def test_json_has_one_line_for_each_change_of_a_matching_remote_task(peer: PeerCli) -> None:
-    with open_local_peer(peer, "core") as core:
-        submit.add_task(core, "echo other", options=TaskOptions(on="scout"))
-        task = submit.add_task(core, "echo hi", options=TaskOptions(on="scout", labels=("docs",)))
-    with start_watcher(peer, os.pipe(), "--json", "--label", "docs") as watcher:
-        wait_until(watcher.read)
-        peer("tick")
-
-        def is_done() -> bool:
-            peer("tick", "--as", "scout")  # The watcher alone receives the result.
-            return '"state":"done"' in watcher.read() and watcher.read().endswith("\n")
-
-        wait_until(is_done)
-        lines = watcher.read().splitlines()
-    rows = [json.loads(line) for line in lines]
-    assert len(set(lines)) == len(lines) > 1
-    assert {(row["id"], row["peer"]) for row in rows} == {(task.id, "scout")}
-
-
-def test_plain_output_has_no_escapes_and_ends_with_its_reader(peer: PeerCli) -> None:
-    with open_local_peer(peer, "core") as core:
-        task = submit.add_task(core, "write \x1b[2J it")
-    argv = peer.build_argv("task", "list", "--watch")
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, env=peer.environment) as process:
-        assert process.stdout is not None
-        line = process.stdout.readline().decode()
-        process.stdout.close()
-        assert process.wait(120) == 0
-    assert (line.split()[:2], "\x1b" in line) == ([task.id[:8], "open"], False)
+def test_table_needs_a_terminal(peer: PeerCli) -> None:
+    assert "needs a terminal" in peer("task", "list", "--watch", code=2).stderr
     peer("task", "list", "--watch", "--count", code=2)
 
 

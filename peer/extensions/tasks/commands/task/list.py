@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 
 import click
@@ -23,6 +24,7 @@ from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.kernel.base.text import one_line
 from peer.kernel.base.validation import parse_label
+from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
 _MAX_QUESTION_CHARS = 300
@@ -48,15 +50,16 @@ def command(
     """List unfinished, failed and unmerged tasks, newest first.
 
     A failed task stays in the list until you retry it or dismiss it with `peer task cancel`.
-    In a pipe, --watch prints a line for each change; with --json, each line is a JSON document.
     """
     if watch and count:
         raise UsageError("--watch and --count cannot be combined; use only one")
+    if watch and (invocation.json or not is_terminal(sys.stdout)):
+        raise UsageError("--watch needs a terminal and has no JSON output; remove it")
     peer = invocation.open_peer(defer_key=True)
     if watch:
-        from peer.extensions.tasks.cli.task_watch import TaskWatch, watch_tasks
+        from peer.extensions.tasks.cli.task_watch import TaskWatch, draw_table
 
-        watch_tasks(invocation, TaskWatch(peer, everything=include_all, label=label, limit=limit))
+        draw_table(TaskWatch(peer, everything=include_all, label=label, limit=limit))
         return
     Tasks(peer).sync_tasks()
     output.print_warning(peer.warning)
