@@ -1,8 +1,4 @@
-"""Handle the bot's commands for a machine: start a task, list the tasks and send messages.
-
-Machines that sleep cannot agree on which of them applies a message, so its text decides. A command
-that names one of the user's machines belongs to that machine, and any other to the bot's consumer.
-"""
+"""Handle the bot's commands for a machine: start a task, list the tasks and send messages."""
 
 from __future__ import annotations
 
@@ -26,24 +22,11 @@ from peer.kernel.mail.send import Sent, build_message_body, send_items
 from peer.kernel.mail.wake_report import explain_sent
 from peer.service.ticks.agents import tick_unattended_agents
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import list_own_machines
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, ShareError
 
 LABEL = "telegram"
 _MAX_LISTED_TASKS = 20
-
-
-def find_named_machine(peer: LocalPeer, text: str) -> str:
-    """Return the name of the user's machine to which a chat message is addressed, or ""."""
-    match text.split(maxsplit=2):
-        case ["/send", target, _] if "/" in target:
-            name = target.partition("/")[0]
-        case ["/tasks", target]:
-            name = target
-        case _:
-            return ""
-    return name if name in (peer.name, *list_own_machines(peer)) else ""
 
 
 def start_plain_task(peer: LocalPeer, text: str, key: str) -> str:
@@ -81,23 +64,6 @@ def format_task_list(peer: LocalPeer) -> str:
     if omitted := len(tasks) - len(lines):
         lines.append(f"and {omitted} more")
     return "\n".join([f"Tasks known to {peer.name}:", *lines])
-
-
-def send_to_session(peer: LocalPeer, session: str, text: str, mark_used: Callable[[], None]) -> str:
-    """Send an ordinary message, which cannot answer a permission dialog, and return the reply.
-
-    Args:
-        peer: The local peer.
-        session: `MACHINE/SESSION`, or the name of a local session.
-        text: The message.
-        mark_used: Called in the transaction that stores the message.
-
-    Raises:
-        SomaError: The session is unknown, or the message is refused.
-    """
-    address = session if "/" in session else f"{peer.name}/{session}"
-    sent = send_items(peer, [address], [build_message_body("note", text)], in_transaction=mark_used)
-    return _describe_sent(address, sent)
 
 
 def ask_agent(peer: LocalPeer, name: str, text: str, mark_used: Callable[[], None]) -> str:

@@ -22,7 +22,6 @@ from peer.extensions.chat.targets import list_url_channels
 from peer.extensions.chat.task_commands import is_acting_notifier
 from peer.extensions.chat.turns import Turns
 from peer.extensions.chat.wire import NotifierState, TelegramBot
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.policy.notifiers import is_steward
 from peer.extensions.tasks.state_keys import IS_READING_REPLIES
@@ -127,11 +126,7 @@ def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
 
 def _expects_commands(peer: LocalPeer) -> bool:
     """Return whether this machine has anything that a command in the chat could refer to."""
-    return bool(
-        get_authorization(peer).list_agents()
-        or peer.home[AgentSessionStore].list_open()
-        or machine_commands.list_chat_tasks(peer)
-    )
+    return bool(get_authorization(peer).list_agents() or machine_commands.list_chat_tasks(peer))
 
 
 def _read_chats(peer: LocalPeer) -> bool:

@@ -7,8 +7,7 @@ a steward's key.
 
 Telegram is polled whenever a worker starts, and therefore at every tick. Only one machine consumes
 the updates of a bot. A notifier reads them without confirming any, and applies only the commands on
-its tasks and those that name it. All other messages wait at Telegram, so no machine can forge one
-for another.
+its tasks. All other messages wait at Telegram, so no machine can forge one for another.
 """
 
 from __future__ import annotations
@@ -58,9 +57,7 @@ _REMEDY = "check telegram.token and telegram.chat with `peer config show`"
 # The command that a reply to the bot stands for. Only a tag at the very start of a message counts,
 # because untrusted text may follow it.
 _REPLY_TAG = re.compile(r"\[(/answer|/reply) (\w{8}) TEXT\]")
-_COMMAND = re.compile(
-    r"/(ask|answer|reply|tell|cancel|return|tail|tasks|do|send|show|report)(\s|$)"
-)
+_COMMAND = re.compile(r"/(ask|answer|reply|tell|cancel|return|tail|tasks|do|show|report)(\s|$)")
 _HELP = """Send any text to run it as a task.
 /ask AGENT TEXT writes to an agent; reply to its answer to continue
 /tasks lists open and recent tasks
@@ -71,7 +68,6 @@ _HELP = """Send any text to run it as a task.
 /tell ID TEXT sends a note to a task's agent
 /return ID TEXT sends a result back to its agent
 /cancel ID cancels a task
-/send MACHINE/SESSION TEXT writes to an open session
 /reply ID TEXT replies to a message
 Approvals must be signed on the machine that has your steward key."""
 
@@ -160,20 +156,15 @@ def _advance_cursor(peer: LocalPeer, entry: _Input) -> None:
 def _describe_other_recipient(peer: LocalPeer, entry: _Input) -> str:
     """Return the consumer's reply to a message that it leaves for another machine, or ""."""
     text = entry.command + entry.text
-    machine = machine_commands.find_named_machine(peer, text)
     if command := replies.parse_command(text):
         task = replies.find_task(peer, command)
         if task is None and list_own_machines(peer):
             return f"{peer.name} does not coordinate that task; the machine that does will reply"
         if task is not None and replies.needs_submitter(task, command):
-            machine = peer.short_name(task.submitter)
-    if machine in ("", peer.name):
-        return ""
-    return f"{_summarize_command(text)} is for {machine}; without its reply, it expires in an hour"
-
-
-def _summarize_command(text: str) -> str:
-    return one_line(" ".join(text.split()[:2]), 60)
+            summary = one_line(" ".join(text.split()[:2]), 60)
+            name = peer.short_name(task.submitter)
+            return f"{summary} is for {name}; without its reply, it expires in an hour"
+    return ""
 
 
 def _inspect_updates(
@@ -219,9 +210,9 @@ def _is_for_notifier(peer: LocalPeer, text: str) -> bool:
         return task is not None and (
             command.action == "return" or task.coordinator not in task.origin.notifiers
         )
-    if text.split() == ["/tasks"]:
-        return any(task.is_coordinated_here for task in machine_commands.list_chat_tasks(peer))
-    return machine_commands.find_named_machine(peer, text) == peer.name
+    return text.split() == ["/tasks"] and any(
+        task.is_coordinated_here for task in machine_commands.list_chat_tasks(peer)
+    )
 
 
 def _list_seen_ids(peer: LocalPeer, bot: TelegramBot) -> list[str]:
@@ -336,10 +327,8 @@ def _handle_text(peer: LocalPeer, text: str, key: str, mark_used: Callable[[], N
     """Run a bot command or add a task with an idempotency key, and return the reply."""
     try:
         match text.split(maxsplit=2):
-            case ["/tasks"] | ["/tasks", peer.name]:
+            case ["/tasks"]:
                 answer = machine_commands.format_task_list(peer)
-            case ["/send", session, note]:
-                answer = machine_commands.send_to_session(peer, session, note, mark_used)
             case ["/ask", name, question]:
                 answer = machine_commands.ask_agent(peer, name, question, mark_used)
             case ["/reply", message_id, reply_text]:

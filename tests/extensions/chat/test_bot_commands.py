@@ -17,7 +17,7 @@ from peer.extensions.tasks.transfer.publish import publish_records
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.config.settings_editor import save_setting
 from peer.kernel.base.local_peer import LocalPeer
-from tests.support.agents.sessions import SessionOpener, open_session
+from tests.support.agents.sessions import open_session
 from tests.support.homes import tasks as homes
 from tests.support.repositories import repo
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
@@ -46,20 +46,6 @@ def disks(bot: Night, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         chat = {"telegram.chat": "42", "telegram.url": bot.url} if name == "kay" else {}
         for key, value in (STUB_ENGINE_SETTINGS | {"work.sandbox": "off"} | chat).items():
             save_setting(str(tmp_path / name), key, value)
-
-
-@pytest.mark.parametrize("awake", [ALL, SERVERS])
-def test_send_reaches_a_session_once(
-    night: Night, open_session: SessionOpener, awake: tuple[str, ...]
-) -> None:
-    """HANDOFF-51."""
-    session = open_session(night["scout"])
-    night.configure("kay", "bot")
-    night.run(*ALL, minutes=1)
-    night.reply("/send scout/claude use cents")
-    for names in (awake, ALL):
-        night.run(*names)
-        assert session.list_texts() == ["use cents"]
 
 
 def test_notifier_lists_finished_tasks_once(bot: Night) -> None:
