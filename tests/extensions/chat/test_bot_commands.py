@@ -17,14 +17,13 @@ from peer.extensions.tasks.transfer.publish import publish_records
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.config.settings_editor import save_setting
 from peer.kernel.base.local_peer import LocalPeer
-from tests.support.agents.sessions import open_session
 from tests.support.homes import tasks as homes
 from tests.support.repositories import repo
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.network import STUB_ENGINE_SETTINGS
 from tests.support.tasks.night import ALL, SERVERS, Night, night
 
-__all__ = ["night", "open_session", "repo", "shop"]
+__all__ = ["night", "repo", "shop"]
 
 pytestmark = pytest.mark.integration
 
