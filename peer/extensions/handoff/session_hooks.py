@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from peer.extensions.handoff.queries import OPEN_HANDOFFS
+from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.sessions.runtime.hooks import SessionHooks
-from peer.extensions.sessions.storage.presence import PresenceStore
 
 if TYPE_CHECKING:
     from peer.kernel.base.local_peer import LocalPeer
@@ -25,7 +25,7 @@ class HandoffSessionHooks(SessionHooks):
     def warn_about_trees(
         self, peer: LocalPeer, roots: Iterable[str], conversation: str | None = None
     ) -> str:
-        """Warn at each prompt, and a conversation's edits at most once in `EDIT_WINDOW_MS`."""
+        """Warn at each prompt, and at a conversation's first edit."""
         for task_id in filter(None, (_find_handoff_id(peer, root) for root in roots)):
             if conversation is None or _record_warning(peer, conversation, task_id):
                 return _WARNING.format(task_id[:8])
@@ -37,8 +37,13 @@ class HandoffSessionHooks(SessionHooks):
 
 
 def _record_warning(peer: LocalPeer, conversation: str, task_id: str) -> bool:
+    """Record that a conversation is warned about a task, and return False if it was before."""
+    shown = peer.home[ShownInsightStore]
+    key = f"handoffs {conversation}"
     with peer.home.transaction(durable=False):
-        return peer.home[PresenceStore].add_warning(conversation, task_id, "", peer.clock.wall_ms())
+        is_new = task_id not in shown.list_digests(key)
+        shown.add(key, [task_id], peer.clock.wall_ms())
+    return is_new
 
 
 def _find_handoff_id(peer: LocalPeer, root: str) -> str:

@@ -1,6 +1,6 @@
 -- The tables of this extension. They follow the conventions of peer/kernel/storage/schema.sql.
 
--- The sessions and edits in each neighbour's latest heartbeat. Times are on the local clock.
+-- The sessions in each neighbour's latest heartbeat. Times are on the local clock.
 CREATE TABLE IF NOT EXISTS remote_session (
     peer         TEXT NOT NULL,
     name         TEXT NOT NULL,
@@ -12,16 +12,6 @@ CREATE TABLE IF NOT EXISTS remote_session (
     stuck_at     INTEGER,
     PRIMARY KEY (peer, name)
 ) WITHOUT ROWID;
-
-CREATE TABLE IF NOT EXISTS remote_edit (
-    peer        TEXT NOT NULL,
-    session     TEXT NOT NULL,
-    repository  TEXT NOT NULL,
-    root_commit TEXT NOT NULL,
-    path        TEXT NOT NULL,
-    edited_at   INTEGER NOT NULL
-);
-CREATE INDEX IF NOT EXISTS remote_edit_path ON remote_edit (path);
 
 -- Interactive runs of agent programs; see `peer.extensions.sessions.storage.agent_sessions`. A session is live
 -- while `ended_at` is NULL and a process holds the file lock named `lock`. Row ids are never
@@ -104,24 +94,3 @@ CREATE TABLE IF NOT EXISTS agent_wake_cause (
     PRIMARY KEY (cause, session_id)
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS agent_wake_cause_withheld ON agent_wake_cause (session_id) WHERE withheld IS NOT NULL;
-
--- The files that local sessions edited recently. `path` is relative to the working tree `root`.
-CREATE TABLE IF NOT EXISTS agent_edit (
-    session_id  INTEGER NOT NULL,
-    root        TEXT NOT NULL,
-    repository  TEXT NOT NULL,
-    root_commit TEXT NOT NULL,
-    path        TEXT NOT NULL,
-    edited_at   INTEGER NOT NULL,
-    PRIMARY KEY (session_id, root, path)
-) WITHOUT ROWID;
-
--- The recent collision warnings. `reader` identifies the warned agent, and `editor` is the address
--- of the session that edited the file.
-CREATE TABLE IF NOT EXISTS agent_edit_warning (
-    reader    TEXT NOT NULL,
-    editor    TEXT NOT NULL,
-    file      TEXT NOT NULL,
-    warned_at INTEGER NOT NULL,
-    PRIMARY KEY (reader, editor, file)
-) WITHOUT ROWID;

@@ -17,9 +17,7 @@ from soma_protocol.records import record
 class SessionSettings:
     """The `[sessions]` settings for publishing and waking the open sessions of agent programs."""
 
-    publish: str = define_switch(
-        "yes", "no keeps sessions, repositories and edited paths from other peers"
-    )
+    publish: str = define_switch("yes", "no keeps sessions and their repositories from other peers")
     wake: str = define_switch("yes", "no stops messages from starting or continuing a turn")
     wake_unattended: str = define_switch(
         "no", "yes also wakes sessions that bypass permission prompts"

@@ -107,7 +107,7 @@ def test_linked_worktree_has_the_name_of_the_main_one_and_its_own_branch(tmp_pat
 
 @pytest.mark.integration
 def test_repository_that_an_agent_wrote_runs_no_command(tmp_path: Path) -> None:
-    """SESS-24: a hook inspects the repository of an edited file, outside the agent's sandbox."""
+    """SESS-24: a hook inspects the repository, outside the agent's sandbox."""
     root = tmp_path / "planted"
     marker = tmp_path / "marker"
     run_git(tmp_path, "init", "-q", "planted")

@@ -57,10 +57,7 @@ class Agent:
 
 
 @pytest.fixture
-def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Agent:
-    monkeypatch.setattr(
-        "peer.extensions.sessions.runtime.collisions.find_root_commit", lambda root: ""
-    )
+def agent(tmp_path: Path) -> Agent:
     return Agent(tmp_path)
 
 

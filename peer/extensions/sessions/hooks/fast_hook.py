@@ -1,9 +1,9 @@
 """The fast path of the hook that runs for every tool call of a connected agent.
 
 It runs thousands of times a day, so it imports little more than SQLite, which also parses its JSON
-input. It records a session's edits, but never blocks or warns an agent. In any doubtful case, such
-as a possible edit collision, an insight about the call, or a document that a local steward has
-signed since the last tick, the full `peer hook` command decides.
+input. It never blocks or warns an agent. In any doubtful case, such as an insight about the call,
+or a document that a local steward has signed since the last tick, the full `peer hook` command
+decides.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import sys
 
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
 from peer.extensions.sessions.hooks.home_guard import touches_home
-from peer.extensions.sessions.runtime import AFTER_TOOL_EVENTS, EDIT_WINDOW_MS, LOCK_PREFIX
+from peer.extensions.sessions.runtime import AFTER_TOOL_EVENTS
 from peer.kernel.manifest import import_manifests
 from peer.kernel.platform.terminal import is_terminal
 
@@ -42,30 +42,11 @@ SELECT started_at,
 FROM (SELECT {_NOW_MS} AS now,
     (SELECT value FROM key_value WHERE name = 'tick_started_at') AS started_at)
 """
-# The caller's session, and whether the full hook has nothing to record about it. A subagent, which
+# Whether the full hook has nothing to record about the caller's session. A subagent, which
 # has an `agent_id`, may run while its session is idle.
 _SESSION_QUERY = f"""
-SELECT id, (state = 'busy' OR ?) AND abs({_NOW_MS} - active_at) < 60000 AND stuck <> 'limited'
+SELECT (state = 'busy' OR ?) AND abs({_NOW_MS} - active_at) < 60000 AND stuck <> 'limited'
 FROM agent_session WHERE ended_at IS NULL AND handle = ? AND handle <> ''
-"""
-_UNIDENTIFIED_SESSION_QUERY = "SELECT 1 FROM agent_session WHERE ended_at IS NULL AND handle = ''"
-# A session's working trees are its own, and any other in which the full hook has recorded an edit.
-_REPOSITORY_QUERY = """
-SELECT repository, root_commit FROM agent_session WHERE id = ?1 AND root = ?2 AND repository <> ''
-UNION ALL SELECT repository, root_commit FROM agent_edit WHERE session_id = ?1 AND root = ?2 LIMIT 1
-"""
-_RECORD_EDIT = f"INSERT OR REPLACE INTO agent_edit VALUES (?, ?, ?, ?, ?, {_NOW_MS})"
-# This finds every collision that `peer.extensions.sessions.runtime.collisions` can find, and a few
-# more. The parameters are the session to ignore, the repository's name if known, its first commit,
-# the path, and whether to include the edits in heartbeats.
-_COLLISION_QUERY = f"""
-SELECT 1 FROM (
-    SELECT repository, root_commit, edited_at FROM remote_edit WHERE ?5 AND path = ?4
-    UNION ALL SELECT repository, root_commit, edited_at FROM agent_edit
-    WHERE path = ?4
-        AND session_id IN (SELECT id FROM agent_session WHERE ended_at IS NULL AND id <> ?1)
-) WHERE edited_at >= {_NOW_MS} - {EDIT_WINDOW_MS}
-    AND (?2 = '' OR repository = ?2 COLLATE NOCASE OR (root_commit = ?3 AND ?3 <> ''))
 """
 _LEARNING_QUERY = f"SELECT {_NOW_MS} FROM key_value WHERE name = 'is_learning' AND value"
 _FAILURE_QUERY = """
@@ -122,7 +103,7 @@ def _can_skip_call(database: sqlite3.Connection, home: str, folder: str, event: 
     if _may_trigger(database, event, fields, arguments, error):
         return False
     is_recorded = event in (*BEFORE_TOOL_EVENTS, *EDIT_EVENTS)
-    return not is_recorded or _handle_call(database, folder, event, fields)
+    return not is_recorded or _is_settled(database, event, fields, arguments)
 
 
 def _record_outcome(
@@ -242,18 +223,19 @@ def _parse_object(database: sqlite3.Connection, text: object) -> dict[str, objec
     }
 
 
-def _handle_call(
-    database: sqlite3.Connection, folder: str, event: str, fields: dict[str, object]
+def _is_settled(
+    database: sqlite3.Connection,
+    event: str,
+    fields: dict[str, object],
+    arguments: dict[str, object],
 ) -> bool:
-    """Record a tool call's edits, and return False if the full hook has more to do."""
+    """Return whether the full hook would neither record the session's state nor warn of an edit."""
     is_subagent = bool(fields.get("agent_id"))
     session = database.execute(_SESSION_QUERY, (is_subagent, fields.get("session_id"))).fetchone()
-    session_id, is_up_to_date = session or (0, True)
-    if not is_up_to_date:
+    if session and not session[0]:
         return False
     if event not in EDIT_EVENTS:
         return True
-    arguments = _parse_object(database, fields.get("tool_input"))
     files = list_edited_files(fields.get("tool_name"), arguments, fields.get("cwd"))
     if not files:
         return True
@@ -262,73 +244,4 @@ def _handle_call(
         for query in map(manifest.load, getattr(manifest, "tree_queries", {}).values()):
             if any(database.execute(query, (root,)).fetchone() for root, _ in files):
                 return False
-    if session_id:
-        edits = _record_edits(database, session_id, files)
-        return edits is not None and not _may_collide(database, folder, session_id, edits)
-    # The full hook may recognise the caller as a session whose id is not stored yet.
-    if database.execute(_UNIDENTIFIED_SESSION_QUERY).fetchone():
-        return False
-    return not _may_collide(database, folder, 0, [("", "", path) for _, path in files])
-
-
-def _record_edits(
-    database: sqlite3.Connection, session_id: int, files: Sequence[tuple[str, str]]
-) -> list[tuple[str, str, str]] | None:
-    """Store a session's edits of files, each given as its working tree and its path there.
-
-    Returns:
-        The repository name, first commit and path of each edit, or None if a repository is unknown.
-    """
-    edits = []
-    database.execute("PRAGMA synchronous = NORMAL")
-    with database:
-        database.execute("BEGIN IMMEDIATE")
-        for root, path in files:
-            repository = database.execute(_REPOSITORY_QUERY, (session_id, root)).fetchone()
-            if repository is None:
-                return None
-            edit = (repository[0], repository[1], path)
-            database.execute(_RECORD_EDIT, (session_id, root, *edit))
-            edits.append(edit)
-    return edits
-
-
-def _may_collide(
-    database: sqlite3.Connection,
-    folder: str,
-    session_id: int,
-    edits: Sequence[tuple[str, str, str]],
-) -> bool:
-    """Return whether this home knows of a similar recent edit by any other session."""
-    if _has_similar_edit(database, session_id, edits):
-        return True
-    peers, own_name = os.path.split(folder)
-    for name in os.listdir(peers):
-        if name == own_name or name.partition(".")[2] != own_name.partition(".")[2]:
-            continue
-        other_folder = os.path.join(peers, name)
-        if any(entry.startswith(LOCK_PREFIX) for entry in os.listdir(other_folder)):
-            other_database = _open_database(other_folder)
-            try:
-                if _has_similar_edit(other_database, 0, edits, is_remote_included=False):
-                    return True
-            finally:
-                other_database.close()
-    return False
-
-
-def _has_similar_edit(
-    database: sqlite3.Connection,
-    session_id: int,
-    edits: Sequence[tuple[str, str, str]],
-    *,
-    is_remote_included: bool = True,
-) -> bool:
-    """Return whether one peer's database has a matching edit by another than the given session.
-
-    The remote edits of another peer in this home include the caller's own, so they must be ignored.
-    """
-    return any(
-        database.execute(_COLLISION_QUERY, (session_id, *edit, is_remote_included)).fetchone()
-        for edit in edits
-    )
+    return True

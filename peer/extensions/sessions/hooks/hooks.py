@@ -4,7 +4,7 @@
 - At a user's prompt, the agent receives relevant insights, and is reminded of unread mail.
 - Before a tool call, the call is denied if the peer is halted. A hook never grants a permission.
 - With a tool call, the agent receives the insights about its files or its error.
-- With an edit, the agent is warned if another session has just edited the same file.
+- With an edit, the agent is warned if the work in that tree was handed off.
 - At the end of a turn, new mail extends the turn if `peer.extensions.sessions.runtime.waking`
   allows it. So does the request for a lesson, after a correction or a repaired failure.
 
@@ -408,7 +408,7 @@ def _handle_after_tool(call: HookCall) -> HookResponse:
 
 
 def _respond_to_tool(call: HookCall, error: str = "", request: str = "") -> HookResponse:
-    """Return any warning about collisions, and the insights about a call's files and error."""
+    """Return any warning about an edit, and the insights about a call's files and error."""
     from peer.extensions.sessions.hooks.tool_insights import add_tool_insights
 
     sections = [_check_edits(call), request]
@@ -427,18 +427,15 @@ def _respond_to_tool(call: HookCall, error: str = "", request: str = "") -> Hook
 
 
 def _check_edits(call: HookCall) -> str:
-    """Record a tool call's edits, and return any warning about collisions (SESS-24)."""
-    from peer.extensions.sessions.runtime.collisions import check_edits
-
+    """Return any warning about the working trees that a tool call edits."""
     payload = call.payload
     arguments = payload.get("tool_input")
     if call.event in EDIT_EVENTS and isinstance(arguments, dict) and "PEER_TASK" not in os.environ:
         # A subagent does not see the warnings that its parent received.
         conversation = ascii((payload.get("session_id"), payload.get("agent_id")))
-        with _best_effort(call.peer, "check for edit collisions"):
+        with _best_effort(call.peer, "check the edited working trees"):
             files = list_edited_files(payload.get("tool_name"), arguments, payload.get("cwd"))
-            warnings = [check_edits(call.peer.local, call.session_id, conversation, files)]
-            warnings += (
+            warnings = (
                 hooks.warn_about_trees(call.peer.local, dict(files), conversation)
                 for hooks in list_hooks(SessionHooks)
             )

@@ -12,11 +12,8 @@ agent program.
 - `withheld` tells the user why they did not, and `prediction` tells a sender.
 - `announcements` puts sessions into heartbeats, and stores those of other peers.
 - `presence` lists the live sessions of the whole cluster.
-- `collisions` warns about files that another session has just edited.
 
-The constants are defined here because the fast hook cannot afford to import those modules.
+The constant is defined here because the fast hook cannot afford to import those modules.
 """
 
-EDIT_WINDOW_MS = 10 * 60_000  # For this long, an edit causes collision warnings.
-LOCK_PREFIX = "session-"  # The start of the name of each session's lock file.
 AFTER_TOOL_EVENTS = ("PostToolUse", "PostToolUseFailure", "AfterTool")

@@ -1,6 +1,6 @@
 """Put the local sessions into heartbeats, and store the sessions in other peers' heartbeats.
 
-A heartbeat gives the age of each edit instead of its time. The reader converts ages to its own
+A heartbeat gives for how long a session is stuck, not since when. The reader uses its own
 clock, so it does not matter how far two machines' clocks are apart (SESS-22).
 """
 
@@ -10,13 +10,12 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from hashlib import sha256
 
-from peer.extensions.sessions.runtime import EDIT_WINDOW_MS
 from peer.extensions.sessions.runtime.registry import REFRESH_INTERVAL_MS, list_live_sessions
 from peer.extensions.sessions.runtime.withheld import predict_obstacle
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.state_keys import SESSIONS_ANNOUNCED_AT, SESSIONS_DIGEST
-from peer.extensions.sessions.storage.presence import FileEdit, PresenceStore, RemoteSession
-from peer.extensions.sessions.wire import AnnouncedEdit, AnnouncedSession, SessionsField
+from peer.extensions.sessions.storage.presence import ClusterSession, PresenceStore
+from peer.extensions.sessions.wire import AnnouncedSession, SessionsField
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.heartbeat_sections import (
     HeartbeatSection,
@@ -39,7 +38,7 @@ class SessionsSection(HeartbeatSection[Sequence[AnnouncedSession]]):
     def fit(
         self, peer: LocalPeer, free_bytes: int, on_published: list[Callable[[], None]]
     ) -> Sequence[AnnouncedSession]:
-        """Return as many live sessions and edits as fit."""
+        """Return as many live sessions as fit."""
         sessions = describe_local_sessions(peer)
         on_published.append(partial(record_announcement, peer, sessions))
         return fit_sessions(sessions, free_bytes)
@@ -81,18 +80,6 @@ def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
             withheld=predict_obstacle(peer, session),
             repository=session.repository or None,
             branch=session.branch[: limits.line_chars_max] or None,
-            edits=tuple(
-                AnnouncedEdit(
-                    repository=edit.repository,
-                    root_commit=edit.root_commit or None,
-                    path=edit.path,
-                    age_ms=now_ms - edit.edited_at,
-                )
-                for edit in peer.home[PresenceStore].list_edits(
-                    session.id, now_ms - EDIT_WINDOW_MS, now_ms
-                )
-                if len(edit.path) <= limits.line_chars_max and edit.path.isprintable()
-            ),
         )
         for session in list_live_sessions(peer.home)
     ]
@@ -101,31 +88,15 @@ def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
 def fit_sessions(
     sessions: Sequence[AnnouncedSession], free_bytes: int
 ) -> tuple[AnnouncedSession, ...]:
-    """Select as many sessions, and then as many of the newest edits, as fit (SESS-20).
-
-    Args:
-        sessions: The live sessions with all of their recent edits.
-        free_bytes: The room in the heartbeat for the elements of `sessions`, with their commas.
-    """
+    """Select as many sessions as fit into a heartbeat's room, with their commas (SESS-20)."""
     free_bytes = min(free_bytes, MAX_ANNOUNCEMENT_BYTES)
     selected = []
     for session in sessions[: limits.sessions_max]:
-        size = _measure_bytes(replace(session, edits=()))
+        size = len(canonical.encode(wire.dump(session))) + len(",")
         if size <= free_bytes:
             free_bytes -= size
             selected.append(session)
-    edits: dict[str, list[AnnouncedEdit]] = {session.name: [] for session in selected}
-    candidates = [(session.name, edit) for session in selected for edit in session.edits]
-    for name, edit in sorted(candidates, key=lambda candidate: candidate[1].age_ms):
-        size = _measure_bytes(edit)
-        if size <= free_bytes and len(edits[name]) < limits.session_edits_max:
-            free_bytes -= size
-            edits[name].append(edit)
-    return tuple(replace(session, edits=tuple(edits[session.name])) for session in selected)
-
-
-def _measure_bytes(element: AnnouncedSession | AnnouncedEdit) -> int:
-    return len(canonical.encode(wire.dump(element))) + len(",")
+    return tuple(selected)
 
 
 def record_announcement(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -> None:
@@ -153,22 +124,15 @@ def is_announcement_due(peer: LocalPeer) -> bool:
 
 
 def _compute_digest(peer: LocalPeer, sessions: Sequence[AnnouncedSession]) -> bytes:
-    """Hash sessions without the ages, so that repeated edits of a file cause no heartbeats.
+    """Hash sessions without `stuck_ms`, which changes all the time.
 
-    If the shared folder is rate-limited, only the names and `withheld` count. States and edits then
+    If the shared folder is rate-limited, only the names and `withheld` count. States then
     travel with the next push or refresh.
     """
     if get_batching(peer.share).is_rate_limited:
         names = sorted((session.name, session.withheld or "") for session in sessions)
         return sha256(ascii(names).encode()).digest()
-    summary = [
-        (
-            replace(session, edits=(), stuck_ms=None),
-            session.stuck_ms is None,
-            sorted((edit.repository, edit.path) for edit in session.edits),
-        )
-        for session in sessions
-    ]
+    summary = [(replace(session, stuck_ms=None), session.stuck_ms is None) for session in sessions]
     return sha256(ascii(summary).encode()).digest()
 
 
@@ -176,7 +140,7 @@ def _store_remote_sessions(
     peer: LocalPeer, name: str, announced: Sequence[AnnouncedSession], written_at: int
 ) -> None:
     sessions = [
-        RemoteSession(
+        ClusterSession(
             name,
             session.name,
             session.program,
@@ -190,15 +154,7 @@ def _store_remote_sessions(
         )
         for session in announced
     ]
-    edits = [
-        (
-            session.name,
-            FileEdit(edit.repository, edit.root_commit or "", edit.path, written_at - edit.age_ms),
-        )
-        for session in announced
-        for edit in session.edits
-    ]
-    peer.home[PresenceStore].replace_remote(name, sessions, edits)
+    peer.home[PresenceStore].replace_remote(name, sessions)
 
 
 def _estimate_writing_time(heartbeat: Heartbeat, previous: Neighbour | None, now_ms: int) -> int:

@@ -1,8 +1,8 @@
-"""Exchange heartbeats between ticks, so that sessions and their edits are known within seconds.
+"""Exchange heartbeats between ticks, so that sessions are known within seconds.
 
 The watcher of each session calls `PresenceSync.step`. It writes a heartbeat when the sessions have
 changed, and reads the others' heartbeats only while a local session is busy, because only a busy
-session edits files. Every access to the shared folder has a deadline.
+session sends mail. Every access to the shared folder has a deadline.
 """
 
 from __future__ import annotations

@@ -16,7 +16,6 @@ from collections.abc import Container, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypedDict, Unpack
 
-from peer.extensions.sessions.runtime import EDIT_WINDOW_MS, LOCK_PREFIX
 from peer.extensions.sessions.runtime.hooks import SessionHooks
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSession,
@@ -24,7 +23,6 @@ from peer.extensions.sessions.storage.agent_sessions import (
     SessionState,
     StuckReason,
 )
-from peer.extensions.sessions.storage.presence import PresenceStore
 from peer.extensions.sessions.storage.wakes import WakeStore
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import UNREGISTERED
@@ -42,6 +40,7 @@ SESSION_TIMEOUT_MS = 3 * REFRESH_INTERVAL_MS
 if TYPE_CHECKING:
     from peer.kernel.base.local_peer import LocalPeer
 
+LOCK_PREFIX = "session-"  # The start of the name of each session's lock file.
 MAX_ENDED_SESSIONS = 200  # Older ones are kept only while something refers to them.
 ALERT_DELAY_MS = 2 * 60_000  # A user who is present reacts to a stuck session within this time.
 _ACTIVITY_RESOLUTION_MS = 5_000  # Limits the writes of a session that calls many tools.
@@ -321,7 +320,6 @@ def prune_sessions(peer: LocalPeer) -> None:
     for session in home[AgentSessionStore].list_stuck():
         if session.ended_at is not None and now_ms - session.ended_at >= DAY_MS:
             home[AgentSessionStore].dismiss_alert(session.id)
-    home[PresenceStore].prune(now_ms - EDIT_WINDOW_MS, now_ms)
     if peer.folder is None:
         return
     with suppress(OSError):

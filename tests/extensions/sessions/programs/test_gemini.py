@@ -119,23 +119,6 @@ def test_yolo_session_has_its_identity_is_not_extended_and_obeys_a_halt(team: Te
         assert not (desktop.base / "work/shop/ran").exists()
 
 
-def test_edit_of_a_file_that_another_session_edited_shows_a_warning(team: Team) -> None:
-    _, desktop = team
-    path = desktop.base / "work/shop/cart.py"
-    edit = ("write_file", {"file_path": str(path), "content": "total = 0\n"})
-    mode = ("--approval-mode", "auto_edit")
-    with (
-        open_shop(team, *mode) as first,
-        open_agent("gemini", desktop, path.parent, *mode) as second,
-    ):
-        wait_for_sessions(second.terminal, desktop, "desktop/shop", "desktop/shop-2")
-        for session in (second, first):
-            session.script.calls_by_prompt["Write it."] = edit
-            session.terminal.submit("Write it.")
-            session.wait_for_turns(1)
-        assert first.script.has_read("shop-2")
-
-
 @pytest.mark.parametrize("arguments", [["-p", "Work."], []], ids=["option", "pipe"])
 def test_scripted_run_has_the_text_tools_but_is_not_listed_or_extended(
     team: Team, arguments: list[str]

@@ -186,20 +186,6 @@ def test_shell_commands_are_sent_as_the_session_and_the_answer_wakes_it(team: Te
         assert shop.script.has_read("| Port 8080.")
 
 
-def test_edit_of_a_file_that_another_session_edited_shows_a_warning(team: Team) -> None:
-    _, desktop = team
-    path = desktop.base / "work/shop/cart.py"
-    edit = ("write", {"filePath": str(path), "content": "total = 0\n"})
-    with open_shop(team) as first, open_agent("opencode", desktop, path.parent) as second:
-        wait_for_sessions(second.terminal, desktop, "desktop/shop", "desktop/shop-2")
-        for session in (second, first):
-            session.script.calls_by_prompt["Write it."] = edit
-            session.terminal.submit("Write it.")
-            session.wait_for_turns(1)
-        assert first.script.has_read("shop-2")
-        assert not second.script.has_read("desktop/shop")
-
-
 def test_scripted_run_has_tools_and_the_users_rules_but_is_no_session(team: Team) -> None:
     laptop, desktop = team
     rules = Path(desktop.env["HOME"], ".claude/CLAUDE.md")

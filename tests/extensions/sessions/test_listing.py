@@ -1,4 +1,4 @@
-"""Collision warnings from `peer hook`, and the lists of sessions, with real homes."""
+"""Edits in `peer hook`, and the lists of sessions, with real homes."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from typing import Any
 
 import pytest
 
+from peer.extensions.engines.edit_tools import list_edited_files
 from peer.extensions.sessions.runtime.exchange import publish_presence
-from peer.extensions.sessions.runtime.registry import SessionLock, register_session
+from peer.extensions.sessions.runtime.registry import register_session
 from peer.extensions.sessions.state_keys import HOOK_TICK_AT
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import select_identity
-from peer.kernel.tick.receiving import fetch_presence
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import NAMES, PeerCli, make_network
@@ -38,7 +38,6 @@ class Editor:
     peer: LocalPeer
     directory: Path
     handle: str
-    lock: SessionLock | None
     used_full_hook: bool = False
 
     def call(self, tool: str, arguments: Any, event: str = "PreToolUse", **fields: str) -> str:
@@ -62,13 +61,6 @@ class Editor:
             "hookSpecificOutput": {"hookEventName": event, "additionalContext": context}
         }
         return context
-
-    def edit(self, path: str | Path = "src/cart.py", **fields: str) -> str:
-        return self.call("Edit", {"file_path": str(self.directory / path)}, **fields)
-
-    def kill(self) -> None:
-        assert self.lock is not None
-        self.lock.release()
 
 
 class Workplace:
@@ -105,7 +97,7 @@ class Workplace:
         lock = register_session(peer, program, str(directory), handle, handle=handle, state="busy")
         assert lock is not None
         self._stack.callback(lock.release)
-        return Editor(cli, peer, directory, handle, lock)
+        return Editor(cli, peer, directory, handle)
 
 
 @pytest.fixture
@@ -115,93 +107,26 @@ def workplace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Workp
         yield Workplace(tmp_path, stack)
 
 
-def test_each_session_is_warned_once_and_other_edits_stay_fast(workplace: Workplace) -> None:
-    """SESS-24."""
-    first = workplace.open("core")
-    second = workplace.open("core")
-    for editor, path in ((first, "src/cart.py"), (first, "src/cart.py"), (second, "other.py")):
-        assert editor.edit(path) == ""
-        assert not editor.used_full_hook
-    assert second.call("Read", {"file_path": str(workplace.shop / "src/cart.py")}) == ""
-    assert "| src/cart.py: session core/shop," in second.edit()
-    assert second.edit() == ""
-    assert "core/shop," in second.edit(agent_id="subagent")
-    assert "core/shop-2," in first.edit()
-
-
 @pytest.mark.parametrize(
-    ("program", "event", "tool", "arguments"),
+    ("tool", "arguments"),
     [
-        ("claude", "PreToolUse", "NotebookEdit", {"notebook_path": "src/../src/cart.py"}),
-        ("codex", "PreToolUse", "apply_patch", {"command": PATCH.format("Update File")}),
-        ("codex", "PreToolUse", "Bash", {"command": f"apply_patch '{PATCH.format('Move to')}'"}),
-        ("gemini", "AfterTool", "replace", {"file_path": "src/cart.py"}),
-        ("opencode", "PreToolUse", "edit", {"filePath": "src/cart.py"}),
-        ("opencode", "PreToolUse", "apply_patch", {"patchText": PATCH.format("Delete File")}),
+        ("NotebookEdit", {"notebook_path": "src/../src/cart.py"}),
+        ("apply_patch", {"command": PATCH.format("Update File")}),
+        ("Bash", {"command": f"apply_patch '{PATCH.format('Move to')}'"}),
+        ("replace", {"file_path": "src/cart.py"}),
+        ("edit", {"filePath": "src/cart.py"}),
+        ("apply_patch", {"patchText": PATCH.format("Delete File")}),
     ],
 )
-def test_edit_tool_is_recorded_and_warned_about_across_peers_in_one_home(
-    workplace: Workplace, program: str, event: str, tool: str, arguments: dict[str, str]
-) -> None:
-    """SESS-24: the shared folder is not needed."""
-    first = workplace.open("core", program=program)
-    second = workplace.open("librarian", program=program)
-    shutil.rmtree(workplace.cli.share)
-    assert first.call(tool, arguments, event) == ""
-    assert not first.used_full_hook
-    assert "| src/cart.py: session core/shop," in second.call(tool, arguments, event)
+def test_edit_tool_is_recognised(tmp_path: Path, tool: str, arguments: dict[str, str]) -> None:
+    (tmp_path / ".git").mkdir()
+    assert list_edited_files(tool, arguments, str(tmp_path))[-1][1] == "src/cart.py"
 
 
-@pytest.mark.parametrize(
-    "command",
-    [("worktree", "add", "../copy"), ("clone", ".", "../copy"), ("clone", "--depth=1", "URL")],
-)
-def test_edit_in_another_working_tree_on_another_machine_causes_a_warning(
-    workplace: Workplace, command: tuple[str, ...]
-) -> None:
-    shallow = (workplace.shop.as_uri(), "../copy")
-    run_git(workplace.shop, *(command[:2] + shallow if "URL" in command else command))
-    copy = workplace.cli.base / "copy"
-    if command[1] == ".":
-        run_git(copy, "remote", "set-url", "origin", "https://example.org/renamed-fork.git")
-    remote = workplace.open("scout", copy)
-    local = workplace.open("core")
-    assert remote.edit() == ""
-    assert publish_presence(remote.peer)
-    assert fetch_presence(local.peer)
-    assert "| src/cart.py: session scout/" in local.edit()
-
-
-def test_file_is_identified_by_its_own_working_tree(workplace: Workplace) -> None:
-    """A session may edit a nested worktree, or start above the repository."""
-    run_git(workplace.shop, "worktree", "add", ".worktrees/feature")
-    nested = workplace.open("core")
-    outside = workplace.open("librarian", workplace.cli.base)
-    assert nested.edit(".worktrees/feature/src/cart.py") == ""
-    assert nested.edit(".worktrees/feature/other.py") == ""
-    assert not nested.used_full_hook
-    assert "core/shop" in outside.edit("shop/src/cart.py")
-
-
-def test_unrelated_repository_and_dead_session_cause_no_warning(workplace: Workplace) -> None:
-    namesake = workplace.open("core", workplace.create_repository("elsewhere/shop"))
-    killed = workplace.open("librarian")
-    assert namesake.edit() == ""
-    assert killed.edit() == ""
-    publish_presence(killed.peer)
-    killed.kill()
+def test_edit_takes_the_fast_path(workplace: Workplace) -> None:
     editor = workplace.open("core")
-    fetch_presence(editor.peer)
-    assert editor.edit() == ""
-
-
-def test_script_is_warned_but_its_own_edits_are_not_recorded(workplace: Workplace) -> None:
-    session = workplace.open("core")
-    script = Editor(session.cli, session.peer, session.directory, "unregistered", None)
-    assert script.edit() == ""
-    assert not script.used_full_hook
-    assert session.edit() == ""
-    assert "core/shop" in script.edit()
+    assert editor.call("Edit", {"file_path": "src/cart.py"}) == ""
+    assert not editor.used_full_hook
 
 
 def test_malformed_edit_never_fails_the_hook(workplace: Workplace) -> None:
@@ -217,12 +142,10 @@ def test_malformed_edit_never_fails_the_hook(workplace: Workplace) -> None:
     assert publish_presence(editor.peer)
 
 
-def test_halt_denies_an_edit_instead_of_warning(workplace: Workplace) -> None:
-    first = workplace.open("core")
-    second = workplace.open("core")
-    first.edit()
+def test_halt_denies_an_edit(workplace: Workplace) -> None:
+    editor = workplace.open("core")
     workplace.cli("halt")
-    payload = {"session_id": second.handle, "tool_name": "Edit", "cwd": str(workplace.shop)}
+    payload = {"session_id": editor.handle, "tool_name": "Edit", "cwd": str(workplace.shop)}
     stdin = json.dumps(payload | {"tool_input": {"file_path": "src/cart.py"}})
     options = ("--home", str(workplace.cli.home), "--as", "core")
     output = workplace.cli("hook", "PreToolUse", *options, stdin=stdin).json["hookSpecificOutput"]
