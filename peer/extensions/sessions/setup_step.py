@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 
 import click
 
-from peer.extensions.engines.connect.connector import Connector, describe_home_exposure
+from peer.extensions.engines.connect.connector import HOME_EXPOSURE, Connector
 from peer.extensions.sessions.connect.connect import connect_agent
 from peer.extensions.sessions.connect.connections import list_installed_agents
 from peer.extensions.sessions.connect.manual_steps import check_search_path, list_manual_steps
@@ -86,7 +86,7 @@ class SessionSetup(SetupStep):
             result.todo += check_search_path()
             titles = ", ".join(agent.title for agent in self._connected)
             result.working.append(("agents", f"connected {titles}"))
-            result.notes.append(describe_home_exposure(self._connected))
+            result.notes.append(HOME_EXPOSURE)
         with suppress(SomaError):  # The first tick reports a peer that cannot be opened.
             peer = open_peer(folder, identity, defer_key=True)
             with closing(peer.home):

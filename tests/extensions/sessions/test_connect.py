@@ -296,16 +296,6 @@ def test_shell_of_gemini_cli_acts_as_its_peer(cli: PeerCli) -> None:
     cli("halt", code=6, env=shell)
 
 
-@pytest.mark.integration
-def test_connect_cron_installs_and_removes_only_a_schedule(cli: PeerCli) -> None:
-    [result] = cli("connect", "cron", "--as", "core", "--every", "2h", "--json").json
-    assert (result["peer"], result["every"]) == ("core", "0 */2 * * *")
-    cli("connect", "cron", "--as", "core", "--every", "7m", code=2)
-    cli("connect", "cron", "--as", "core", "--every", "never", code=2)
-    cli("connect", "cron", "--as", "core", "--remove")
-    assert cli("config", "schedule", "show", "--as", "core", "--json").json["installed"] is False
-
-
 def test_connect_print_option_outputs_mcp_server_config(cli: PeerCli) -> None:
     server = cli("connect", "--print", "--as", "scout").json["mcpServers"]["peer"]
     assert server["env"]["PEER_AGENT"] == "scout@lab"

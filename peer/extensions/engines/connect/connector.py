@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -39,6 +39,7 @@ from soma_protocol.records import record
 
 IDENTITY_VARIABLES = {"PEER_AGENT": "{name}", "PEER_HOME": "{home}", "PEER_PROGRAM": "{agent}"}
 SERVER = {"command": "{command}", "args": "{arguments}", "env": IDENTITY_VARIABLES}
+HOME_EXPOSURE = "the peer's home is denied to agents, but an indirect command can read it"
 
 
 @record
@@ -170,13 +171,6 @@ class Connector:
         if with_plugin:
             return (*common, *self.plugin_settings)
         return (*common, self.server, *self.standalone_settings, *self.hooks, self.skill)
-
-
-def describe_home_exposure(agents: Sequence[Connector]) -> str:
-    """Return one line that says how these programs can still read the home, or "" for none."""
-    return (
-        "the peer's home is denied to agents, but an indirect command can read it" if agents else ""
-    )
 
 
 def load_connector(name: str) -> Connector:

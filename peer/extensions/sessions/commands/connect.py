@@ -8,8 +8,8 @@ from typing import Any
 import click
 
 from peer.extensions.engines.connect.connector import (
+    HOME_EXPOSURE,
     Connector,
-    describe_home_exposure,
     list_connectors,
     load_connector,
 )
@@ -17,22 +17,20 @@ from peer.extensions.sessions.connect.connect import (
     ConnectResult,
     connect_agent,
     disconnect_agent,
-    get_display_name,
 )
 from peer.extensions.sessions.connect.connections import list_installed_agents
 from peer.extensions.sessions.connect.install import build_placeholders
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
-from peer.interfaces.cli.scheduling import EVERY_OPTION, NEVER, schedule_and_tick
+from peer.interfaces.cli.scheduling import EVERY_OPTION, schedule_and_tick
 from peer.interfaces.formatting import output
 from peer.kernel.base import keys
 from peer.kernel.platform.shell import join_command
 from peer.kernel.storage import paths
-from peer.service.scheduling.install import describe_cron, install_default_schedule, remove_schedule
-from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from peer.service.scheduling.install import describe_cron
+from soma_protocol.errors import NotFoundError, SomaError
 
 Json = dict[str, Any]
-_SCHEDULER = "cron"  # This choice connects no program. It only schedules the syncs of a peer.
 
 
 @click.command(
@@ -46,9 +44,7 @@ _SCHEDULER = "cron"  # This choice connects no program. It only schedules the sy
     ],
 )
 @click.argument(
-    "agent",
-    required=False,
-    type=click.Choice([*(agent.name for agent in list_connectors()), _SCHEDULER]),
+    "agent", required=False, type=click.Choice([agent.name for agent in list_connectors()])
 )
 @EVERY_OPTION
 @click.option("--dry-run", is_flag=True, help="Show the changes without making them")
@@ -58,8 +54,6 @@ _SCHEDULER = "cron"  # This choice connects no program. It only schedules the sy
 @click.option(
     "--print", "print_config", is_flag=True, help="Print the configuration for any other MCP client"
 )
-# Connecting signs nothing, but scripts for earlier versions pass these.
-@click.option("--passphrase-file", "--passphrase-fd", hidden=True, expose_value=False)
 def command(
     invocation: Invocation,
     *,
@@ -73,15 +67,13 @@ def command(
 
     This installs a plugin with tools, hooks and instructions, and schedules a sync every five
     minutes. An agent acts for you, through this machine's peer: it shares your tasks and trust, but
-    cannot review, merge, change settings or act as a steward. `cron` only schedules the syncs.
+    cannot review, merge, change settings or act as a steward.
     """
     if print_config:
         _print_mcp_config(invocation)
         return
     results = list[Json]()
     errors = list[SomaError]()
-    if agent == _SCHEDULER:
-        results.append(_connect_scheduler(invocation, every, remove=remove, dry_run=dry_run))
     for program in _select_programs(agent, remove=remove):
         try:
             results.append(
@@ -95,10 +87,8 @@ def command(
         if not remove:
             _warn_about_unencrypted_keys(invocation)
         output.print_committed(invocation, results, lambda: _format_results(results))
-        connected = {result["agent"] for result in results if not (remove or dry_run)}
-        programs = [program for program in list_connectors() if program.name in connected]
-        if exposure := describe_home_exposure(programs):
-            output.print_note(f"peer: {exposure}")
+        if results and not (remove or dry_run):
+            output.print_note(f"peer: {HOME_EXPOSURE}")
     for message in dict.fromkeys(map(str, errors)):
         if message != str(errors[0]):
             output.print_warning(message)
@@ -113,9 +103,7 @@ def _select_programs(name: str | None, *, remove: bool) -> list[Connector]:
     programs = list_installed_agents()
     if not programs and not remove:
         names = ", ".join(program.name for program in list_connectors())
-        raise NotFoundError(
-            f"no supported agent is installed; specify one of: {names}, {_SCHEDULER}"
-        )
+        raise NotFoundError(f"no supported agent is installed; specify one of: {names}")
     return programs
 
 
@@ -130,45 +118,13 @@ def _connect_program(
     result = connect_agent(invocation, agent, dry_run=dry_run)
     cron = None if dry_run else schedule_and_tick(invocation, result.identity, every)
     summary = _summarize_result(agent, result, dry_run=dry_run)
-    return summary | {
-        "every": cron,
-        "replaced": result.replaced,
-    }
+    return summary | {"every": cron, "replaced": result.replaced}
 
 
 def _disconnect_program(invocation: Invocation, agent: Connector, *, dry_run: bool) -> Json:
     """Disconnect one agent, and return a JSON summary."""
     result = disconnect_agent(invocation, agent, dry_run=dry_run)
     return _summarize_result(agent, result, dry_run=dry_run) | {"removed": True}
-
-
-def _connect_scheduler(
-    invocation: Invocation,
-    every: str | None,
-    *,
-    remove: bool,
-    dry_run: bool,
-) -> Json:
-    """Install or remove the schedule of a peer that has no agent CLI, and return a JSON summary."""
-    folder, identity = invocation.identity()
-    if remove:
-        remove_schedule(invocation.home, folder, identity, dry_run=dry_run)
-        name = get_display_name(invocation, identity)
-        notes = [f"{name} is still a member; to remove it, run `peer member leave --as {name}`"]
-        fields: Json = {"removed": True, "notes": notes}
-    elif every == NEVER:
-        raise UsageError(
-            "`--every never` leaves nothing to connect; to stop the syncs, run `peer connect "
-            "cron --remove`"
-        )
-    else:
-        fields = {"every": None, "notes": []}
-        if not dry_run:
-            fields["every"], fields["notes"] = install_default_schedule(
-                invocation.home, folder, identity, every
-            )
-    name = get_display_name(invocation, identity)
-    return {"agent": _SCHEDULER, "peer": name, "dry_run": dry_run, "files": []} | fields
 
 
 def _warn_about_unencrypted_keys(invocation: Invocation) -> None:
@@ -202,24 +158,23 @@ def _format_results(results: list[Json]) -> Iterator[str]:
     if not results:
         yield "no agent is connected here; nothing to do"
     for result in results:
-        is_scheduler = result["agent"] == _SCHEDULER
-        title = "The scheduler" if is_scheduler else load_connector(result["agent"]).title
-        is_unchanged = not (is_scheduler or result["files"] or result["commands"])
+        title = load_connector(result["agent"]).title
+        is_unchanged = not (result["files"] or result["commands"])
         if is_unchanged and result.get("removed"):
             yield f"{title} is not connected; nothing to do"
             continue
         verb = "would be" if result["dry_run"] else "is"
         state = "no longer connected" if result.get("removed") else "connected"
         schedule = f", and syncs {describe_cron(result['every'])}" if result.get("every") else ""
-        address = result["peer"] if is_scheduler else f"{result['peer']}/{result['agent']}"
+        address = f"{result['peer']}/{result['agent']}"
         yield f"{title} {verb} {state} as {output.bold(address)}{schedule}"
         if is_unchanged:
             yield "  the agent's configuration is already up to date"
-        elif not is_scheduler:
+        else:
             yield from _format_changes(result)
         for note in result["notes"]:
             yield f"  ! {output.sanitize_line(note)}"
-        for step in result.get("steps", ()):
+        for step in result["steps"]:
             yield f"  {output.bold('to do:')} {output.sanitize_line(step)}"
 
 
