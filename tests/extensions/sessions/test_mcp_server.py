@@ -69,14 +69,6 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
             status = await core("status")
             assert "goal clean, signed by steward kay under root " in status
             assert "  | Clean up." in status
-            resource = await core.client.read_resource("peer://goals")
-            assert resource.contents[0].text in status
-            thread = await core.client.read_resource(f"peer://thread/{id_}")
-            assert "Two tons." in thread.contents[0].text
-            inbox = await core.client.read_resource("peer://inbox")
-            assert "Two tons." in inbox.contents[0].text
-            (start,) = (await core.client.get_prompt("start")).messages
-            assert "goal clean, signed by steward kay" in start.content.text
 
     run_async(scenario)
 

@@ -141,8 +141,6 @@ def test_tools_do_not_reveal_the_mail_of_another_session_or_of_the_user(
                 for item_id in (received_id, answer_id, sent_id):
                     assert "SECRET" not in await intruder("read_message", id=item_id, fails=True)
                     await intruder("reply", id=item_id, text="mine", fails=True)
-                thread = await intruder.client.read_resource(f"peer://thread/{received_id}")
-                assert "SECRET" not in str(thread)
                 assert "SECRET" in await owner("read_message", id=received_id)
                 peer("message", "show", "--as", "core", answer_id)
             owner.lock.release()

@@ -18,7 +18,6 @@ from peer.interfaces.formatting.messages import format_message, is_urgent
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolRunner, check_range
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
-from peer.kernel.mail.access import may_read
 from peer.kernel.mail.message import Message
 from peer.kernel.mail.send import Kind, Sent
 from peer.kernel.mail.wake_report import explain_sent
@@ -170,11 +169,6 @@ def reply(peer: Peer, id: str, text: str) -> Iterator[str]:
     sent = peer.reply(id, text)
     yield from format_sent(sent)
     yield from (entry.describe() for entry in explain_sent(peer.local, sent, is_reply=True))
-
-
-def is_readable(peer: Peer, message: Message) -> bool:
-    """Return whether the pre-approved tools may show a message to the calling session."""
-    return may_read(peer.local, peer.home.messages.get(message.id), message.re)
 
 
 def format_previews(messages: Iterable[Message]) -> Iterator[str]:

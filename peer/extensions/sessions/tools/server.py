@@ -1,4 +1,4 @@
-"""The MCP tools, resources and prompt for an agent's interactive session.
+"""The MCP tools for an agent's interactive session.
 
 Tool results use the same text as the command line, so text from other peers is quoted behind a
 margin and shown with its author, kind and trust level.
@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING
 
 from click import unstyle
@@ -25,9 +24,7 @@ from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.tools.insight_tools import check_may_withdraw, rate_insight
 from peer.extensions.sessions.tools.mail_tools import (
     InboxReader,
-    format_previews,
     format_sent,
-    is_readable,
     read_message,
     reply,
     send_message,
@@ -44,7 +41,6 @@ from peer.interfaces.formatting.messages import (
 from peer.interfaces.formatting.status import format_status
 from peer.interfaces.mcp.runner import (
     MAX_ITEMS,
-    ToolRunner,
     check_range,
 )
 from peer.interfaces.mcp.toolbox import Toolbox
@@ -56,8 +52,6 @@ from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from mcp.server import MCPServer
-
     from peer.knowledge.insights.recall import RecallResult
 
 
@@ -74,7 +68,6 @@ def add_tools(toolbox: Toolbox) -> None:
     toolbox.instructions = SESSION_INSTRUCTIONS
     toolbox.add(InboxReader(runner).read_inbox, ResultReader(runner).read_result)
     toolbox.add(send_message, read_message, reply, share_insight, rate_insight, recall, status)
-    toolbox.finishers.append(partial(_register_resources, runner=runner))
     with suppress(SomaError), Peer(folder, identity) as peer:  # Each call reports a broken home.
         if any(not is_owner_squad(peer.local, name) for name in list_own_squads(peer.local)):
             toolbox.notes[send_message.__name__] = " Address a squad as squad:NAME."
@@ -87,38 +80,6 @@ def _identify_session(peer: Peer) -> None:
         peer.caller = replace(peer.caller, session_id=session.id)
     if peer.caller.session_id:
         confirm_wakes(peer.local, peer.caller.session_id)  # A tool call shows that a turn began.
-
-
-def _register_resources(server: MCPServer, runner: ToolRunner) -> None:
-    """Register the read-only resources and the prompt that starts a session."""
-
-    async def unread() -> str:
-        """List unread messages without marking them as read."""
-        return await runner.run_handler(lambda peer: format_previews(peer.inbox()[:MAX_ITEMS]))
-
-    async def thread(id: str) -> str:
-        """Show the conversation that a message belongs to."""
-        return await runner.run_handler(
-            lambda peer: format_previews(
-                message for message in peer.thread(id)[-MAX_ITEMS:] if is_readable(peer, message)
-            )
-        )
-
-    async def goals() -> str:
-        """Show the goals, halts and approvals that stewards signed."""
-        return await runner.run_handler(format_signed_documents)
-
-    async def start() -> str:
-        """Brief the agent at the start of a session: its identity, open work and changes."""
-        return await runner.run_handler(
-            lambda peer: map(output.sanitize_text, peer.briefing().lines())
-        )
-
-    text_resource = partial(server.resource, mime_type="text/plain")
-    text_resource("peer://inbox", name="inbox")(unread)
-    text_resource("peer://thread/{id}", name="thread")(thread)
-    text_resource("peer://goals", name="goals")(goals)
-    server.prompt()(start)
 
 
 def share_insight(
