@@ -35,9 +35,8 @@ CREATE TABLE IF NOT EXISTS lesson_cue (
 
 -- The Markdown files and directories that the user imported.
 CREATE TABLE IF NOT EXISTS imported_path (
-    path             TEXT PRIMARY KEY,
-    options          TEXT NOT NULL,
-    referenced_files TEXT NOT NULL
+    path    TEXT PRIMARY KEY,
+    options TEXT NOT NULL
 ) WITHOUT ROWID;
 
 -- The sections of imported files, and the insight that each became.

@@ -1,4 +1,4 @@
-"""Imported rules keep their scope and references, and yield to the checkout."""
+"""Imported rules keep their scope, and yield to the checkout."""
 
 from __future__ import annotations
 
@@ -16,10 +16,9 @@ from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.relevance import build_scope
 from peer.trust.governance.secret_screening import screen_body
 from soma_protocol.errors import SecretError
-from soma_protocol.messages import Insight, InsightSource, InsightTriggers
+from soma_protocol.messages import Insight, InsightTriggers
 from tests.support import homes
 from tests.support.network import make_network
-from tests.support.repositories import run_git
 
 SHOP = "example.org/team/shop"
 RULE = "# Packages\nAlways install with pnpm.\n"
@@ -29,14 +28,6 @@ REVERSED = "# Packages\nNever use it.\n"
 @pytest.fixture
 def peer() -> LocalPeer:
     return make_network("core", "scout").peers["core"]
-
-
-@pytest.fixture
-def clone(tmp_path: Path) -> Path:
-    root = make_checkout(tmp_path / "shop", {})
-    run_git(root, "init", "-q")
-    commit(root, {"price": "1"})
-    return root
 
 
 def write_files(root: Path, texts: dict[str, str]) -> None:
@@ -53,12 +44,6 @@ def make_checkout(root: Path, texts: dict[str, str]) -> Path:
     config = f'[remote "origin"]\nurl = https://{SHOP}\n'
     write_files(root, {".git/HEAD": "ref: refs/heads/main\n", ".git/config": config, **texts})
     return root
-
-
-def commit(root: Path, texts: dict[str, str]) -> None:
-    write_files(root, texts)
-    run_git(root, "add", "-A")
-    run_git(root, "commit", "-qm", "change")
 
 
 def run_import(peer: LocalPeer, path: Path) -> ImportResult:
@@ -104,7 +89,7 @@ def test_repository_import_gives_rules_their_source_and_triggers(
 ) -> None:
     texts = {
         ".cursorrules": "# A\nFirst.\n# B\nSecond.",
-        "old/AGENTS.md": "@../docs/old.md",
+        "old/AGENTS.md": "->../docs/old.md",
         "old/CLAUDE.md": "->AGENTS.md",
         "docs/old.md": "Old.",
         ".cursor/rules/types.mdc": "---\nglobs: *.ts\n---\nTyped.",
@@ -123,31 +108,13 @@ def test_repository_import_gives_rules_their_source_and_triggers(
     }
 
 
-@pytest.mark.integration
-def test_references_reach_only_shared_markdown(peer: LocalPeer, clone: Path) -> None:
+def test_referenced_files_are_reported_but_not_published(peer: LocalPeer, tmp_path: Path) -> None:
     """IMPORT-5."""
-    private = dict.fromkeys(["../diary.md", "own.md", "a.local.md", "keys.json"], "Private.")
-    private["link.md"] = "->../diary.md"
-    references = "\n".join(f"@{name}" for name in [*private, "docs/a.md"])
-    shared = {"docs/a.md": "@b.md\nA.", "docs/b.md": "@../CLAUDE.md\nB."}
-    commit(clone, {"CLAUDE.md": references, ".gitignore": "own.md", **shared, **private})
-    assert len(run_import(peer, clone / "CLAUDE.md").left_out) == len(private)
-    assert read_current(peer).keys() == {"A.", "B."}
-    commit(clone, {"docs/a.md": "A."})
-    assert run_import(peer, clone / "CLAUDE.md").retracted == 1
-    (clone / "CLAUDE.md").unlink()
-    run_import(peer, clone / "CLAUDE.md")
-    assert not read_current(peer)
-
-
-def test_unreadable_rule_file_keeps_the_insights_of_its_references(
-    peer: LocalPeer, tmp_path: Path
-) -> None:
-    """IMPORT-1."""
-    for text in ("@a.md", "\0"):
-        write_files(tmp_path, {"CLAUDE.md": text, "a.md": "A."})
-        run_import(peer, tmp_path / "CLAUDE.md")
-        assert read_current(peer)["A."].source == InsightSource()
+    write_files(tmp_path, {"CLAUDE.md": "Ask @kay.\n@docs/a.md", "docs/a.md": "A."})
+    [entry] = run_import(peer, tmp_path / "CLAUDE.md").left_out
+    assert Path(entry.file).name == "a.md"
+    assert read_current(peer).keys() == {"Ask @kay."}
+    assert not run_import(peer, tmp_path).left_out
 
 
 @pytest.mark.parametrize(

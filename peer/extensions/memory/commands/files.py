@@ -47,8 +47,8 @@ def import_files(invocation: Invocation, /, path: str, dry_run: bool, **scope: A
     PATH can be CLAUDE.md, AGENTS.md or any other notes, except an agent's memory. An insight
     applies to the repository that its file belongs to. Importing a path again supersedes what has
     changed and retracts what is gone; without options, it uses the earlier ones. Rules keep
-    their directory and globs, and include the files that they reference with @. Sections with
-    secrets and symbolic links are skipped.
+    their directory and globs. Sections with secrets, symbolic links and files that are only
+    referenced with @ are skipped.
     """
     result = Memory(invocation.open_peer()).import_files(path, dry_run=dry_run, **scope)
     output.print_result(invocation, result, lambda: _format_import(result, is_dry_run=dry_run))
@@ -66,9 +66,6 @@ def _format_import(result: ImportResult, *, is_dry_run: bool) -> Iterator[str]:
     )
     if is_dry_run:
         yield from _limit_lines([f"  {os.path.relpath(file, base)}" for file in result.files])
-    else:
-        names = [os.path.relpath(file, base) for file in result.referenced]
-        yield from _limit_lines([f"Included {name}" for name in names])
     yield from _limit_lines(
         [f"Applies to {describe_repository(repository)}" for repository in result.repositories]
     )

@@ -31,7 +31,6 @@ from peer.extensions.memory.markdown.rule_scope import Globs, build_triggers
 from peer.extensions.memory.markdown.sections import Document, Section, name_section, split_section
 from peer.extensions.memory.storage.imports import (
     ImportedPart,
-    ImportedPath,
     ImportOptions,
     ImportStore,
 )
@@ -75,8 +74,7 @@ class ImportResult(JsonModel):
         exported: The number of sections that were ignored because they came from an export.
         skipped: The files and sections that could not be imported.
         interrupted: The reason why some changes are not published yet, or None.
-        referenced: Those of `files` that are outside the path, and that an `@` reference includes.
-        left_out: The referenced files that are never imported.
+        left_out: The files that are only referenced with `@`, and so are not imported.
     """
 
     path: str
@@ -89,7 +87,6 @@ class ImportResult(JsonModel):
     exported: int = 0
     skipped: tuple[SkippedText, ...] = ()
     interrupted: str | None = None
-    referenced: tuple[str, ...] = ()
     left_out: tuple[SkippedText, ...] = ()
 
 
@@ -113,14 +110,12 @@ def import_path(
     """
     require_user(peer.caller, "import files")
     root = files.resolve_import_path(path)
-    known = {entry.path: entry for entry in peer.home[ImportStore].list_paths()}
+    known = peer.home[ImportStore].list_paths()
     if root not in known and not os.path.exists(root):
         raise NotFoundError(f"{path} does not exist; name a Markdown file or a directory")
-    options_by_path = {entry.path: entry.options for entry in known.values()}
-    options = options or _select_options(root, options_by_path)
-    earlier_references = known[root].references if root in known else {}
+    options = options or _select_options(root, known)
     run = _PathImport(peer, root)
-    references = run.read_files(ImportedPath(root, options, earlier_references))
+    run.read_files(known | {root: options})
     if is_dry_run:
         return run.publish_changes(is_dry_run=True)
     key_state.require_not_paused(peer)
@@ -128,9 +123,7 @@ def import_path(
     check_may_send(peer)
     with peer.home.transaction():
         result = run.publish_changes()
-        if result.interrupted:  # The insights of earlier references may still have to be retracted.
-            references = {**earlier_references, **references}
-        peer.home[ImportStore].put_path(ImportedPath(root, options, references))
+        peer.home[ImportStore].put_path(root, options)
     flush_feed(peer)
     return result
 
@@ -147,41 +140,22 @@ class _PathImport:
         self._skipped: list[SkippedText] = []
         self._skipped_keys = set[tuple[str, str]]()
         self._left_out: list[SkippedText] = []
-        self._kept_references = set[str]()
         self._exported_count = 0
         self._identify_directory = cache(_identify_directory)
         self._identify_root = cache(identify_repository)
 
-    def read_files(self, entry: ImportedPath) -> dict[str, Globs]:
-        """Read and split the files, and return the referenced ones with their inherited scopes.
-
-        Args:
-            entry: The path's options, and the references of its last import.
-        """
-        others = self._list_other_imports()
-        options = {other.path: other.options for other in (*others, entry)}
-        inherited = {file: globs for other in others for file, globs in other.references.items()}
+    def read_files(self, options: dict[str, ImportOptions]) -> None:
+        """Read and split the files, given the options of every imported path."""
         collection = DocumentCollection(self._path)
         self._skipped += collection.skipped
         self._left_out += collection.left_out.values()
         for file, document in collection.documents.items():
-            has_options = any(files.is_within(file, path) for path in options)
-            file_options = _select_options(file, options) if has_options else entry.options
             try:
-                globs = collection.find_globs(file, inherited)
-                self._add_document(file, document, file_options, globs)
+                globs = collection.find_globs(file)
+                self._add_document(file, document, _select_options(file, options), globs)
                 self._files.append(file)
             except UsageError as error:
                 self._skipped.append(SkippedText(file, None, str(error)))
-        # An unreadable file may still have its references.
-        kept = entry.references if collection.has_unread_rules else {}
-        self._kept_references = kept.keys() - collection.documents.keys()
-        return {**kept, **collection.references}
-
-    def _list_other_imports(self) -> list[ImportedPath]:
-        return [
-            entry for entry in self._peer.home[ImportStore].list_paths() if entry.path != self._path
-        ]
 
     def _add_document(
         self, file: str, document: Document, options: ImportOptions, globs: Globs
@@ -283,7 +257,6 @@ class _PathImport:
             exported=self._exported_count,
             skipped=tuple(self._skipped),
             interrupted=interrupted,
-            referenced=tuple(file for file in self._files if not files.is_within(file, self._path)),
             left_out=tuple(self._left_out),
         )
         return replace(result, **counts)
@@ -328,30 +301,19 @@ class _PathImport:
 
     def _list_stale_parts(self, stored: list[ImportedPart]) -> list[ImportedPart]:
         """Return the recorded parts of this import that the files no longer have."""
-        others = self._list_other_imports()
-        read_files = set(self._files)
         unread_paths = [entry.file for entry in self._skipped if entry.section is None]
         # These files were named by the user, and a directory's listing leaves them out.
         unread_paths += [
-            entry.path
-            for entry in others
-            if files.is_within(entry.path, self._path)
-            and not any(files.is_within(file, entry.path) for file in self._files)
-            and os.path.lexists(entry.path)
+            path
+            for path in self._peer.home[ImportStore].list_paths().keys() - {self._path}
+            if files.is_within(path, self._path)
+            and not any(files.is_within(file, path) for file in self._files)
+            and os.path.lexists(path)
         ]
-        unread_paths += self._kept_references
-        unread_paths += {file for entry in others for file in entry.references} - read_files
-        own_files = read_files | {
-            file
-            for entry in self._peer.home[ImportStore].list_paths()
-            if entry.path == self._path
-            for file in entry.references
-            if not any(files.is_within(file, other.path) for other in others)
-        }
         return [
             part
             for part in stored
-            if (files.is_within(part.file, self._path) or part.file in own_files)
+            if files.is_within(part.file, self._path)
             and (part.file, part.digest) not in self._parts
             and (part.file, part.key) not in self._skipped_keys
             and not any(files.is_within(part.file, path) for path in unread_paths)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from peer.kernel.storage.database import Store
@@ -25,20 +25,6 @@ class ImportOptions(NamedTuple):
     topics: tuple[str, ...] = ()
 
 
-class ImportedPath(NamedTuple):
-    """A file or directory that the user has imported.
-
-    Attributes:
-        path: Its absolute path, without links.
-        options: The options of its last import.
-        references: The files that its own files include, each with the globs that it inherits.
-    """
-
-    path: str
-    options: ImportOptions
-    references: Mapping[str, tuple[str, ...]] = {}
-
-
 class ImportedPart(NamedTuple):
     """A section, or a part of a long one, that has been published.
 
@@ -58,29 +44,15 @@ class ImportedPart(NamedTuple):
 class ImportStore(Store):
     """The tables `imported_path` and `imported_part`. Writes require a transaction."""
 
-    def list_paths(self) -> list[ImportedPath]:
-        """Return the imported paths, in alphabetical order."""
-        rows = self._db.read(
-            "SELECT path, options, referenced_files FROM imported_path ORDER BY path"
-        )
-        return [
-            ImportedPath(
-                path,
-                _decode_options(options),
-                {file: tuple(globs) for file, globs in json.loads(references).items()},
-            )
-            for path, options, references in rows
-        ]
+    def list_paths(self) -> dict[str, ImportOptions]:
+        """Return the options of the last import of each file or directory, by absolute path."""
+        rows = self._db.read("SELECT path, options FROM imported_path")
+        return {path: _decode_options(options) for path, options in rows}
 
-    def put_path(self, entry: ImportedPath) -> None:
+    def put_path(self, path: str, options: ImportOptions) -> None:
         """Add or replace an imported path."""
-        self._db.write(
-            "INSERT OR REPLACE INTO imported_path (path, options, referenced_files)"
-            " VALUES (?, ?, ?)",
-            entry.path,
-            json.dumps(entry.options._asdict()),
-            json.dumps(entry.references),
-        )
+        sql = "INSERT OR REPLACE INTO imported_path (path, options) VALUES (?, ?)"
+        self._db.write(sql, path, json.dumps(options._asdict()))
 
     def list_parts(self) -> list[ImportedPart]:
         """Return all published parts, oldest first."""
