@@ -101,8 +101,7 @@ class SessionMailHooks(MailHooks):
         """Look up a message's sending and receiving sessions."""
         store = home[AgentSessionStore]
         sender_id = store.get_sender_id(item_id)
-        assignment = store.get_assignment(item_id)
-        session = store.get(assignment.session_id) if assignment else None
+        session = store.get(store.get_receiver_id(item_id) or 0)
         if session is None:
             return Routing(sender_id)
         if session.waker_problem and not session.waker:

@@ -45,7 +45,7 @@ def test_veto_signed_with_peer_key_is_quarantined() -> None:
     network.run_rounds()
     cast_votes(network, ["scout"], slow)
     network.run_rounds(2)
-    proposed = proposals.find_proposal(network.peers["core"], slow)
+    proposed = proposals.load_proposal(network.peers["core"], slow)
     veto = Decision(
         network=network.network,
         decision="deny",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from peer.extensions.collective.statistics import has_any_vote
 from peer.extensions.collective.voting.electorate import get_regional_keys, get_vetoes
@@ -75,38 +75,6 @@ class ProposalStatus(JsonModel):
     needed: int | None = None
     voters: int | None = None
     region: ClusterTally | None = None
-
-
-class ProposalSummary(NamedTuple):
-    """A proposal as presented to a steward who may veto it.
-
-    Attributes:
-        id: The id of the proposal's item.
-        hash: The hash that a veto must name.
-        scope: The cluster that votes.
-        description: A locally generated summary.
-        quoted: The proposer's own text, which is untrusted.
-    """
-
-    id: str
-    hash: str
-    scope: str
-    description: str
-    quoted: tuple[str, ...]
-
-
-def find_proposal(peer: LocalPeer, prefix: str) -> ProposalSummary:
-    """Look up a proposal by id prefix and summarize it for a steward.
-
-    Raises:
-        NotFoundError: No such item exists, or it was erased or is not processed yet.
-        UsageError: The item is not a proposal.
-    """
-    proposal = load_proposal(peer, prefix)
-    voters = "region" if proposal.key in get_regional_keys(peer) else "team"
-    description = f"{proposal.author} proposes a value for {proposal.key} to its {voters}"
-    quoted = (f"{proposal.key} = {proposal.value}",)
-    return ProposalSummary(proposal.id, proposal.hash, peer.identity.cluster, description, quoted)
 
 
 def list_proposals(peer: LocalPeer, *, include_closed: bool = False) -> list[ProposalStatus]:

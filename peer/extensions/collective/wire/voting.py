@@ -140,26 +140,13 @@ def cast_vote(slot: Slot, choice: Choice, yes: bool, network: str, signer: Signe
         signer: The voter's key.
     """
     sig = canonical.encode_base64(signer.sign(_ballot_message(slot, choice, yes, network)))
-    return _to_vote(SignedBallot(slot, choice, yes, signer.key, sig))
-
-
-def _to_vote(ballot: SignedBallot) -> Vote:
-    return Vote(
-        **ballot.slot._asdict(),
-        **ballot.choice._asdict(),
-        yes=ballot.yes,
-        voter=ballot.voter,
-        sig=ballot.sig,
-    )
+    return Vote(**slot._asdict(), **choice._asdict(), yes=yes, voter=signer.key, sig=sig)
 
 
 def verify_vote(vote: Vote, network: str) -> SignedBallot:
     """Verify the signature of a vote item and return its ballot, or raise RuleError (VOTE-3)."""
-    slot = get_slot(vote)
-    choice = get_choice(vote)
-    return check_ballot_signature(
-        SignedBallot(slot, choice, vote.yes, vote.voter, vote.sig), network
-    )
+    ballot = SignedBallot(get_slot(vote), get_choice(vote), vote.yes, vote.voter, vote.sig)
+    return check_ballot_signature(ballot, network)
 
 
 def get_slot(body: Vote) -> Slot:
@@ -172,14 +159,9 @@ def get_choice(body: Vote) -> Choice:
     return Choice(body.proposal, body.value)
 
 
-def _build_ballot(slot: Slot, choice: Choice, yes: bool, network: str) -> Ballot:
-    return Ballot(network=network, **slot._asdict(), **choice._asdict(), yes=yes)
-
-
 def _ballot_message(slot: Slot, choice: Choice, yes: bool, network: str) -> bytes:
-    return pre_auth_encode(
-        TYPE, canonical.encode(wire.dump(_build_ballot(slot, choice, yes, network)))
-    )
+    ballot = Ballot(network=network, **slot._asdict(), **choice._asdict(), yes=yes)
+    return pre_auth_encode(TYPE, canonical.encode(wire.dump(ballot)))
 
 
 def check_ballot_signature(ballot: SignedBallot, network: str) -> SignedBallot:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from peer.extensions.engines.base.conversation import ConversationEntry
-from peer.extensions.engines.base.event_fields import Json, parse_object
+from peer.extensions.engines.base.event_fields import Json, get_text, parse_object
 from peer.extensions.engines.base.transcript import format_tool_input
 
 MAX_LINE_BYTES = 4 << 20  # Without images. Parsing may need twenty times as much memory.
@@ -73,16 +73,6 @@ def read_records(parts: Iterable[FilePart]) -> Iterator[Json]:
                 yield record
 
 
-def list_objects(value: object) -> list[Json]:
-    """Return the objects in a JSON array, or none for any other value."""
-    return [item for item in value if isinstance(item, dict)] if isinstance(value, list) else []
-
-
-def read_text(value: object) -> str:
-    """Return a JSON string, or empty text for any other value."""
-    return value if isinstance(value, str) else ""
-
-
 def describe_call(tool: str, arguments: Json | str) -> ConversationEntry:
     """Return the entry for a tool call, without the content that an edit tool writes."""
     if isinstance(arguments, dict):
@@ -96,8 +86,8 @@ def describe_call(tool: str, arguments: Json | str) -> ConversationEntry:
 def describe_answer(question: object, answer: object) -> ConversationEntry:
     """Return the entry for an answer in a dialog, which means little without its question."""
     # The agent wrote the question, which must not end its own quotation.
-    quoted = " ".join(re.sub(r'["\u201c\u201d]', "'", read_text(question)).split())
-    text = f'Answer to the agent\'s question "{quoted}": {read_text(answer)}'
+    quoted = " ".join(re.sub(r'["\u201c\u201d]', "'", get_text(question)).split())
+    text = f'Answer to the agent\'s question "{quoted}": {get_text(answer)}'
     return ConversationEntry("user", text)
 
 
@@ -105,4 +95,4 @@ def describe_error(code: object) -> ConversationEntry:
     """Return the entry for a failed model request. Its message may identify the account."""
     if code in ("rate_limit", "usage_limit_exceeded"):
         return ConversationEntry("notice", "The turn failed: usage limit reached.")
-    return ConversationEntry("notice", f"The turn failed ({read_text(code) or 'unknown error'}).")
+    return ConversationEntry("notice", f"The turn failed ({get_text(code) or 'unknown error'}).")

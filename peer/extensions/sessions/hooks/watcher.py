@@ -125,7 +125,7 @@ class SessionController:
         if lock is not None:
             lock.release()
             if peer is not None:
-                registry.end_session(peer, lock)
+                registry.end_dead_sessions(peer)
 
     def _register(self, peer: LocalPeer) -> bool:
         """Register the session if the program has an open one, and return whether it did."""

@@ -81,8 +81,7 @@ def exclude_other_sessions(
         message
         for message in messages
         if message.id not in reserved_ids
-        if (assignment := peer.home[AgentSessionStore].get_assignment(message.id)) is None
-        or assignment.session_id not in other_ids
+        if peer.home[AgentSessionStore].get_receiver_id(message.id) not in other_ids
     ]
 
 
@@ -108,9 +107,8 @@ def belongs_to_caller(peer: LocalPeer, message: StoredMessage, parent_id: str | 
         is_waiting = any(unread.id == message.id for unread in store.list_unread())
     owner_ids = [store.get_sender_id(message.id)]
     if not is_waiting:
-        assignment = store.get_assignment(message.id)
         asker_id = store.get_sender_id(parent_id) if parent_id else None
-        owner_ids.append(assignment.session_id if assignment else asker_id)
+        owner_ids.append(store.get_receiver_id(message.id) or asker_id)
     owners = [owner for owner_id in owner_ids if owner_id and (owner := store.get(owner_id))]
     if not owners and not is_waiting:
         is_private = message.is_local or message.is_internal or parent_id is not None

@@ -159,12 +159,6 @@ def _choose_name(preferred_name: str, taken_names: Container[str]) -> str:
     return name
 
 
-def end_session(peer: LocalPeer, lock: SessionLock) -> None:
-    """Release a session's lock and mark the session as ended."""
-    lock.release()
-    end_dead_sessions(peer)
-
-
 def list_live_sessions(home: Home) -> list[AgentSession]:
     """Return the sessions whose lock is held, oldest first. This never writes to the home."""
     return [session for session in home[AgentSessionStore].list_open() if _is_alive(home, session)]

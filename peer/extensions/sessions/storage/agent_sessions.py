@@ -122,13 +122,6 @@ class RoutedMessage(NamedTuple):
     is_from_turn: int
 
 
-class Assignment(NamedTuple):
-    """The session that a message was routed to."""
-
-    session_id: int
-    session_name: str
-
-
 _SELECT_SESSIONS = f"SELECT id, {', '.join(AgentSession._fields[1:])} FROM agent_session"
 _UNREAD = f"{IN_INBOX_SQL} AND item.read_at IS NULL"
 
@@ -317,13 +310,13 @@ class AgentSessionStore(Store):
             session_id,
         )
 
-    def get_assignment(self, item_id: str) -> Assignment | None:
-        """Return the session that a message is assigned to, or None."""
+    def get_receiver_id(self, item_id: str) -> int | None:
+        """Return the id of the session to which a message is assigned, or None."""
         row = self._db.read_one(
-            "SELECT id, name FROM agent_inbox JOIN agent_session ON id = session_id WHERE item = ?",
+            "SELECT id FROM agent_inbox JOIN agent_session ON id = session_id WHERE item = ?",
             item_id,
         )
-        return None if row is None else Assignment(*row)
+        return None if row is None else int(row[0])
 
     def mark_shown(self, item_ids: Iterable[str], session_id: int) -> None:
         """Record that a session was shown some messages, except those of other sessions."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import PurePath
 from typing import Any
 
@@ -54,76 +54,55 @@ _PLUGIN_TOOL_PREFIX = "mcp__plugin_peer_peer"
 
 
 @record
-class ClaudeApprovals:
-    """Claude Code allow rules for the pre-approved MCP tools. The user's ask and deny rules win.
+class ClaudeRules:
+    """Allow or deny rules in Claude Code's settings. The user's ask and deny rules win.
 
     Attributes:
         file: The settings file.
-        in_plugin: Whether the MCP server comes from the plugin, which gives its tools other names.
+        action: The key of the rules in `permissions`.
+        list_rules: Returns the rules.
+        denies_home: Whether they protect the home, which `peer doctor` then points out.
     """
 
     file: str
-    in_plugin: bool = False
-
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Return the settings text with an allow rule for each pre-approved tool."""
-
-        def add_rules(permissions: Json) -> None:
-            rules = permissions.setdefault("allow", [])
-            if not isinstance(rules, list):
-                raise invalid_file_error(self.file, "permissions.allow is not a list")
-            rules += [rule for rule in self._list_rules(PRE_APPROVED_TOOLS) if rule not in rules]
-
-        return edit_object(text, self.file, ("permissions",), add_rules)
-
-    def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the settings text without the allow rules for the pre-approved tools.
-
-        Only the transaction's record can tell them from identical rules that the user wrote.
-        """
-
-        def remove_rules(permissions: Json) -> None:
-            remove_elements(permissions, "allow", self._list_rules(PRE_APPROVED_TOOLS))
-
-        return edit_object(text, self.file, ("permissions",), remove_rules)
-
-    def _list_rules(self, tools: Sequence[str]) -> list[str]:
-        server = _PLUGIN_TOOL_PREFIX if self.in_plugin else _TOOL_PREFIX
-        return [f"{server}__{tool}" for tool in tools]
-
-
-@record
-class ClaudeHomeRules:
-    """Deny rules for the home's keys and settings, which also hold if the hooks are turned off.
-
-    A deny rule has no exceptions, so one for the whole home would lock tasks out of their files.
-    """
-
-    file: str
-    denies_home = True
+    action: str
+    list_rules: Callable[[Placeholders], Sequence[str]]
+    denies_home: bool = False
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Return the settings text with the rules after the user's own."""
 
         def add_rules(permissions: Json) -> None:
-            rules = permissions.setdefault("deny", [])
+            rules = permissions.setdefault(self.action, [])
             if not isinstance(rules, list):
-                raise invalid_file_error(self.file, "permissions.deny is not a list")
-            rules += [rule for rule in _list_home_rules(placeholders) if rule not in rules]
+                raise invalid_file_error(self.file, f"permissions.{self.action} is not a list")
+            rules += [rule for rule in self.list_rules(placeholders) if rule not in rules]
 
         return edit_object(text, self.file, ("permissions",), add_rules)
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the settings text without the rules."""
+        """Return the settings text without the rules.
+
+        Only the transaction's record can tell them from identical rules that the user wrote.
+        """
 
         def remove_rules(permissions: Json) -> None:
-            remove_elements(permissions, "deny", _list_home_rules(placeholders))
+            remove_elements(permissions, self.action, self.list_rules(placeholders))
 
         return edit_object(text, self.file, ("permissions",), remove_rules)
 
 
+def _approve_tools(server: str) -> ClaudeRules:
+    rules = [f"{server}__{tool}" for tool in PRE_APPROVED_TOOLS]
+    return ClaudeRules(_SETTINGS, "allow", lambda _: rules)
+
+
 def _list_home_rules(placeholders: Placeholders) -> list[str]:
-    """Return the deny rules. They use gitignore patterns, and `//` starts an absolute path."""
+    """Return deny rules for the home's keys and settings, which also hold without the hooks.
+
+    A deny rule has no exceptions, so one for the whole home would lock tasks out of their files.
+    The rules use gitignore patterns, and `//` starts an absolute path.
+    """
     home = PurePath(os.path.realpath(str(placeholders["home"]))).as_posix()
     home = re.sub(r"\A(\w):", lambda drive: f"/{drive[1].lower()}", home)
     home = re.sub(r"[][*?]", r"\\\g<0>", home)
@@ -254,11 +233,11 @@ CONNECTOR = Connector(
     ),
     skill=SkillFile("~/.claude/skills/peer/SKILL.md"),
     plugins=_PLUGINS,
-    settings=(VariablesEntry(_SETTINGS, ("env",), IDENTITY_VARIABLES), ClaudeHomeRules(_SETTINGS)),
-    plugin_settings=(
-        ClaudeApprovals(_SETTINGS, in_plugin=True),
-        ClaudePluginRestrictions(_SETTINGS),
+    settings=(
+        VariablesEntry(_SETTINGS, ("env",), IDENTITY_VARIABLES),
+        ClaudeRules(_SETTINGS, "deny", _list_home_rules, denies_home=True),
     ),
-    standalone_settings=(ClaudeApprovals(_SETTINGS),),
+    plugin_settings=(_approve_tools(_PLUGIN_TOOL_PREFIX), ClaudePluginRestrictions(_SETTINGS)),
+    standalone_settings=(_approve_tools(_TOOL_PREFIX),),
     hook_switch=(_SETTINGS, ("disableAllHooks",), True),
 )

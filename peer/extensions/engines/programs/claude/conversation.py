@@ -13,7 +13,7 @@ from itertools import islice
 from pathlib import Path
 
 from peer.extensions.engines.base.conversation import ConversationEntry
-from peer.extensions.engines.base.event_fields import Json, read_object
+from peer.extensions.engines.base.event_fields import Json, get_text, list_objects, read_object
 from peer.extensions.engines.export.reader import (
     GAP,
     INTERRUPTION,
@@ -22,9 +22,7 @@ from peer.extensions.engines.export.reader import (
     describe_answer,
     describe_call,
     describe_error,
-    list_objects,
     read_records,
-    read_text,
 )
 
 _MAX_HEADER_RECORDS = 100
@@ -46,14 +44,14 @@ class ClaudeReader(SessionReader):
     def read_directory(self, path: Path) -> str:
         """Return the first record's directory, except for `claude -p` and the SDKs."""
         record = _read_first_record(path)
-        if record.get("isSidechain") or read_text(record.get("entrypoint")).startswith("sdk"):
+        if record.get("isSidechain") or get_text(record, "entrypoint").startswith("sdk"):
             return ""
-        return read_text(record.get("cwd"))
+        return get_text(record, "cwd")
 
     def find_base(self, path: Path) -> FilePart | None:
         """Return the original of a branch, which copies only the turns since a compaction."""
         record = _read_first_record(path)
-        original = read_text(read_object(record, "forkedFrom").get("sessionId"))
+        original = get_text(read_object(record, "forkedFrom").get("sessionId"))
         if record.get("subtype") == "compact_boundary" and re.fullmatch(r"[\w-]+", original):
             return FilePart(path.with_stem(original))
         return None
@@ -67,7 +65,7 @@ class ClaudeReader(SessionReader):
             _update_queue(queue, record)
             if not record:
                 yield GAP
-            elif (record_id := read_text(record.get("uuid"))) in remaining:
+            elif (record_id := get_text(record, "uuid")) in remaining:
                 remaining.remove(record_id)
                 yield from _parse_record(record, tools)
         for prompt in queue:
@@ -88,11 +86,11 @@ def _select_current_ids(records: Iterable[Json]) -> set[str]:
     latest = 0
     for record in records:
         if record.get("type") == "last-prompt" and record.get("explicit"):
-            latest = turns.get(read_text(record.get("leafUuid")), latest)
-        if record.get("isSidechain") or not (record_id := read_text(record.get("uuid"))):
+            latest = turns.get(get_text(record, "leafUuid"), latest)
+        if record.get("isSidechain") or not (record_id := get_text(record, "uuid")):
             continue
         if record_id not in turns:
-            parent = read_text(record.get("parentUuid") or record.get("logicalParentUuid"))
+            parent = get_text(record.get("parentUuid") or record.get("logicalParentUuid"))
             is_root = record.get("parentUuid", "") is None and record.get("type") != "system"
             turns[record_id] = 0 if is_root else turns.get(parent, latest)
             if _starts_turn(record):
@@ -116,7 +114,7 @@ def _starts_turn(record: Json) -> bool:
 
 def _update_queue(queue: list[str], record: Json) -> None:
     operation = record.get("operation") if record.get("type") == "queue-operation" else None
-    prompt = read_text(record.get("content"))
+    prompt = get_text(record, "content")
     if operation == "enqueue":
         queue.append(prompt)
         del queue[:-_MAX_QUEUED_PROMPTS]
@@ -142,14 +140,14 @@ def _parse_record(record: Json, tools: dict[str, str]) -> Iterator[ConversationE
         yield ConversationEntry("agent", _join_text(blocks))
         for block in blocks:
             if block.get("type") == "tool_use":
-                tool = tools[read_text(block.get("id"))] = read_text(block.get("name"))
+                tool = tools[get_text(block, "id")] = get_text(block, "name")
                 arguments = read_object(block, "input")
-                if tool == "ExitPlanMode" and (plan := read_text(arguments.get("plan"))):
+                if tool == "ExitPlanMode" and (plan := get_text(arguments, "plan")):
                     yield ConversationEntry("agent", f"Proposed plan:\n{plan}")
                 else:
                     yield describe_call(tool, arguments)
     elif record.get("type") == "user" and blocks:
-        yield from _parse_dialog(record, tools.pop(read_text(blocks[0].get("tool_use_id")), ""))
+        yield from _parse_dialog(record, tools.pop(get_text(blocks[0].get("tool_use_id")), ""))
 
 
 def _parse_prompt(record: Json, text: str) -> Iterator[ConversationEntry]:
@@ -173,13 +171,13 @@ def _parse_dialog(record: Json, tool: str) -> Iterator[ConversationEntry]:
     result = read_object(record, "toolUseResult")
     if tool == "AskUserQuestion":
         for question, answer in read_object(result, "answers").items():
-            notes = read_text(read_object(result, "annotations", question).get("notes"))
+            notes = get_text(read_object(result, "annotations", question).get("notes"))
             yield describe_answer(question, f"{answer}\n{notes}")
-    if tool == "ExitPlanMode" and (plan := read_text(result.get("plan"))):
+    if tool == "ExitPlanMode" and (plan := get_text(result, "plan")):
         yield ConversationEntry("user", f"Approved the agent's plan:\n{plan}")
     if record.get("toolDenialKind") == "user-rejected":
         yield ConversationEntry("notice", f"The user refused or stopped the call of {tool}.")
-    yield ConversationEntry("user", read_text(record.get("userFeedback")))
+    yield ConversationEntry("user", get_text(record, "userFeedback"))
 
 
 def _list_blocks(content: object) -> list[Json]:
@@ -192,7 +190,7 @@ def _join_text(blocks: Iterable[Json]) -> str:
     texts = []
     for block in blocks:
         if block.get("type") == "text":
-            texts.append(_ADDED_CONTEXT.sub("", read_text(block.get("text"))))
+            texts.append(_ADDED_CONTEXT.sub("", get_text(block, "text")))
         elif block.get("type") in ("image", "document"):
             texts.append(f"[{block['type']} omitted]")
     return "\n".join(texts).strip()

@@ -12,7 +12,14 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from peer.extensions.engines.base.conversation import ConversationEntry
-from peer.extensions.engines.base.event_fields import Json, parse_object, read_number, read_object
+from peer.extensions.engines.base.event_fields import (
+    Json,
+    get_text,
+    list_objects,
+    parse_object,
+    read_number,
+    read_object,
+)
 from peer.extensions.engines.export.reader import (
     GAP,
     INTERRUPTION,
@@ -21,9 +28,7 @@ from peer.extensions.engines.export.reader import (
     describe_answer,
     describe_call,
     describe_error,
-    list_objects,
     read_records,
-    read_text,
 )
 from peer.extensions.engines.programs.codex.transcript import is_interactive
 
@@ -42,12 +47,12 @@ class CodexReader(SessionReader):
 
     def read_directory(self, path: Path) -> str:
         """Return the header's directory, except for `codex exec` and subagents."""
-        return read_text(_read_header(path).get("cwd")) if is_interactive(str(path)) else ""
+        return get_text(_read_header(path).get("cwd")) if is_interactive(str(path)) else ""
 
     def find_base(self, path: Path) -> FilePart | None:
         """Return the history before a rewind or a fork."""
         base = read_object(_read_header(path), "history_base")
-        if not (file_id := read_text(base.get("thread_id"))):
+        if not (file_id := get_text(base, "thread_id")):
             return None
         home = path.parents[1 if path.parent.name == _ARCHIVE else 4]
         paths = (other for other in _list_rollouts(home) if other.stem.endswith(file_id))
@@ -72,7 +77,7 @@ def _parse_record(record: Json) -> Iterator[ConversationEntry]:
     payload = read_object(record, "payload")
     match record.get("type"), payload.get("type"):
         case "compacted", _:
-            yield ConversationEntry("summary", read_text(payload.get("message")))
+            yield ConversationEntry("summary", get_text(payload, "message"))
         case "event_msg", "item_completed":
             yield from _parse_item(read_object(payload, "item"))
         case "event_msg", "turn_aborted":
@@ -80,10 +85,8 @@ def _parse_record(record: Json) -> Iterator[ConversationEntry]:
         case "event_msg", "task_complete" if payload.get("error"):
             yield describe_error(read_object(payload, "error").get("codex_error_info"))
         case "response_item", "function_call" | "custom_tool_call":
-            arguments = read_text(payload.get("arguments") or payload.get("input"))
-            yield describe_call(
-                read_text(payload.get("name")), parse_object(arguments) or arguments
-            )
+            arguments = get_text(payload.get("arguments") or payload.get("input"))
+            yield describe_call(get_text(payload, "name"), parse_object(arguments) or arguments)
         case "retained_context", "verified_answer":
             for question in list_objects(payload.get("questions")):
                 yield describe_answer(question.get("question"), question.get("answer"))
@@ -93,7 +96,7 @@ def _parse_item(item: Json) -> Iterator[ConversationEntry]:
     texts = []
     for block in list_objects(item.get("content")):
         if block.get("type") in ("text", "Text"):
-            texts.append(read_text(block.get("text")))
+            texts.append(get_text(block, "text"))
         elif block.get("type") in ("image", "local_image"):
             texts.append("[image omitted]")
     match item:
