@@ -18,7 +18,7 @@ from peer.extensions.chat.wire import TaskNotifier
 from peer.extensions.collective.wire import voting
 from peer.extensions.collective.wire.summary import Summary, Totals
 from peer.extensions.collective.wire.voting import Proposal, Vote
-from peer.extensions.sessions.wire import AnnouncedEdit, AnnouncedSession
+from peer.extensions.sessions.wire import AnnouncedSession
 from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.task_messages import (
     Assignment,
@@ -113,7 +113,6 @@ SECTIONS = {
             state="busy",
             repository="shop",
             branch="main",
-            edits=(AnnouncedEdit(repository="shop", root_commit=HASH, path="a/b.py", age_ms=9),),
         ),
     ),
 }
