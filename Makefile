@@ -35,7 +35,8 @@ EXTRA_TESTS := tests/extensions/memory/test_embedding.py tests/extensions/memory
                tests/extensions/chat/test_notifications.py
 
 LAB           := tests/windows/lab.sh
-WINDOWS_TESTS := tests/kernel/platform tests/protocol tests/kernel/storage tests/contract tests/windows tests/extensions/code/contract
+WINDOWS_TESTS := tests/kernel/platform tests/protocol tests/kernel/storage tests/contract tests/windows \
+                 tests/extensions/code/contract tests/extensions/tasks/windows tests/extensions/code/windows
 
 # Some environments set this, which makes every test subprocess recompile the code.
 unexport PYTHONDONTWRITEBYTECODE

@@ -26,6 +26,7 @@ EXEMPT = (
     "support/servers/postgres.py",  # Its SQL is for PostgreSQL, not for a home.
     "simulation/bugs/",
     "crash/planted_bugs.py",
+    "extensions/code/simulation/planted_bugs.py",
     "knowledge/test_full_text_search.py",
     "extensions/collective/test_migration.py",
     "extensions/memory/test_vectors.py",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from peer.kernel.mail.send import send_items
 from peer.knowledge.gossip.alerts import MAX_DAILY_ALERTS_PER_AUTHOR
 from peer.knowledge.insights.beliefs import Beliefs
 from soma_protocol.messages import (
@@ -144,19 +143,3 @@ def test_flood_of_urgent_items_displaces_neither_endorsed_insights_nor_disputes(
     run_all_rounds(networks, 1)
     assert homes.get_node(region.peers["core"], insight)
     assert homes.get_node(region.peers["core"], dispute)
-
-
-def test_one_asker_cannot_use_the_whole_overdraft(budget: int) -> None:
-    """LINK-28."""
-    lab, region = networks = make_linked_clusters("lab", "eu")
-    parts = [Insight(text=f"part{number} sticks") for number in range(2 * budget)]
-    send_items(lab.peers["ada"], [ALL], parts)
-    [wanted] = lab.send("ada", ALL, Insight(text="the pump leaks", topics=("pumps",))).ids
-    del lab.peers["ada"], lab.peers["core"]
-    run_all_rounds(networks, 3)
-    for number in range(budget, 2 * budget):
-        region.send("ada", ALL, Question(text=f"what is part{number}?"))
-    run_all_rounds(networks, 2)
-    region.send("core", ALL, Question(text="which pump leaks?"))
-    run_all_rounds(networks, 2)
-    assert homes.get_node(region.peers["core"], wanted)

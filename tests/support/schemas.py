@@ -68,6 +68,12 @@ _PUBLISHED_NAMES = {
     "TaskRequest": "Task",
     "VotableKey": "Votable",
 }
+# They also keep the order of these kinds, whichever package defines them. New kinds follow.
+_PUBLISHED_KINDS = (
+    "note question research answer insight announcement alert endorsement dispute retraction "
+    "erasure proposal vote escalation request digest relay task task-submit task-state task-event "
+    "task-commits task-notifier"
+)
 _ITEM = {"$ref": "#/$defs/Item"}
 _HEAD = {"$ref": "#/$defs/SignedHead"}
 _JOIN = {"$ref": "#/$defs/SignedJoin"}
@@ -152,7 +158,7 @@ def _item_schema() -> Schema:
     # An approval request contains an item. Its body is unconstrained, to avoid recursion.
     requested_item = {keyword: value for keyword, value in schema.items() if keyword != "$defs"}
     schema["allOf"] = []
-    for kind in list_item_kinds():
+    for kind in dict.fromkeys([*_PUBLISHED_KINDS.split(), *list_item_kinds()]):
         body_type = find_body_type(kind)
         assert body_type is not None
         body = _record_schema(body_type)
@@ -164,6 +170,8 @@ def _item_schema() -> Schema:
                 "then": {"properties": {"body": {"$ref": f"#/$defs/{name}"}}},
             }
         )
+    # The published order has `task` before the inherited fields.
+    schema["$defs"]["Task"]["required"].sort(key=lambda field: field != "task")
     schema["$defs"]["Asked"] = requested_item
     schema["$defs"][Request.__name__]["properties"]["item"] = {"$ref": "#/$defs/Asked"}
     return schema

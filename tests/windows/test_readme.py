@@ -96,6 +96,7 @@ def prompt(tmp_path: Path) -> Iterator[CommandPrompt]:
         signal_process(pid, KILL)
 
 
+@pytest.mark.extensions("code")
 def test_demo_merges_its_tasks_without_a_sandbox(prompt: CommandPrompt) -> None:
     # Below `tmp_path`, refs would exceed 260 characters, and the lab's git has no `core.longpaths`.
     folder = tempfile.mkdtemp()
@@ -105,6 +106,7 @@ def test_demo_merges_its_tasks_without_a_sandbox(prompt: CommandPrompt) -> None:
     assert len(summary["merged"]) == 2
 
 
+@pytest.mark.extensions("code")
 def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, root: Path) -> None:
     markdown = (root / "README.md").read_text(encoding="utf-8")
     hidden_commands = HIDDEN_COMMAND.findall(markdown)

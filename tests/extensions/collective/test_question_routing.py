@@ -325,3 +325,22 @@ def test_question_fetches_only_valid_matching_insights_over_two_full_links(
     assert list_insight_ids(plant) - before == {closest}
     assert [node.id for node in homes.list_nodes(lab.peers["core"], "question")] == [asked]
     assert_nothing_leaked(region)
+
+
+@pytest.mark.integration
+def test_one_asker_cannot_use_the_whole_overdraft(monkeypatch: pytest.MonkeyPatch) -> None:
+    """LINK-28."""
+    monkeypatch.setattr("soma_protocol.limits.link_daily_max", 4)
+    budget = 28  # The weekly budget of a cluster's only link.
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    parts = [Insight(text=f"part{number} sticks") for number in range(2 * budget)]
+    send_items(lab.peers["ada"], [ALL], parts)
+    [wanted] = lab.send("ada", ALL, Insight(text="the pump leaks", topics=("pumps",))).ids
+    del lab.peers["ada"], lab.peers["core"]
+    run_all_rounds(networks, 3)
+    for number in range(budget, 2 * budget):
+        region.send("ada", ALL, Question(text=f"what is part{number}?"))
+    run_all_rounds(networks, 2)
+    region.send("core", ALL, Question(text="which pump leaks?"))
+    run_all_rounds(networks, 2)
+    assert homes.get_node(region.peers["core"], wanted)

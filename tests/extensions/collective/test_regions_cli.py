@@ -11,6 +11,7 @@ import pytest
 
 from peer import Peer
 from peer.extensions.collective.api import Regions
+from tests.support.links import ClusterCli, find_admit_commands
 from tests.support.peer_cli import PeerCli
 from tests.support.web_client import ParsedPage, WebClient
 
@@ -184,3 +185,14 @@ def test_region_agrees_once_two_thirds_of_its_clusters_have(world: Hierarchy) ->
     assert [row["value"] for row in world.run("world", "status")["agreed_values"]] == ["slow"]
     assert [row["state"] for row in world.run("dock.us", "charter", "vote", "list")] == ["agreed"]
     assert "lab.eu: yes" in world.homes["ada"]("charter", "vote", "list").stdout
+
+
+def test_dashboard_draws_a_link_to_an_unrelated_cluster(tmp_path: Path) -> None:
+    lab = ClusterCli(tmp_path / "one").create_cluster("lab.eu", "kay")
+    plant = ClusterCli(tmp_path / "two").create_cluster("plant", "pia")
+    lab("join", str(lab.share), "--name", "gate")
+    lab("member", "admit", "gate")
+    added = lab("network", "link", "add", str(plant.share), "--as", "gate")
+    plant(*find_admit_commands(added.stdout)[0])
+    lab("tick", "--all")
+    assert '<path class="arrow' in WebClient(lab).log_in().get("/network")

@@ -12,18 +12,19 @@ from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY
 from soma_protocol.errors import HumanNeededError
 
 _FOR_USERS = (
-    "init, join, connect, run, web, halt, resume, member invite, member admit, member revoke, "
+    "init, join, run, web, halt, resume, member invite, member admit, member revoke, "
     "member rekey, member leave, member repair, network move, network inspect, network link add, "
     "config set, config show, config schedule install, status log, message quarantine list, "
-    "task accept, task allow, task attach, task merge, task reject, knowledge import, "
-    "charter sign, charter goal add, steward approve, steward deny, steward backup, squad add, "
-    "squad skill add"
+    "charter sign, charter goal add, steward approve, steward deny, steward backup, squad add"
 )
 _FOR_AGENTS = (
-    "send, inbox, do, tick, doctor, status, status report, member list, message reply, "
-    "message show, task list, task cancel, task diff, knowledge add, knowledge search, "
-    "charter show, charter goal list, charter vote cast, steward approvals, squad list"
+    "send, inbox, tick, doctor, status, member list, message reply, "
+    "message show, knowledge add, knowledge search, charter show, charter goal list, "
+    "steward approvals, squad list"
 )
+_REFUSED = ["refused"] * 3
+_AS_OWNER = ["agent", "owner", "owner"]
+_AS_AGENT = ["agent"] * 3
 
 
 def parse(args: list[str]) -> list[click.Context]:
@@ -63,11 +64,23 @@ def list_access(args: list[str]) -> list[str]:
 @pytest.mark.parametrize(
     ("lines", "access"),
     [
-        (_FOR_USERS, ["refused"] * 3),
-        (_FOR_AGENTS, ["agent", "owner", "owner"]),
-        ("mcp, hook", ["agent"] * 3),
+        pytest.param(_FOR_USERS, _REFUSED, id="users"),
+        pytest.param(_FOR_AGENTS, _AS_OWNER, id="agents"),
+        ("mcp", _AS_AGENT),
+        *(
+            pytest.param(lines, access, marks=pytest.mark.extensions(extension))
+            for extension, lines, access in (
+                ("collective", "charter vote cast", _AS_OWNER),
+                ("memory", "knowledge import", _REFUSED),
+                ("sessions", "connect", _REFUSED),
+                ("sessions", "hook", _AS_AGENT),
+                ("tasks", "task attach, squad skill add", _REFUSED),
+                ("tasks", "do, status report, task list, task cancel", _AS_OWNER),
+                ("code", "task accept, task allow, task merge, task reject", _REFUSED),
+                ("code", "task diff", _AS_OWNER),
+            )
+        ),
     ],
-    ids=["users", "agents", "sessions"],
 )
 def test_agents_have_the_listed_access(lines: str, access: list[str]) -> None:
     for line in lines.split(", "):

@@ -513,5 +513,5 @@ def test_process_without_console_exits_with_correct_code(
 
 
 def test_extra_argument_suggests_quotes_only_if_the_command_takes_a_text(peer: PeerCli) -> None:
-    assert "in quotes" in peer("do", "fix", "the", "prices", code=2).stderr
+    assert "in quotes" in peer("knowledge", "add", "fix", "the", "prices", code=2).stderr
     assert "in quotes" not in peer("doctor", "now", code=2).stderr

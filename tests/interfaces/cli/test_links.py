@@ -77,9 +77,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     assert into_plant["active"]
     assert into_lab["last_forwarded_at"]
     assert into_lab["remaining_allowance"] == 2_799
-    page = WebClient(lab).log_in().get("/network")
-    assert '<path class="arrow' in page
-    assert "plant → lab.eu" in page
+    assert "plant → lab.eu" in WebClient(lab).log_in().get("/network")
 
 
 @pytest.mark.integration

@@ -74,7 +74,7 @@ def test_daemon_restarts_with_new_version_after_slow_upgrade(
 
 def test_daemon_waiting_for_upgrade_can_be_stopped(daemon: DaemonProcess, tmp_path: Path) -> None:
     """RUN-6."""
-    (tmp_path / "site/peer/core/version.py").unlink()
+    (tmp_path / "site/peer/kernel/base/version.py").unlink()
     wait_until(
         lambda: "installation has changed" in daemon.err, "the daemon did not notice the upgrade"
     )

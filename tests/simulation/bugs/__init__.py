@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from importlib import import_module
+from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, cast
 from unittest.mock import patch
@@ -31,8 +32,11 @@ BUG_MODULES = (
     "liveness",
     "recovery",
     "gossip",
-    "tasks",
     "privacy",
+)
+# An extension keeps its bugs, and their `kept.json`, in its own tests.
+EXTENSION_BUG_FILES = sorted(
+    Path(__file__).parents[2].glob("extensions/*/simulation/planted_bugs.py")
 )
 
 
@@ -69,11 +73,21 @@ class Bug:
     scenario: str = "any"
 
 
+def load_bugs_by_directory() -> dict[Path, list[Bug]]:
+    """Return the planted bugs of the core and of each extension, by their directory."""
+    core = [bug for module in BUG_MODULES for bug in import_module(f"{__name__}.{module}").BUGS]
+    groups = {Path(__file__).parent: core}
+    for file in EXTENSION_BUG_FILES:
+        module = ".".join(file.with_suffix("").parts[-5:])
+        groups[file.parent] = list(import_module(module).BUGS)
+    return groups
+
+
 def load_bugs() -> dict[str, Bug]:
     """Return all planted bugs by name, in module order."""
     bugs: dict[str, Bug] = {}
-    for module in BUG_MODULES:
-        for bug in import_module(f"{__name__}.{module}").BUGS:
+    for group in load_bugs_by_directory().values():
+        for bug in group:
             assert bug.name not in bugs, f"duplicate bug name {bug.name}"
             bugs[bug.name] = bug
     return bugs

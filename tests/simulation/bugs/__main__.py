@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 from collections.abc import Iterable
@@ -11,9 +10,9 @@ from typing import Any
 
 from tests.simulation.bugs import load_bugs
 from tests.simulation.bugs.detection import (
-    SAVED_RUNS_PATH,
     load_saved_runs,
     refresh_saved_run,
+    save_run,
     search_seeds,
 )
 
@@ -48,13 +47,7 @@ def _save_runs(results: Iterable[tuple[str, dict[str, Any] | None]]) -> int:
         if run is None:
             missing.append(name)
             continue
-        runs = {
-            known: saved for known, saved in load_saved_runs().items() if known in load_bugs()
-        } | {name: run}
-        # Other processes read the file meanwhile, so it is replaced in one step.
-        draft = SAVED_RUNS_PATH.with_suffix(".tmp")
-        draft.write_text(json.dumps(runs, indent=1, sort_keys=True) + "\n")
-        draft.replace(SAVED_RUNS_PATH)
+        save_run(name, run)
         print(f"{name}: {run['ticks']} rounds of {run['scenario']} {run['seed']}", flush=True)
     print(f"{len(load_saved_runs())} runs saved; not caught: {' '.join(missing) or 'none'}")
     return 1 if missing else 0

@@ -1,6 +1,6 @@
 """Simulation runs with a planted bug: full runs for the report and short ones for pytest.
 
-`kept.json` stores a short run for each bug.
+A `kept.json` in each directory of bugs stores a short run for each of them.
 """
 
 from __future__ import annotations
@@ -10,16 +10,15 @@ from collections.abc import Iterable
 from dataclasses import replace
 from functools import cache
 from itertools import chain
-from pathlib import Path
 from typing import Any
 
 from peer.simulation.plan import Plan, Scenario
 from peer.simulation.results import Violation
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
-from tests.simulation.bugs import load_bugs, plant_bug
+from tests.simulation.bugs import load_bugs, load_bugs_by_directory, plant_bug
 
-SAVED_RUNS_PATH = Path(__file__).with_name("kept.json")
+SAVED_RUNS_FILE = "kept.json"
 MAX_SEEDS = 40
 # Scenarios that expose these bugs in fewer rounds than the default one does.
 FASTER_SCENARIOS = {
@@ -278,7 +277,19 @@ def _iter_short_runs() -> Iterable[tuple[int, int]]:
 
 def load_saved_runs() -> dict[str, dict[str, Any]]:
     """Return the saved run that catches each bug, by bug name."""
-    runs: dict[str, dict[str, Any]] = (
-        json.loads(SAVED_RUNS_PATH.read_text()) if SAVED_RUNS_PATH.exists() else {}
-    )
+    runs: dict[str, dict[str, Any]] = {}
+    for directory in load_bugs_by_directory():
+        if (path := directory / SAVED_RUNS_FILE).exists():
+            runs |= json.loads(path.read_text())
     return runs
+
+
+def save_run(name: str, run: dict[str, Any]) -> None:
+    """Save the run that catches a bug, and drop the runs of bugs that no longer exist."""
+    runs = load_saved_runs() | {name: run}
+    for directory, bugs in load_bugs_by_directory().items():
+        kept = {bug.name: runs[bug.name] for bug in bugs if bug.name in runs}
+        # Other processes read the file meanwhile, so it is replaced in one step.
+        draft = directory / "kept.tmp"
+        draft.write_text(json.dumps(kept, indent=1, sort_keys=True) + "\n")
+        draft.replace(directory / SAVED_RUNS_FILE)

@@ -35,8 +35,8 @@ BUGS = (
         (
             Edit(
                 "peer.knowledge.gossip.forward:_forward_queued_items",
-                "route.visits - 1",
-                "route.visits",
+                "count - 1",
+                "count",
             ),
         ),
         scenario="linked-questions",

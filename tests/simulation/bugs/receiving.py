@@ -188,7 +188,7 @@ BUGS = (
         (
             Edit(
                 "peer.kernel.tick.phases:_write_files",
-                "delete_inbox_pages(peer, received_pages, report)",
+                "delete_inbox_pages(peer, tick.received_pages, report)",
                 "pass",
             ),
         ),

@@ -115,7 +115,7 @@ BUGS = (
         "Reports success for a message stored in a transaction that a power loss rolls back.",
         (
             Edit(
-                "peer.kernel.mail.send:_store_items",
+                "peer.kernel.mail.send:_send_composed",
                 "peer.home.transaction()",
                 "peer.home.transaction(durable=False)",
             ),

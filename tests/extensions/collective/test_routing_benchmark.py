@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
+pytest.importorskip("peer.extensions.memory")  # The benchmark also measures its search.
+
 from benchmarks.questions import Pair, load_team_insights
 from benchmarks.routing import measure_routing
 
