@@ -232,6 +232,7 @@ class Tasks:
         task: TaskSummary,
         seconds: float,
         *,
+        wait_if_deferred: bool = True,
         on_change: Callable[[TaskSummary], object] | None = None,
     ) -> TaskSummary:
         """Block until a task has finished or needs a human, and return its new state.
@@ -242,6 +243,7 @@ class Tasks:
         Args:
             task: The task to wait for.
             seconds: The timeout.
+            wait_if_deferred: If False, also return when the task is postponed.
             on_change: Called with the task at the start, and whenever it has changed.
 
         Raises:
@@ -254,7 +256,7 @@ class Tasks:
             if on_change and row != previous:
                 on_change(self._as_task(row))
             previous = row
-            return _is_finished_or_blocked(row)
+            return _is_finished_or_blocked(row) or (row.state == "waiting" and not wait_if_deferred)
 
         task = self._wait_until(task, seconds, is_over)
         self._publish_results([self.peer.home[TaskStore].get(task.id)])
@@ -652,6 +654,22 @@ class Tasks:
         if budget is not None:
             data["budget"] = validate_new_budget(self.peer.local, budget)
         return self._finish_change(self._submit_command(id, "retry", data=data))
+
+    def repair_baseline(self, id: str) -> TaskSummary:
+        """Submit a task that repairs a failing check before the waiting tasks start; return it.
+
+        Args:
+            id: The id of a task that its baseline has stopped, or a prefix of it.
+
+        Raises:
+            UsageError: The task does not wait for a check that has run and failed.
+            HumanNeededError: The caller is an agent.
+        """
+        from peer.extensions.tasks.submission.repair import submit_repair
+
+        return self._finish_change(
+            submit_repair(self.peer.local, self.peer.home[TaskStore].get(id))
+        )
 
     def accept_task(self, id: str) -> TaskSummary:
         """Accept one task's result as `accept_results` does, and return the updated task."""

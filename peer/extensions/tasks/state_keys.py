@@ -2,6 +2,7 @@
 
 from peer.kernel.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
 
+DEFAULT_MODEL = KeyFamily(TextKey, "default_model")  # By engine: a stamp and the model.
 TASKS_UNPUBLISHED = IntKey("tasks_unpublished")  # A flag: no heartbeat has the list yet.
 ANNOUNCED_TASKS = KeyFamily(BytesKey, "announced_tasks")  # Also for the local peer.
 CAPACITY = BytesKey("capacity")  # The `Capacity` that heartbeats advertise.

@@ -152,6 +152,22 @@ def test_ignored_dependencies_are_named_if_a_check_may_need_them(repository: Pat
 
 
 @pytest.mark.parametrize(
+    ("script", "state"), [("sh node_modules/tester", "needs_input"), ("sh test.sh", "done")]
+)
+def test_no_agent_starts_if_the_failing_check_uses_an_ignored_directory(
+    shop: RepositoryPeer, script: str, state: str
+) -> None:
+    """REPO-8: a check that fails for another reason is what the agent has to fix."""
+    shop.commit_files({".gitignore": "node_modules/\n", "check.sh": script})
+    (shop.repo / "node_modules").mkdir()
+    (shop.repo / "node_modules/tester").write_text("true\n")
+    task = shop.add_task(check="sh check.sh || exit 1")
+    shop.run_until_idle("echo right > price.txt; echo ok")
+    assert shop.reload(task).state == state
+    assert shop.prompts.exists() == (state == "done")
+
+
+@pytest.mark.parametrize(
     ("name", "template"),
     [("shop.pth", "{}/src\n"), ("__editable___shop_finder.py", "MAPPING = {{'shop': '{}/src'}}\n")],
 )

@@ -351,7 +351,7 @@ def test_task_with_a_failed_baseline_shows_the_output_and_can_start_anyway(
     shop.run_merge_queues()
     page = web.get(f"/tasks/{task.id}")
     assert_is_inert(page)
-    assert list_actions(page) == {"rebase", "start", "stop"}
+    assert list_actions(page) == {"repair", "rebase", "start", "stop"}
     web.post(f"/tasks/{task.id}/start", form="a")
     assert shop.reload(task).state == "open"
 

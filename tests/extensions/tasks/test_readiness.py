@@ -15,6 +15,7 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.submission.repair import submit_repair
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import add_task, submit_tasks
 from peer.extensions.tasks.wire.task_messages import CheckSummary
@@ -103,18 +104,22 @@ def test_baseline_of_a_new_commit_does_not_wait_for_a_running_predecessor(
     assert assess(network, second) == (stage, not failure)
 
 
+@pytest.mark.parametrize("stage", ["repairing", "untried"])
 @pytest.mark.extensions("code")
-def test_red_baseline_never_permits_sleep(network: Network) -> None:
+def test_red_baseline_never_permits_sleep(network: Network, stage: str) -> None:
     core = network.peers["core"]
     first = submit(network, check="make")
     second = submit(network, first, check="make")
     run_baseline(network, FAILED)
     assert assess(network, second) == ("baseline_failed", False)
     paused = homes.get_task(core, first.id)
-    submit_command(core, paused, "retry", data={"baseline": False})
+    if stage == "repairing":
+        submit_repair(core, paused)
+    else:
+        submit_command(core, paused, "retry", data={"baseline": False})
     assert assess(network, second) == ("accepting", False)
     run_baseline(network)
-    assert assess(network, second) == ("untried", False)
+    assert assess(network, second) == (stage, False)
 
 
 @pytest.mark.parametrize(
@@ -127,13 +132,14 @@ def test_red_baseline_never_permits_sleep(network: Network) -> None:
     ],
 )
 @pytest.mark.extensions("code")
-def test_cause_of_a_failed_baseline_is_recognised(
+def test_repair_is_suggested_only_for_failed_tests(
     network: Network, check: CheckSummary, cause: str
 ) -> None:
     core = network.peers["core"]
     task = submit(network, check="pytest", detected=("pip",))
     run_baseline(network, check)
     assert classify_failure(core, homes.get_task(core, task.id)) == cause
+    assert ("--repair" in assess_start(core).remedy.splitlines()[0]) == (cause == "tests")
 
 
 @pytest.mark.extensions("code")

@@ -52,6 +52,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import name_merge_lock
+from peer.extensions.tasks.submission.checkout_warnings import list_missing_dependencies
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
@@ -137,7 +138,7 @@ def _run_next_step(
     queue = peer.home[MergeQueueStore].find(task.code.queue)
     step = _Step(peer, task, should_stop)
     with _postpone_on_error(peer, [step]), ExitStack() as logs:
-        if queue and task.state == "merging" and not merge_state.is_baseline_due(queue):
+        if queue and task.state == "merging" and not merge_state.is_baseline_due(queue, task):
             queue = artifacts.unpack_queue(peer, queue)
             _Batch(peer, queue, logs, should_stop).run(planner, failures)
         elif step.prepare(logs):
@@ -274,7 +275,7 @@ class _Step:
         queue = self._queue
         if queue is None:
             self._check_directory()
-        elif merge_state.is_baseline_due(queue):
+        elif merge_state.is_baseline_due(queue, self.task):
             self._run_baseline(queue)
         elif self.task.state == "waiting":
             self._try_task_check(queue)
@@ -371,8 +372,14 @@ class _Step:
             # The tip has the task's predecessors, which may have added the program.
             result = self._run_checks(queue, queue.state.tip, self.task)
         failure = ""
-        if result.is_task_check and result.status in baselines.CANNOT_RUN_STATUSES:
-            failure = result.describe()
+        if result.is_task_check and result.status:
+            if missing := list_missing_dependencies(queue.path, command, queue.state.config):
+                failure = (
+                    f"the check failed without the ignored directory {format_paths(missing)},"
+                    " which `setup` in .peer.toml must install"
+                )
+            elif result.status in baselines.CANNOT_RUN_STATUSES:
+                failure = result.describe()
         with peer.home.transaction():
             merge_state.record_task_baseline(
                 peer, queue, self.task, failure, project(CheckSummary, result)

@@ -50,6 +50,8 @@ class AgentProgram:
     # Its models and tools.
     default_models: Mapping[str, str] = {}  # By task level.
     model_pattern = ""  # Matches the start of its models' names, if it serves only one vendor.
+    # The files that set its default model: a directory's variable, its default, and a path in it.
+    model_files: tuple[tuple[str, str, str], ...] = ()
     edit_tools: Mapping[str, str] = {}  # Each tool's file argument, whose name must end in "path".
     acp_retry_patterns: Mapping[str, str] = {}  # Capture a retried error in a "thought" or "log".
 

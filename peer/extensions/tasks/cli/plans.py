@@ -11,7 +11,7 @@ from click.core import ParameterSource
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.cli.start import (
     WaitOptions,
-    offer_approval,
+    offer_remedy,
     report_start,
     require_baseline,
 )
@@ -170,7 +170,7 @@ def _wait_with_progress(
                 progress.update(f"waiting for {format_count(len(tasks), 'task')}")
                 tasks = Tasks(peer, output.print_warning).wait_for_plan(tasks, timeout_s)
                 progress.clear()
-                if not offer_approval(invocation, peer, tasks):
+                if not offer_remedy(invocation, peer, tasks, timeout_s):
                     return tasks
         except KeyboardInterrupt:
             raise KeyboardInterrupt(

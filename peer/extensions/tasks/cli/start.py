@@ -1,4 +1,4 @@
-"""Follow submitted work until it has started, and offer an approval if needed."""
+"""Follow submitted work until it has started, and offer a repair or an approval if needed."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import click
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.hooks import TaskHooks
+from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_repair
 from peer.extensions.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
 from peer.extensions.tasks.repository.network_access import decide_access, list_access_requests
 from peer.extensions.tasks.repository.repository_data import name_repository
@@ -134,6 +135,7 @@ def _describe_start(peer: Peer, ids: Sequence[str], status: StartStatus) -> tupl
     """Return the JSON fields about the start of tasks, and the notes of other extensions."""
     tasks = [*map(peer.home[TaskStore].get, ids)]
     fields: Row = {"may_sleep": status.may_sleep, "start": status}
+    is_confirmed = not (status.is_pending or status.is_stopped)
     notes = []
     is_confirmed = not (status.is_pending or status.is_stopped)
     for hooks in list_hooks(TaskHooks):
@@ -160,16 +162,41 @@ def require_baseline(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
         _exit_with_remedy(status)
 
 
-def offer_approval(invocation: Invocation, peer: Peer, tasks: Sequence[TaskSummary]) -> bool:
-    """At a terminal, ask for the approval that has stopped a wait, and return whether it came."""
+def offer_remedy(
+    invocation: Invocation, peer: Peer, tasks: Sequence[TaskSummary], timeout_s: float
+) -> bool:
+    """At a terminal, offer the repair or the approval that has stopped a wait for results.
+
+    Returns:
+        Whether a remedy has taken effect, so that the caller can wait again.
+
+    Raises:
+        click.exceptions.Exit: A baseline has failed, and no repair was started.
+        HumanNeededError: The repair has not succeeded.
+        TimedOutError: The repair has not finished in time.
+    """
     if not is_interactive(invocation) or peer.caller.is_agent:
         return False
     status = assess_start(peer.local, [task.id for task in tasks])
-    return status.is_stopped and _ask_for_approval(peer, status)
+    if status.stage != "baseline_failed":
+        return status.is_stopped and _offer_approval(peer, status)
+    _print_output(peer, status)
+    repair = _offer_repair(peer, status)
+    if repair is None:
+        _exit_with_remedy(status)
+    with Progress() as progress:
+        progress.update("waiting for the repair")
+        repair = Tasks(peer, output.print_warning).wait_for(repair, timeout_s)
+    if repair.state != "done":
+        raise HumanNeededError(
+            "the check is not repaired, so the work keeps waiting",
+            f"see `peer task show {repair.id[: output.ID_CHARS]}`",
+        )
+    return True
 
 
 def _wait(peer: Peer, ids: list[str], timeout_s: float, *, can_ask: bool) -> StartStatus:
-    """Wait with a progress line, also after each approval that the user has given.
+    """Wait with a progress line, also after each remedy that the user has accepted.
 
     Raises:
         KeyboardInterrupt: The user pressed Ctrl-C or Enter.
@@ -190,11 +217,26 @@ def _wait(peer: Peer, ids: list[str], timeout_s: float, *, can_ask: bool) -> Sta
         if not (can_ask and status.is_stopped):
             return status
         _print_output(peer, status)
-        if not _ask_for_approval(peer, status):
+        if repair := _offer_repair(peer, status):
+            ids = [repair.id, *ids]
+        elif not _offer_approval(peer, status):
             return status
 
 
-def _ask_for_approval(peer: Peer, status: StartStatus) -> bool:
+def _offer_repair(peer: Peer, status: StartStatus) -> TaskSummary | None:
+    task = peer.home[TaskStore].get(status.task)
+    if status.stage != "baseline_failed" or not can_repair(peer.local, task):
+        return None
+    output.print_note(MISSING_FILE_HINT)
+    question = "The check already fails on your commit. Have an agent repair it first?"
+    if not click.confirm(question, default=True, err=True):
+        return None
+    repair = Tasks(peer).repair_baseline(task.id)
+    output.print_note(f"{repair.id[: output.ID_CHARS]}  repairs the check first")
+    return repair
+
+
+def _offer_approval(peer: Peer, status: StartStatus) -> bool:
     """Ask for the approvals that a task lacks on this machine, and return whether it got them."""
     task = peer.home[TaskStore].get(status.task)
     queue = peer.home[MergeQueueStore].find(task.code.queue)

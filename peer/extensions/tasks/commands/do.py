@@ -16,7 +16,7 @@ from peer.extensions.tasks.cli.start import (
     TIMEOUT_OPTION,
     WAIT_START_OPTION,
     WaitOptions,
-    offer_approval,
+    offer_remedy,
     report_start,
     require_baseline,
 )
@@ -312,7 +312,7 @@ def _wait_with_progress(
                     task, timeout_s, on_change=show if progress.enabled else None
                 )
                 progress.clear()
-                if not offer_approval(invocation, peer, [task]):
+                if not offer_remedy(invocation, peer, [task], timeout_s):
                     return task
                 task = Tasks(peer).task(task.id)
         except KeyboardInterrupt:

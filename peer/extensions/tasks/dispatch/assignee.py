@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.budgets.portions import has_local_portion, set_local_portion
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
+from peer.extensions.tasks.dispatch.model_offers import list_model_offers
 from peer.extensions.tasks.lifecycle import faults, kept_work, transitions
 from peer.extensions.tasks.lifecycle.leases import MIN_OFFLINE_WORK_MS, is_lost_epoch
 from peer.extensions.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update
@@ -272,6 +273,8 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
     capacity = Capacity(free_slots=0, version=WORK_VERSION)
     if may_act:
         capacity = get_local_capacity(peer)
+        models = tuple(list_model_offers(peer, capacity.engines or ())) or None
+        capacity = replace(capacity, models=models)
     capacity = replace(capacity, worker=get_worker_setting(peer))
     if is_departing(peer.folder):
         capacity = replace(capacity, fault=DEPARTURE_REASON)

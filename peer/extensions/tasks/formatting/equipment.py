@@ -14,6 +14,12 @@ def describe_model(task: TaskSummary) -> str:
     """Name the model of an agent's task, or else the place where it is chosen."""
     if task.model:
         return sanitize_line(task.model)
+    if task.worker_models:
+        workers_by_model: dict[str, list[str]] = {}
+        for worker, model in task.worker_models.items():
+            workers_by_model.setdefault(model or "as configured", []).append(worker)
+        choices = (f"{model} on {_join_names(names)}" for model, names in workers_by_model.items())
+        return sanitize_line("; ".join(choices))
     if task.engine or task.runner == task.method:
         return "the agent program's default"
     return sanitize_line(f"as configured on {task.runner}")

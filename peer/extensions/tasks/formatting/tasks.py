@@ -311,7 +311,7 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
     if (request := task.pull_request) and request.branch:
         yield f"  PR         {sanitize_line(request.url or request.branch)} ({request.state})"
     yield f"  method     {sanitize_line(', '.join(settings))}"
-    if task.model:
+    if task.model or task.worker_models:
         yield f"  model      {describe_model(task)}"
     for line in describe_lacks([task]):
         yield from _wrap_fact("lacks", line)
@@ -554,6 +554,7 @@ def _format_next_actions(task: TaskSummary) -> Iterator[str]:
         actions = ("peer task diff {}", task.merge_command, "peer task reject {} WHY")
     elif task.state == "needs_input" and task.question is None:
         actions = ("peer task rebase {}", "peer task retry {} --no-baseline", "peer task cancel {}")
+        actions = (*["peer task retry {} --repair"] * task.details["can_repair"], *actions)
     elif task.state == "needs_input" and task.details["result_metadata"].get("unfinished"):
         actions = ("peer task answer {} TEXT", "peer task accept {}", "peer task cancel {}")
     elif task.state == "failed" and task.waits_for:

@@ -1,4 +1,8 @@
-"""Explain a failed baseline."""
+"""Explain a failed baseline, and find the task that repairs it.
+
+An agent can change only files. A repair is therefore suggested only if the repository's check has
+run and failed, and not if the commands, the machine or the sandbox are at fault.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +11,7 @@ from typing import Literal
 
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.kernel.base.local_peer import LocalPeer
 
@@ -20,10 +25,11 @@ _WRONG_RUNNER = re.compile(
     r"|No module named '?pytest|Failed to spawn|command not found|Don't know how to build task",
     re.IGNORECASE,
 )
-_MISSING_FILE_HINT = "if the check needs an uncommitted file, commit it or use `copy` in .peer.toml"
+MISSING_FILE_HINT = "if the check needs an uncommitted file, commit it or use `copy` in .peer.toml"
 _REBASE = "run `peer task rebase`"
 _REMEDIES: dict[Cause, str] = {
-    "tests": f"commit a fix and {_REBASE}",
+    "tests": "have an agent repair it first with `peer task retry {id} --repair`, or commit a fix "
+    f"and {_REBASE}",
     "setup": f"commit a fix for setup or install its tools on {{machine}}, then {_REBASE}",
     "refusal": f"once the command has the access that it needs, {_REBASE}",
     "program": f"install the program on {{machine}} or commit another check, then {_REBASE}",
@@ -31,6 +37,11 @@ _REMEDIES: dict[Cause, str] = {
     "detection": f"commit a check that runs this project's tests, then {_REBASE}",
     "task_check": f"commit the files that its own check needs, then {_REBASE}",
 }
+
+
+def has_check_failed(check: CheckSummary | None) -> bool:
+    """Return whether setup passed, and the check could be started and then failed."""
+    return bool(check and not check.is_setup and check.status not in (0, *CANNOT_RUN_STATUSES))
 
 
 def classify_failure(peer: LocalPeer, task: Task) -> Cause:
@@ -49,17 +60,44 @@ def classify_failure(peer: LocalPeer, task: Task) -> Cause:
     return next((cause for cause, applies in causes.items() if applies), "tests")
 
 
+def can_repair(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task waits for a failed baseline for which a repair is suggested."""
+    is_paused = task.state == "needs_input" and task.code.needs_baseline
+    return is_paused and classify_failure(peer, task) == "tests"
+
+
 def describe_remedy(peer: LocalPeer, task: Task) -> str:
     """Return the next steps for a task that its baseline has paused, one on each line."""
     short_id = task.id[:8]
     cause = classify_failure(peer, task)
     machine = peer.short_name(task.coordinator or peer.address)
-    steps = [_REMEDIES[cause].format(machine=machine)]
+    steps = [_REMEDIES[cause].format(id=short_id, machine=machine)]
     if cause in ("tests", "setup", "program"):
-        steps.append(_MISSING_FILE_HINT)
+        steps.append(MISSING_FILE_HINT)
+    if cause == "refusal" and has_check_failed(task.result_metadata.check):
+        steps.append(f"if the tests fail for another reason: `peer task retry {short_id} --repair`")
     if (
         cause != "task_check"
         and peer.home[MergeQueueStore].get(task.code.queue).state.config.detected
     ):
         steps.append("to correct the detected commands, write .peer.toml with `peer task init`")
     return "\n".join([*steps, f"to start anyway: `peer task retry {short_id} --no-baseline`"])
+
+
+def find_active_repair(peer: LocalPeer, queue_id: str) -> Task | None:
+    """Return the oldest unfinished repair in a merge queue, if there is one."""
+    tasks = peer.home[TaskStore].list_by_queue(queue_id)
+    return next((task for task in tasks if task.origin.is_repair and not task.is_finished), None)
+
+
+def list_merge_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
+    """Return a task's dependencies, and any unmerged repair without which its check would fail."""
+    predecessors = peer.home[TaskStore].list_dependencies(task)
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
+    if queue is None or queue.state.baseline != "repaired" or task.origin.is_repair:
+        return predecessors
+    return predecessors + [
+        other
+        for other in peer.home[TaskStore].list_by_queue(queue.id)
+        if other.origin.is_repair and other.code.landed and not other.is_merged
+    ]

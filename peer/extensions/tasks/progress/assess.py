@@ -17,6 +17,7 @@ from peer.extensions.tasks.lifecycle.review_records import list_reviews
 from peer.extensions.tasks.progress import machines
 from peer.extensions.tasks.progress.model import Progress
 from peer.extensions.tasks.state_keys import COMMITS_MISSING
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.standby import StandbyEntry
@@ -126,12 +127,17 @@ def _select_worst(candidates: Sequence[Progress]) -> Progress:
 
 
 def _list_awaited_tasks(peer: LocalPeer, task: Task) -> list[Task]:
-    """Return the unfinished predecessors and reviews for which a task waits."""
+    """Return the unfinished predecessors, reviews and repairs for which a task waits."""
     others: list[Task] = []
     if task.state == "reviewing":
         others += list_reviews(peer, task)
     elif task.state in ("waiting", "merging"):
         others += peer.home[TaskStore].list_dependencies(task)
+        queue = (
+            peer.home[MergeQueueStore].find(task.code.queue) if task.code.needs_baseline else None
+        )
+        if queue and queue.state.baseline == "repairing":
+            others += filter(None, [baselines.find_active_repair(peer, queue.id)])
     return [other for other in others if not other.is_finished and other.id != task.id]
 
 

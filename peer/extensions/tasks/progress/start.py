@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Literal, get_args
 
 from peer.extensions.tasks.hooks import TaskHooks
+from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.merge_state import is_baseline_due, is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES, is_unaccepted
 from peer.extensions.tasks.progress.assess import (
@@ -43,7 +44,9 @@ from soma_protocol.records import record, replace
 StoppedStage = Literal["baseline_failed", "failed", "blocked", "offline"]
 PendingStage = Literal["sending", "unknown", "accepting", "baseline", "assigning"]
 # Several tasks are at the first of these stages that applies to any of them.
-Stage = Literal[StoppedStage, PendingStage, "local", "needs_user", "untried", "ready", "idle"]
+Stage = Literal[
+    StoppedStage, PendingStage, "local", "needs_user", "repairing", "untried", "ready", "idle"
+]
 
 _SUMMARIES: dict[Stage, str] = {
     "baseline_failed": "the baseline failed on {}",
@@ -57,6 +60,7 @@ _SUMMARIES: dict[Stage, str] = {
     "assigning": "{} has not confirmed the start yet",
     "local": "keep this machine awake: {}",
     "needs_user": "the work on {} will need your answer or review",
+    "repairing": "{} runs the repair, and then the other tasks if the check passes",
     "untried": "{} has the work and continues on its own, but without a baseline",
     "ready": "{} has the work, so this machine may sleep",
     "idle": "no task is pending",
@@ -160,7 +164,7 @@ def _assess_home(peer: LocalPeer) -> StartStatus:
 
 
 def _combine_stages(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
-    # A retry or a rebase names one task, but it also resumes others.
+    # A retry, a rebase or a repair names one task, but it also resumes others.
     changing = {
         task.code.queue or task.plan
         for task in peer.home[TaskStore].list_own_replicas()
@@ -175,7 +179,7 @@ def _combine_stages(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
         is_outdated = (task.code.queue or task.plan) in changing and not is_unaccepted(task)
         if is_outdated or task.state == "submitted" or has_unconfirmed_command(task):
             status = _assess_delivery(peer, task, local_names, obstacle)
-        elif task.state == "done":
+        elif task.state == "done" or (task.state == "cancelled" and task.origin.is_repair):
             continue
         else:
             status = obstacle or _find_stage(peer, task, local_names)
@@ -196,12 +200,12 @@ def _add_awaited_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
     store = peer.home[TaskStore]
     pending = [*tasks]
     for queue in map(peer.home[MergeQueueStore].find, {task.code.queue for task in tasks}):
-        if queue is not None and queue.state.baseline in ("pending", "failed"):
+        if queue is not None and queue.state.baseline in ("pending", "failed", "repairing"):
             pending += [
                 other
                 for other in store.list_by_queue(queue.id)
                 if not other.is_finished
-                if other.is_blocked or is_paused_by_baseline(other)
+                if other.origin.is_repair or other.is_blocked or is_paused_by_baseline(other)
             ]
     visited: dict[int, Task] = {}
     for task in pending:  # The list grows.
@@ -271,7 +275,9 @@ def _find_stage(peer: LocalPeer, task: Task, local_names: set[str]) -> StartStat
     name = peer.short_name(task.coordinator or peer.address)
     queue = None if task.discards_changes else peer.home[MergeQueueStore].find(task.code.queue)
     baseline = queue.state.baseline if queue else "passed"
-    if queue and task.state != "scheduled":
+    if queue and baseline == "repairing" and not baselines.find_active_repair(peer, queue.id):
+        baseline = "pending"
+    if queue and baseline != "repairing" and task.state != "scheduled":
         is_due = baseline in ("pending", "failed") and (task.is_replica or is_baseline_due(queue))
         # A dependent task's own check is tried only after its predecessors.
         is_next = task.state == "waiting" and not task.open_dependencies
@@ -287,9 +293,10 @@ def _find_stage(peer: LocalPeer, task: Task, local_names: set[str]) -> StartStat
         return _make_status("unknown", f"the heartbeat of {name} is overdue")
     if task.state in ("needs_input", "review") or task.method == PLAN:
         return _make_status("needs_user", name)
+    stages: dict[str, Stage] = {"repairing": "repairing", "skipped": "untried"}
     if task.origin.is_handoff and baseline == "skipped":  # Unfinished work has no baseline.
         return _assess_handoff(peer, name)
-    return _make_status("untried" if baseline == "skipped" else "ready", name)
+    return _make_status(stages.get(baseline, "ready"), name)
 
 
 def _assess_handoff(peer: LocalPeer, name: str) -> StartStatus:

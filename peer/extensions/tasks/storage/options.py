@@ -96,6 +96,7 @@ class TaskOrigin(SharedOrigin):
         requested_on: For the method `plan`, the option `on` before any default, for its tasks.
         requested_squad: The same for `squad`.
         model: The model that was expected to run the task, if it was known.
+        worker_models: The expected model ("" if unknown) of each possible worker, if these differ.
         lacks: The customisations that its agent was expected to lack.
         source_session: On the submitter of a handoff, the session that it continues, if any.
         taken_back: On the submitter of a handoff, the work that the user last took back.
@@ -111,6 +112,7 @@ class TaskOrigin(SharedOrigin):
     requested_on: str = ""
     requested_squad: str = ""
     model: str = ""
+    worker_models: dict[str, str] | None = None
     lacks: tuple[Lack, ...] = ()
     source_session: SourceSession | None = None
     taken_back: TakenWork | None = None

@@ -160,6 +160,37 @@ def list_local_only_paths(repository: str, *, send_copies: bool) -> list[str]:
     ]
 
 
+def list_missing_dependencies(repository: str, check: str, config: RepositoryConfig) -> list[str]:
+    """Return the user's ignored dependency directories that a check uses but does not install.
+
+    A check uses a directory if its command, or a committed script in that command, names it.
+
+    Args:
+        repository: A directory in the user's repository, or "" if it is on another machine.
+        check: A task's check command.
+        config: The repository's `.peer.toml`.
+    """
+    if config.setup or not os.path.isdir(repository):
+        return []
+    try:
+        user = UserRepository(repository)
+        directories = _list_ignored_dependencies(user, config)
+    except SomaError:
+        return []
+    words = _COMMAND_WORD.findall(check) if directories else []
+    files = [user.git.query("cat-file", "blob", f"HEAD:{word}") for word in words]
+    # Tests and other source code mention such directories without needing them.
+    scripts = [
+        text
+        for word, text in zip(words, files, strict=True)
+        if word.endswith(".sh") or text.startswith("#!")
+    ]
+    text = "\n".join([check, *scripts])
+    if _INSTALL_COMMAND.search(text):
+        return []
+    return [directory for directory in dict.fromkeys(directories) if f"{directory}/" in text]
+
+
 def _open_top(repository: UserRepository) -> tuple[str, Git]:
     """Return the top of a repository's working tree and a runner there, or raise UsageError."""
     if repository.working_tree is None:

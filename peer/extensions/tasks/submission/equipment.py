@@ -14,8 +14,10 @@ from peer.extensions.engines.settings import CUSTOM_ENGINES
 from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.dispatch.engine_offers import (
     list_peer_engines,
+    offers_engine,
     split_engine_option,
 )
+from peer.extensions.tasks.dispatch.model_offers import list_model_offers, select_offered_model
 from peer.extensions.tasks.dispatch.select_engine import is_engine_available
 from peer.extensions.tasks.equipment.loader import (
     MAX_SOURCE_BYTES,
@@ -34,9 +36,10 @@ from peer.extensions.tasks.equipment.sources import HomeSource
 from peer.extensions.tasks.git.file_sources import CommitSource
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.git.working_tree import TreeSnapshot
+from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.lifecycle.methods import list_skill_sources, uses_agent
 from peer.extensions.tasks.policy.confinement import select_sandbox_mode
-from peer.extensions.tasks.policy.workers import list_possible_workers
+from peer.extensions.tasks.policy.workers import accepts_tasks, list_possible_workers
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.tool_notes import list_server_lacks
@@ -117,6 +120,31 @@ class EquipmentPreview:
         with suppress(OSError, UsageError):  # The launch reports damaged settings.
             model = model or get_engine(peer, runner).find_default_model()
         return model
+
+    def predict_worker_models(self, options: TaskOptions) -> dict[str, str]:
+        """Return the model ("" if unknown) of each peer that could choose one for a remote task."""
+        peer, options = self._peer, split_engine_option(options)
+        if not options.is_remote or options.model:
+            return {}
+        neighbours = peer.home.neighbours.all()
+        models = {}
+        for name in list_possible_workers(peer, options):
+            is_local = name == peer.name
+            engines = list_peer_engines(peer, name, is_own_task=not self._origin.by_agent)
+            if not options.on and (
+                engines == []
+                or (is_local and not options.on_submitter)
+                or not accepts_tasks(peer, name, peer.address)
+                or not offers_engine(peer, name, options, "")
+            ):
+                continue
+            offers = (
+                list_model_offers(peer, engines or ())
+                if is_local
+                else get_advertised_capacity(neighbours.get(name)).models
+            )
+            models[name] = select_offered_model(offers or (), options)
+        return models
 
     def list_lacks(self, task: NewTask, runner: str | None) -> list[Lack]:
         """Return what a task's agent will lack, as far as this machine can know it."""

@@ -91,6 +91,7 @@ class PreparedTasks:
         may_warn: Whether there is a submitter who may be told about this machine.
         runners: By task, the local engine or the other peer that is expected to run it.
         models: By agent task, its expected model, or "" if that is unknown.
+        worker_models: By agent task, the model of each possible worker if these differ.
         lacks: By agent task, the customisations that its agent will not get.
         warnings: The ways in which the tasks may not run as the submitter expects.
         blockers: The reasons why they will have to wait.
@@ -112,6 +113,7 @@ class PreparedTasks:
     may_warn: bool = False
     runners: dict[str, str | None] = field(default_factory=dict)
     models: dict[str, str] = field(default_factory=dict)
+    worker_models: dict[str, dict[str, str]] = field(default_factory=dict)
     lacks: dict[str, list[Lack]] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     blockers: list[str] = field(default_factory=list)
@@ -414,10 +416,16 @@ def _predict_equipment(peer: LocalPeer, prepared: PreparedTasks, preview: Equipm
     if not prepared.may_warn or prepared.list_existing(peer):
         return
     for name, task in prepared.tasks.items():
-        if uses_agent(peer, task.method) and peer.folder is not None:
-            runner = prepared.runners[name]
-            prepared.models[name] = preview.predict_model(task.options, runner)
-            prepared.lacks.setdefault(name, []).extend(preview.list_lacks(task, runner))
+        if uses_agent(peer, task.method):
+            if peer.folder is not None:
+                runner = prepared.runners[name]
+                prepared.models[name] = preview.predict_model(task.options, runner)
+                prepared.lacks.setdefault(name, []).extend(preview.list_lacks(task, runner))
+            by_worker = preview.predict_worker_models(task.options)
+            if len(models := set(by_worker.values())) == 1:
+                prepared.models[name] = models.pop()
+            else:
+                prepared.worker_models[name] = by_worker
 
 
 def _predict_runner(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> str | None:

@@ -362,6 +362,7 @@ def _insert_task(
         origin=replace(
             task.origin,
             model=prepared.models.get(name, ""),
+            worker_models=prepared.worker_models.get(name) or None,
             lacks=tuple(prepared.lacks.get(name, ())),
         ),
         priority=task.priority,

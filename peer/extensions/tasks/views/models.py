@@ -55,6 +55,7 @@ class TaskSummary(JsonModel):
             reported them.
         engine: The engine that last ran the task, on whichever peer, or None if it is unknown.
         model: That engine's model, or the expected one before the first run. None if unknown.
+        worker_models: Until then, the model ("" if unknown) of each possible worker if they differ.
         lacks: The customisations that the agent does not get, each with `kind`, `name` and
             `reason`.
         lease_renewed_at: The time at which a remote worker last renewed its lease.
@@ -116,6 +117,7 @@ class TaskSummary(JsonModel):
     is_claimable: bool
     engine: str | None = None
     model: str | None = None
+    worker_models: dict[str, str] | None = None
     lacks: tuple[Row, ...] = ()
     evidence: Evidence | None = None
     changed_tests: tuple[str, ...] = ()

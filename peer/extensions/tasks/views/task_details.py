@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.git.user_repository import name_integration_branch
+from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.context_files import expand_note
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import AgentRun, Task, get_run_engine
@@ -39,12 +40,15 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
     return {
         "options": wire.dump_changed(task.options),
         "destination": describe_squad(peer, task.options.squad) if task.options.squad else None,
-        "origin": wire.dump_changed(replace(task.origin, account="", model="", lacks=())),
+        "origin": wire.dump_changed(
+            replace(task.origin, account="", model="", worker_models=None, lacks=())
+        ),
         "failed_attempts": task.failed_attempts,
         "key": task.key,
         "attempts": _summarize_attempts(peer, task),
         "incidents": summarize_incidents(peer, [task]),
         "check": get_check_result(task),
+        "can_repair": baselines.can_repair(peer, task),
         "notes": [
             {
                 "at": format_timestamp(note.at),

@@ -15,6 +15,7 @@ from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.policy.provenance import is_approved
 from peer.extensions.tasks.progress.assess import assess_progress
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import (
     LOCAL_WORKERS,
     UNASSIGNED,
@@ -104,6 +105,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         agent=str(ran or runs[-1].engine) if runs else None,
         engine=ran.engine if ran else None,
         model=(ran.model if ran else task.origin.model) or None,
+        worker_models=None if ran else task.origin.worker_models,
         lacks=_list_lacks(task),
         lease_renewed_at=_get_last_renewal(peer, task),
         lifecycle=_get_agent_lifecycle(peer, task, runs),
@@ -185,6 +187,9 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
         return "waiting", task.reason
     causes = (task.reason, task.not_before_ms, task.open_dependencies, task.awaiting_approval)
     if task.state == "waiting" and not any(causes) and task.code.needs_baseline:
+        queue = peer.home[MergeQueueStore].find(task.code.queue)
+        if queue is not None and queue.state.baseline == "repairing":
+            return "waiting", "waits for the repair of the failing check"
         return "waiting", "waits for the baseline check"
     is_open = task.state == "open" and task.assignee != peer.address
     reason = find_exhausted_reason(peer) if is_open else ""

@@ -61,6 +61,7 @@ _ACTION_MESSAGES = {
     "stop": "The task was cancelled.",
     "retry": "The task was restarted.",
     "start": "The task will start without a working baseline.",
+    "repair": "An agent will repair the check first.",
     "accept": "The result was accepted.",
 }
 
@@ -115,6 +116,8 @@ def _list_buttons(peer: Peer, task: TaskSummary) -> tuple[str, ...]:
         phase = classify_task(task)
         if phase == "needs_input" and stored.is_stopped_short:
             return ("answer", "accept", "stop")
+        if phase == "baseline" and task.details["can_repair"]:
+            return ("repair", *_BUTTONS[phase])
         return _BUTTONS.get(phase, ())
     # This machine's owner may only advise or stop the work that it runs or coordinates.
     if stored.is_finished or (stored.coordinator and not holds_attempt(peer.local, stored)):
@@ -200,7 +203,7 @@ def control_task(
         form: The submitted fields. `text` is the answer, the note, or the reason for returning a
             result.
         id: The task's id.
-        action: "answer", "tell", "stop", "retry", "accept", "reject", or "start" for a
+        action: "answer", "tell", "stop", "retry", "accept", "reject", "repair", or "start" for a
             retry that skips the baseline.
         accept: Accepts a result, and returns the equivalent command.
     """
@@ -222,6 +225,9 @@ def control_task(
             command = f"peer task cancel {id[:8]}"
         case "retry":
             task = Tasks(peer).retry_task(id)
+        case "repair":
+            task = Tasks(peer).repair_baseline(id)
+            command = f"peer task retry {id[:8]} --repair"
         case "start":
             task = Tasks(peer).retry_task(id, baseline=False)
             command = f"peer task retry {id[:8]} --no-baseline"

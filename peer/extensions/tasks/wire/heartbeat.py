@@ -34,6 +34,7 @@ class Capacity:
         worker: Whether it runs other machines' tasks. If absent, it does unless it is a steward's
             mailbox.
         tools: The MCP servers that its owner has approved, each as `NAME:HASH`.
+        models: The models that it would choose, each as `LEVEL:ENGINE:MODEL`, most preferred first.
         fault: Why its machine cannot work now, as a clause that follows its name.
         has_sandbox: True if its sandbox has passed a test.
     """
@@ -47,6 +48,7 @@ class Capacity:
     engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
     worker: bool | None = None
     tools: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] | None = None
+    models: Annotated[tuple[Line, ...], AtMost(3 * limits.engines_max)] | None = None
     fault: Line | None = None
     has_sandbox: bool | None = None
 

@@ -150,6 +150,7 @@ class SharedOrigin:
             an ancestor as private.
         forge: Set if text from a forge instructs the task. It then always runs in the sandbox, with
             no more rights than another peer's task.
+        is_repair: Whether the task repairs a check that fails on the submitter's commit.
         is_handoff: Whether the task continues an interactive session. It always runs in the
             sandbox, and its input files may include the session's conversation.
         review_of: The task whose result this one reviews. Only a coordinator sets it.
@@ -166,6 +167,7 @@ class SharedOrigin:
     autonomous: bool = False
     no_lesson: bool = False
     forge: ForgeOrigin | None = None
+    is_repair: bool = False
     is_handoff: bool = False
     review_of: ItemId | Unset = ""
     review_cost: Counter = 0

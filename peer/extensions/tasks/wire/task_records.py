@@ -23,7 +23,7 @@ MAX_CONFIG_ENTRIES = 64
 MAX_CHECK_MINUTES = 720
 
 Commit = Annotated[str, Matches(r"[0-9a-f]{40}|[0-9a-f]{64}", 64)]
-Baseline = Literal["pending", "passed", "failed", "skipped"]
+Baseline = Literal["pending", "passed", "failed", "skipped", "repairing", "repaired"]
 
 
 @record(kw_only=True)
@@ -68,7 +68,8 @@ class MergeQueueState:
         root: The user's commit at which the integration branch starts.
         tip: The latest commit of the integration branch.
         revision: Raised by the coordinator with every change. A replica keeps the highest.
-        baseline: The result of setup and the repository's check on `root`.
+        baseline: The result of setup and the repository's check on `root`. After a failure, it is
+            `repairing` while only a repair may run, and `repaired` once that has landed.
         config: The `.peer.toml` of `root`.
         scope: The repository as `Insight.repository` names it, or None if it has no identifier.
         project: The name under which the cost of its tasks is reported.

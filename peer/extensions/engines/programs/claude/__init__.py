@@ -51,6 +51,7 @@ class Program(AgentProgram):
         "subagents": (".claude/agents",),
         "settings": (".claude/settings.json", ".claude/settings.local.json"),
     }
+    model_files = (("CLAUDE_CONFIG_DIR", "~/.claude", "settings.json"),)
     personal_directory = ("~/.claude", "CLAUDE_CONFIG_DIR")
     personal_paths = {
         "rules": ("CLAUDE.md", "rules"),

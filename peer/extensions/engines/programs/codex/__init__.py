@@ -29,6 +29,7 @@ class Program(AgentProgram):
         "subagents": (".codex/agents",),
         "settings": (".codex/config.toml", ".codex/hooks.json"),
     }
+    model_files = (("CODEX_HOME", "~/.codex", "config.toml"),)
     personal_directory = ("~/.codex", "CODEX_HOME")
     personal_paths = {
         "rules": ("AGENTS.md", "AGENTS.override.md"),

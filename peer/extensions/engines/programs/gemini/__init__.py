@@ -25,6 +25,10 @@ class Program(AgentProgram):
         "subagents": (".gemini/agents",),
         "settings": (".gemini/settings.json",),
     }
+    model_files = (
+        ("GEMINI_CLI_HOME", "~", ".gemini/settings.json"),
+        ("GEMINI_CLI_HOME", "~", ".gemini/.env"),
+    )
     personal_directory = ("~/.gemini", "GEMINI_CLI_HOME")
     personal_paths = {
         "rules": ("GEMINI.md",),

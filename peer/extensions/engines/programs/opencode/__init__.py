@@ -37,6 +37,14 @@ class Program(AgentProgram):
         "subagents": (".opencode/agents", ".opencode/agent"),
         "settings": ("opencode.json", "opencode.jsonc"),
     }
+    model_files = (
+        ("XDG_CONFIG_HOME", "~/.config", "opencode/config.json"),
+        ("XDG_CONFIG_HOME", "~/.config", "opencode/opencode.json"),
+        ("XDG_CONFIG_HOME", "~/.config", "opencode/opencode.jsonc"),
+        ("OPENCODE_CONFIG_DIR", "~/.opencode", "opencode.json"),
+        ("OPENCODE_CONFIG_DIR", "~/.opencode", "opencode.jsonc"),
+        ("XDG_STATE_HOME", "~/.local/state", "opencode/model.json"),
+    )
     personal_directory = ("~/.config/opencode", "XDG_CONFIG_HOME")
     personal_paths = {
         "rules": ("AGENTS.md",),

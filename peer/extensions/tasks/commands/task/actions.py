@@ -144,7 +144,7 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
         output.print_note(output.sanitize_line(f"{url} stays open; close it there"))
 
 
-@group.command("retry", examples=["peer task retry k3vab2c7"])
+@group.command("retry", examples=["peer task retry k3vab2c7", "peer task retry k3va --repair"])
 @id_argument
 @_plan_option
 @click.option(
@@ -156,6 +156,7 @@ def cancel_task(invocation: Invocation, id: str, reason: str, whole_plan: bool) 
 @click.option(
     "--no-baseline", is_flag=True, help="Start although setup or check fail on your own commit"
 )
+@click.option("--repair", is_flag=True, help="First have an agent make the check pass")
 def retry_task(
     invocation: Invocation,
     id: str,
@@ -163,6 +164,7 @@ def retry_task(
     whole_plan: bool,
     budget: float | None,
     no_baseline: bool,
+    repair: bool,
 ) -> None:
     """Restart a task after a failure, cancellation or red baseline.
 
@@ -170,14 +172,19 @@ def retry_task(
     """
     if no_baseline and whole_plan:
         raise UsageError("--no-baseline already resumes all tasks of the repository; remove --plan")
-    peer = invocation.open_peer()
+    if repair and (no_baseline or whole_plan or budget is not None):
+        raise UsageError("--repair resumes all tasks of the repository; remove the other options")
+    peer = open_synced_peer(invocation) if repair else invocation.open_peer()
     if whole_plan:
         tasks = Tasks(peer).retry_plan(id, budget=budget)
         lines = [_format_change(task, f"{task.name} is queued again") for task in tasks]
         report_start(invocation, peer, tasks, lines, lambda _: {"tasks": tasks})
         return
-    task = Tasks(peer).retry_task(id, baseline=not no_baseline, budget=budget)
-    line = _format_change(task, "is queued again")
+    if repair:
+        task = Tasks(peer).repair_baseline(id)
+    else:
+        task = Tasks(peer).retry_task(id, baseline=not no_baseline, budget=budget)
+    line = _format_change(task, "repairs the check first" if repair else "is queued again")
     report_start(invocation, peer, [task], [line], lambda _: task.to_json())
 
 
