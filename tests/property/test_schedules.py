@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import subprocess
 from dataclasses import replace
@@ -10,19 +9,15 @@ from datetime import UTC, datetime, timedelta
 from itertools import islice
 
 import pytest
-from hypothesis import assume, given, settings
+from hypothesis import given, reject, settings
 
 from peer.service.scheduling import cron_fields, crontab, launchd, systemd, windows
-from peer.service.scheduling.host import Host
-from peer.service.scheduling.launchd import Launchd
-from peer.service.scheduling.plan import SchedulePlan, Scheduler
-from peer.service.scheduling.windows import TaskScheduler
+from peer.service.scheduling.plan import SchedulePlan
 from soma_protocol.errors import UsageError
 from tests.support import calendars, strategies
 from tests.support.calendars import DAYS, MinutesByDay
 from tests.support.strategies import scaled_examples
 
-MACHINE = Host({"HOME": "/home/kim", "PATH": ""})
 PLAN = SchedulePlan(
     name="core",
     address="core@lab",
@@ -41,25 +36,17 @@ SAMPLE_CRONS = [
     "* * * * *",
     "17 4 * * *",
     "0 9-17 * * 1-5",
-    "0 0 1,15 * 1",
-    "0 0 */2 * 1",
-    "30 6 29 2 *",
-    "0 12 * 6-8 sun",
-    "5,20,50 22-2 31 1,3 *",
-    "1-59/7 3 8-14 * 7",
-    "0 0 1-31 * 1",
+    "0 12 * * sun",
+    "5,20,50 22-2 * * fri-mon",
+    "1-59/7 3 * * 7",
+    "0 0 * * 0-6",
+    "0 0 * * */2",
     "1-1 0 * * *",
 ]
 
 
 def make_plan(cron: str) -> SchedulePlan:
-    """Build a plan, discarding the example if the expression never runs."""
-    plan = replace(PLAN, cron=cron)
-    try:
-        plan.expand_cron()
-    except UsageError:
-        assume(False)
-    return plan
+    return replace(PLAN, cron=cron)
 
 
 def assert_same_minutes(plan: SchedulePlan, actual: MinutesByDay) -> None:
@@ -78,17 +65,6 @@ def get_cron_lines(plan: SchedulePlan) -> list[str]:
     return [line for line in crontab.render_block(plan).splitlines() if not line.startswith("#")]
 
 
-def get_expressible_plan(plan: SchedulePlan, scheduler: Scheduler) -> SchedulePlan:
-    """Return the plan, or the nearest alternative that the scheduler's error suggests."""
-    if scheduler.can_express(plan.expand_cron()):
-        return plan
-    with pytest.raises(UsageError, match='--cron "'):
-        scheduler.render_units(plan)
-    nearest = replace(plan, cron=plan.find_nearest_cron(scheduler))
-    scheduler.render_units(nearest)
-    return nearest
-
-
 @pytest.mark.integration
 @given(strategies.cron_expressions())
 @settings(max_examples=scaled_examples(60))
@@ -101,7 +77,6 @@ def test_systemd_timer_matches_cron_expression(cron: str) -> None:
 @given(strategies.cron_expressions())
 @settings(max_examples=scaled_examples(60))
 def test_crontab_lines_match_cron_expression_under_vixie_semantics(cron: str) -> None:
-    """In `0 0 */2 * 1` croniter ORs the two day fields, whereas Vixie cron ANDs them."""
     plan = make_plan(cron)
     assert_same_minutes(plan, calendars.evaluate_crontab(get_cron_lines(plan)))
 
@@ -109,9 +84,12 @@ def test_crontab_lines_match_cron_expression_under_vixie_semantics(cron: str) ->
 @pytest.mark.slow
 @given(strategies.cron_expressions())
 @settings(max_examples=scaled_examples(60))
-def test_launchd_agent_matches_cron_expression_or_its_suggested_alternative(cron: str) -> None:
-    plan = get_expressible_plan(make_plan(cron), Launchd(MACHINE))
-    entries = launchd.build_plist(plan)["StartCalendarInterval"]
+def test_launchd_agent_matches_cron_expression(cron: str) -> None:
+    plan = make_plan(cron)
+    try:
+        entries = launchd.build_plist(plan)["StartCalendarInterval"]
+    except UsageError:
+        reject()
     assert len(entries) <= launchd.MAX_ENTRIES
     assert_same_minutes(plan, calendars.evaluate_launchd(entries))
 
@@ -119,26 +97,27 @@ def test_launchd_agent_matches_cron_expression_or_its_suggested_alternative(cron
 @pytest.mark.slow
 @given(strategies.cron_expressions())
 @settings(max_examples=scaled_examples(60))
-def test_windows_task_matches_cron_expression_or_its_suggested_alternative(cron: str) -> None:
-    plan = get_expressible_plan(make_plan(cron), TaskScheduler(MACHINE, "/home/kim/core"))
-    document = windows.render_task_xml(plan)
+def test_windows_task_matches_cron_expression(cron: str) -> None:
+    plan = make_plan(cron)
+    try:
+        document = windows.render_task_xml(plan)
+    except UsageError:
+        reject()
     assert document.count("<CalendarTrigger>") <= windows.MAX_TRIGGERS
     assert_same_minutes(plan, calendars.evaluate_windows(document))
 
 
 @pytest.mark.parametrize("cron", SAMPLE_CRONS)
-def test_every_scheduler_matches_sample_cron_expression_or_its_suggested_alternative(
+def test_every_scheduler_matches_sample_cron_expression(
     cron: str,
 ) -> None:
     plan = make_plan(cron)
     assert_same_minutes(plan, calendars.evaluate_systemd(get_on_calendar_values(plan)))
     assert_same_minutes(plan, calendars.evaluate_crontab(get_cron_lines(plan)))
-    agent = get_expressible_plan(plan, Launchd(MACHINE))
     assert_same_minutes(
-        agent, calendars.evaluate_launchd(launchd.build_plist(agent)["StartCalendarInterval"])
+        plan, calendars.evaluate_launchd(launchd.build_plist(plan)["StartCalendarInterval"])
     )
-    task = get_expressible_plan(plan, TaskScheduler(MACHINE, "/home/kim/core"))
-    assert_same_minutes(task, calendars.evaluate_windows(windows.render_task_xml(task)))
+    assert_same_minutes(plan, calendars.evaluate_windows(windows.render_task_xml(plan)))
 
 
 @pytest.mark.integration
@@ -158,7 +137,7 @@ def test_cron_library_gives_the_same_times_of_day_on_each_matching_day(cron: str
 
 @pytest.mark.integration
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="no systemd-analyze here")
-@pytest.mark.parametrize("cron", [cron for cron in SAMPLE_CRONS if cron != "30 6 29 2 *"])
+@pytest.mark.parametrize("cron", SAMPLE_CRONS)
 def test_systemd_itself_computes_the_same_run_times_as_the_cron_library(cron: str) -> None:
     plan = make_plan(cron)
     actual: set[str] = set()
@@ -191,23 +170,15 @@ def test_systemd_itself_computes_the_same_run_times_as_the_cron_library(cron: st
 
 
 @pytest.mark.parametrize(
-    ("cron", "nearest"),
-    [
-        ("0 0 L * *", "0 0 28 * *"),
-        ("0 0 1,L * *", "0 0 1,28 * *"),
-        ("0 0 * * 5#2", "0 0 * * 5"),
-        ("0 0 * jul L5", "0 0 * jul 5"),
-        ("0 0 * * wed#1,fri#1", "0 0 * * wed,fri"),
-        ("0 0 15W * *", "0 0 15 * *"),
-    ],
+    "cron", ["0 0 1 * *", "0 0 * jul *", "0 0 L * *", "0 0 * * 5#2", "0 0 * * L5", "R 0 * * *"]
 )
-def test_extended_cron_syntax_is_rejected_with_nearest_alternative(cron: str, nearest: str) -> None:
-    """Last days and nth weekdays, which croniter supports, cannot be given to the schedulers."""
-    with pytest.raises(UsageError, match=f'--cron "{re.escape(nearest)}"'):
+def test_dates_and_extended_cron_syntax_are_rejected(cron: str) -> None:
+    with pytest.raises(UsageError):
         cron_fields.parse_cron(cron)
-    cron_fields.parse_cron(nearest)
 
 
-def test_schedule_that_never_runs_is_rejected() -> None:
-    with pytest.raises(UsageError, match=r"schedule\.cron"):
-        cron_fields.parse_cron("0 0 30 2 *")
+def test_schedule_that_exceeds_the_limit_of_a_scheduler_is_rejected() -> None:
+    with pytest.raises(UsageError, match="entries"):
+        launchd.build_plist(make_plan("*/2 8-19 * * 1-5"))
+    with pytest.raises(UsageError, match="triggers"):
+        windows.render_task_xml(make_plan("0,1,5,7,20,23 * * * *"))

@@ -263,14 +263,11 @@ def order_sets(draw: st.DrawFn) -> dict[str, Order]:
 
 def cron_expressions() -> st.SearchStrategy[str]:
     """Generate plain cron expressions with names, lists, steps and wrapping ranges."""
-    months = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]
     weekdays = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"]
     return st.builds(
-        "{} {} {} {} {}".format,
+        "{} {} * * {}".format,
         _cron_field(0, 59),
         _cron_field(0, 23),
-        _cron_field(1, 31),
-        _cron_field(1, 12, months),
         _cron_field(0, 7, weekdays),
     )
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from peer.kernel.platform.processes import is_process_running
 from peer.kernel.platform.shell import join_posix, quote_posix, split_posix
-from peer.service.scheduling.cron_fields import CronFields, format_cron_fields
+from peer.service.scheduling.cron_fields import format_cron_fields
 from peer.service.scheduling.host import Host
 from peer.service.scheduling.plan import (
     UNIT_PREFIX,
@@ -69,10 +69,6 @@ class Crontab:
         except SchedulerError as error:
             return str(error)
         return None
-
-    def can_express(self, fields: CronFields) -> bool:
-        """Return whether cron can represent these run times exactly."""
-        return True
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """Return the crontab lines for a plan, keyed by location."""

@@ -18,7 +18,7 @@ from typing import Any
 from xml.parsers.expat import ExpatError
 
 from peer.kernel.platform.system import LAUNCHD_JOB_VARIABLE, get_account_name
-from peer.service.scheduling.cron_fields import RANGES, CronFields
+from peer.service.scheduling.cron_fields import HOURS, MINUTES, WEEKDAYS, CronFields
 from peer.service.scheduling.host import Host
 from peer.service.scheduling.plan import (
     UNIT_PREFIX,
@@ -29,9 +29,9 @@ from peer.service.scheduling.plan import (
     ScheduleAdvice,
     SchedulePlan,
     WriteFile,
-    require_expressible_times,
     require_local_time_zone,
 )
+from soma_protocol.errors import UsageError
 
 MAX_ENTRIES = 1_440
 Entry = dict[str, int]
@@ -55,22 +55,10 @@ class Launchd:
             )
         return None
 
-    def can_express(self, fields: CronFields) -> bool:
-        """Return whether launchd can represent these run times exactly."""
-        if fields.weekdays and fields.months:
-            return False
-        return _count_entries(fields) <= MAX_ENTRIES
-
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """Return the property list for a plan, keyed by location."""
         if not plan.is_daemon:
             require_local_time_zone(plan, "launchd")
-            require_expressible_times(
-                plan,
-                self,
-                f"launchd cannot combine weekdays with months and allows at most {MAX_ENTRIES:,} "
-                "entries",
-            )
         return {
             self._get_plist_path(plan.label): plistlib.dumps(
                 build_plist(plan), sort_keys=False
@@ -191,29 +179,24 @@ def build_plist(plan: SchedulePlan) -> dict[str, Any]:
 
 
 def build_calendar_entries(fields: CronFields) -> list[Entry]:
-    """Return the `StartCalendarInterval` entries for a schedule. A missing key means "any"."""
-    entries = []
-    for times in product(*_build_time_entries(fields)):
-        time = {key: value for part in times for key, value in part.items()}
-        entries += [{**day, **time} for day in _build_day_entries(fields)]
+    """Return the `StartCalendarInterval` entries for a schedule. A missing key means "any".
+
+    Raises:
+        UsageError: The schedule needs too many entries.
+    """
+    entries = [
+        weekday | hour | minute
+        for hour, minute, weekday in product(
+            _build_field_entries("Hour", fields.hours, HOURS),
+            _build_field_entries("Minute", fields.minutes, MINUTES),
+            _build_field_entries("Weekday", fields.weekdays, WEEKDAYS),
+        )
+    ]
+    if len(entries) > MAX_ENTRIES:
+        raise UsageError(
+            f"launchd allows at most {MAX_ENTRIES:,} entries", "choose fewer times with --cron"
+        )
     return entries
-
-
-def _build_time_entries(fields: CronFields) -> list[list[Entry]]:
-    return [
-        _build_field_entries("Hour", fields.hours, RANGES[1]),
-        _build_field_entries("Minute", fields.minutes, RANGES[0]),
-    ]
-
-
-def _build_day_entries(fields: CronFields) -> list[Entry]:
-    months = _build_field_entries("Month", fields.months, RANGES[3])
-    if fields.days is None and fields.weekdays is None:
-        return months
-    days = [{**month, "Day": day} for month, day in product(months, fields.days or ())]
-    return days + [
-        {**month, "Weekday": value} for month, value in product(months, fields.weekdays or ())
-    ]
 
 
 def _build_field_entries(
@@ -222,8 +205,3 @@ def _build_field_entries(
     if numbers is None or len(numbers) == span[1] - span[0] + 1:
         return [{}]
     return [{key: number} for number in numbers]
-
-
-def _count_entries(fields: CronFields) -> int:
-    hours, minutes = _build_time_entries(fields)
-    return len(hours) * len(minutes) * len(_build_day_entries(fields))

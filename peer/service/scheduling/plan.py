@@ -13,7 +13,7 @@ from typing import Protocol
 
 from peer.kernel.platform.shell import join_command
 from peer.kernel.storage.paths import get_identity_dir_name
-from peer.service.scheduling.cron_fields import CronFields, find_nearest_cron, parse_cron
+from peer.service.scheduling.cron_fields import CronFields, parse_cron
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record
 
@@ -75,10 +75,6 @@ class SchedulePlan:
     def expand_cron(self) -> CronFields:
         """Return the run times of the cron expression."""
         return parse_cron(self.cron)
-
-    def find_nearest_cron(self, scheduler: Scheduler) -> str:
-        """Return the cron expression closest to this plan's that a scheduler can represent."""
-        return find_nearest_cron(self.cron, scheduler.can_express)
 
 
 @record
@@ -159,9 +155,6 @@ class Scheduler(Protocol):
     def find_problem(self) -> str | None:
         """Return why this scheduler cannot be used on this machine and how to fix it, or None."""
 
-    def can_express(self, fields: CronFields) -> bool:
-        """Return whether this scheduler can represent these run times exactly."""
-
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """Return the configuration texts that this scheduler needs for a plan, keyed by location.
 
@@ -194,22 +187,4 @@ def require_local_time_zone(plan: SchedulePlan, tool: str) -> None:
         raise UsageError(
             f"{tool} supports only this machine's time zone, not {plan.zone}; run `peer config "
             "set schedule.zone --default`, or use --scheduler systemd or `peer run`"
-        )
-
-
-def require_expressible_times(plan: SchedulePlan, scheduler: Scheduler, limitation: str) -> None:
-    """Check that a scheduler can represent the run times of a plan exactly.
-
-    Args:
-        plan: The plan to install.
-        scheduler: The scheduler.
-        limitation: A sentence about the scheduler's limits, which starts the error message.
-
-    Raises:
-        UsageError: It cannot. The message suggests the nearest supported expression.
-    """
-    if not scheduler.can_express(plan.expand_cron()):
-        raise UsageError(
-            f"{limitation}, so it cannot represent {plan.cron}; use the nearest supported "
-            f'schedule, --cron "{plan.find_nearest_cron(scheduler)}"'
         )

@@ -10,11 +10,10 @@ from __future__ import annotations
 import glob
 import os
 import re
-from collections.abc import Iterator
 
 from peer.kernel.platform.shell import split_posix
 from peer.kernel.storage.paths import make_private_file
-from peer.service.scheduling.cron_fields import RANGES, CronFields, format_numbers
+from peer.service.scheduling.cron_fields import HOURS, MINUTES, CronFields, format_numbers
 from peer.service.scheduling.host import Host
 from peer.service.scheduling.plan import (
     UNIT_PREFIX,
@@ -27,7 +26,6 @@ from peer.service.scheduling.plan import (
     WriteFile,
 )
 from soma_protocol.errors import UsageError
-from soma_protocol.records import replace
 
 LINGER_FILE = "linger"  # In a home whose setup has turned lingering on.
 DAYS = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat")
@@ -52,10 +50,6 @@ class Systemd:
             f"cannot reach the systemd user manager ({output}); log in to this machine directly, "
             f"or set XDG_RUNTIME_DIR=/run/user/{self._host.user_id}"
         )
-
-    def can_express(self, fields: CronFields) -> bool:
-        """Return whether systemd can represent these run times exactly."""
-        return True
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """Return the service and timer files for a plan, keyed by location."""
@@ -193,14 +187,13 @@ def render_service(plan: SchedulePlan) -> str:
 
 def render_timer(plan: SchedulePlan) -> str:
     """Return the text of the timer unit that starts the service at the plan's run times."""
-    times = [f"OnCalendar={line}" for line in format_calendar_events(plan.expand_cron(), plan.zone)]
     return "\n".join(
         [
             "[Unit]",
             f"Description={_escape_value(plan.description)}",
             "",
             "[Timer]",
-            *times,
+            f"OnCalendar={_format_calendar_event(plan.expand_cron(), plan.zone)}",
             "AccuracySec=1s",
             "Persistent=true",
             "",
@@ -211,27 +204,11 @@ def render_timer(plan: SchedulePlan) -> str:
     )
 
 
-def format_calendar_events(fields: CronFields, zone: str = "") -> Iterator[str]:
-    """Yield the `OnCalendar` values for a schedule: two if it restricts both day and weekday."""
-    if fields.days is not None and fields.weekdays is not None:
-        yield _format_calendar_event(replace(fields, weekdays=None), zone)
-        yield _format_calendar_event(replace(fields, days=None), zone)
-    else:
-        yield _format_calendar_event(fields, zone)
-
-
 def _format_calendar_event(fields: CronFields, zone: str) -> str:
-    parts = (fields.minutes, fields.hours, fields.days, fields.months)
-    minute, hour, day, month = (
-        "*" if numbers is None else format_numbers(numbers, *span, "..")
-        for numbers, span in zip(parts, RANGES[:4], strict=True)
-    )
-    weekday_prefix = (
-        ""
-        if fields.weekdays is None
-        else ",".join(DAYS[weekday] for weekday in fields.weekdays) + " "
-    )
-    return f"{weekday_prefix}*-{month}-{day} {hour}:{minute}:00" + (f" {zone}" if zone else "")
+    minute = format_numbers(fields.minutes, *MINUTES, "..")
+    hour = format_numbers(fields.hours, *HOURS, "..")
+    weekdays = ",".join(DAYS[weekday] for weekday in fields.weekdays or ())
+    return f"{weekdays} *-*-* {hour}:{minute}:00 {zone}".strip()
 
 
 def _format_command(argv: tuple[str, ...]) -> str:

@@ -26,28 +26,14 @@ from peer.service.scheduling.plan import (
     ScheduleAdvice,
     SchedulePlan,
     WriteFile,
-    require_expressible_times,
     require_local_time_zone,
 )
+from soma_protocol.errors import UsageError
 
 MAX_TRIGGERS = 48
 NAMESPACE = "http://schemas.microsoft.com/windows/2004/02/mit/task"
 ENCODING = "utf-16"
 START = "2026-01-01"  # The triggers' start date. Any date in the past works.
-MONTHS = (
-    "January",
-    "February",
-    "March",
-    "April",
-    "May",
-    "June",
-    "July",
-    "August",
-    "September",
-    "October",
-    "November",
-    "December",
-)
 DAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 
 
@@ -78,16 +64,9 @@ class TaskScheduler:
             )
         return None
 
-    def can_express(self, fields: CronFields) -> bool:
-        """Return whether Task Scheduler can represent these run times exactly."""
-        return plan_triggers(fields) is not None
-
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """Return the task XML for a plan, keyed by location."""
         require_local_time_zone(plan, "Task Scheduler")
-        require_expressible_times(
-            plan, self, f"Task Scheduler allows at most {MAX_TRIGGERS} triggers per task"
-        )
         return {self._get_xml_path(): render_task_xml(plan)}
 
     def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
@@ -158,8 +137,8 @@ class TaskScheduler:
         return self._host.run_tool(["schtasks", "/Query", "/TN", label]).exit_code == 0
 
 
-def plan_triggers(fields: CronFields) -> list[Repetition] | None:
-    """Return the times of each Task Scheduler trigger, or None if too many are needed."""
+def plan_triggers(fields: CronFields) -> list[Repetition]:
+    """Return the times of each Task Scheduler trigger; raise `UsageError` for too many."""
     by_hour = [
         Repetition(hour * 60 + run.first_minute, run.step_minutes, run.times)
         for hour in fields.hours
@@ -169,9 +148,12 @@ def plan_triggers(fields: CronFields) -> list[Repetition] | None:
         sorted(hour * 60 + minute for hour in fields.hours for minute in fields.minutes)
     )
     for runs in (by_hour, by_day):
-        if len(runs) * _count_day_rules(fields) <= MAX_TRIGGERS:
+        if len(runs) <= MAX_TRIGGERS:
             return runs
-    return None
+    raise UsageError(
+        f"Task Scheduler allows at most {MAX_TRIGGERS} triggers per task",
+        "choose evenly spaced times with --cron",
+    )
 
 
 def render_task_xml(plan: SchedulePlan) -> str:
@@ -205,17 +187,16 @@ def _add_settings(parent: ElementTree.Element) -> None:
 
 def _add_triggers(parent: ElementTree.Element, plan: SchedulePlan) -> None:
     fields = plan.expand_cron()
-    for run in plan_triggers(fields) or []:
-        if fields.days is None and fields.weekdays is None and fields.months is None:
-            day = ElementTree.SubElement(_add_calendar_trigger(parent, run), "ScheduleByDay")
-            _add_text_element(day, "DaysInterval", "1")
+    for run in plan_triggers(fields):
+        trigger = _add_calendar_trigger(parent, run)
+        if fields.weekdays is None:
+            _add_text_element(ElementTree.SubElement(trigger, "ScheduleByDay"), "DaysInterval", "1")
             continue
-        if fields.days is not None or fields.weekdays is None:
-            month = ElementTree.SubElement(_add_calendar_trigger(parent, run), "ScheduleByMonth")
-            _add_days_of_month(month, fields)
-            _add_months(month, fields)
-        if fields.weekdays is not None:
-            _add_weekdays(_add_calendar_trigger(parent, run), fields)
+        week = ElementTree.SubElement(trigger, "ScheduleByWeek")
+        _add_text_element(week, "WeeksInterval", "1")
+        days = ElementTree.SubElement(week, "DaysOfWeek")
+        for day in fields.weekdays:
+            ElementTree.SubElement(days, DAYS[day])
 
 
 def _add_calendar_trigger(parent: ElementTree.Element, run: Repetition) -> ElementTree.Element:
@@ -236,44 +217,11 @@ def _add_calendar_trigger(parent: ElementTree.Element, run: Repetition) -> Eleme
     return trigger
 
 
-def _add_days_of_month(parent: ElementTree.Element, fields: CronFields) -> None:
-    days = ElementTree.SubElement(parent, "DaysOfMonth")
-    for day in fields.days or range(1, 32):
-        _add_text_element(days, "Day", str(day))
-
-
-def _add_months(parent: ElementTree.Element, fields: CronFields) -> None:
-    months = ElementTree.SubElement(parent, "Months")
-    for month in fields.months or range(1, 13):
-        ElementTree.SubElement(months, MONTHS[month - 1])
-
-
-def _add_weekdays(trigger: ElementTree.Element, fields: CronFields) -> None:
-    if fields.months is None:
-        week = ElementTree.SubElement(trigger, "ScheduleByWeek")
-        _add_text_element(week, "WeeksInterval", "1")
-    else:
-        week = ElementTree.SubElement(trigger, "ScheduleByMonthDayOfWeek")
-        weeks = ElementTree.SubElement(week, "Weeks")
-        for number in ("1", "2", "3", "4", "Last"):
-            _add_text_element(weeks, "Week", number)
-    days = ElementTree.SubElement(week, "DaysOfWeek")
-    for day in fields.weekdays or ():
-        ElementTree.SubElement(days, DAYS[day])
-    if fields.months is not None:
-        _add_months(week, fields)
-
-
 def _prefer_pythonw(program: str) -> str:
     """Return `pythonw.exe` if it is next to `python.exe`, so that ticks open no console window."""
     folder, name = os.path.split(program)
     pythonw = os.path.join(folder, "pythonw.exe")
     return pythonw if name.lower() == "python.exe" and os.path.exists(pythonw) else program
-
-
-def _count_day_rules(fields: CronFields) -> int:
-    """Return the triggers needed per time: two if both the day and the weekday are restricted."""
-    return 2 if fields.days is not None and fields.weekdays is not None else 1
 
 
 def _split_into_runs(minutes: Sequence[int]) -> list[Repetition]:

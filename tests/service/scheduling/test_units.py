@@ -176,8 +176,6 @@ SEQUENCES = {
         "RandomDelay",
         "ScheduleByDay",
         "ScheduleByWeek",
-        "ScheduleByMonth",
-        "ScheduleByMonthDayOfWeek",
     ],
     "LogonTrigger": ["Enabled", "UserId"],
     "Exec": ["Command", "Arguments", "WorkingDirectory"],
@@ -189,12 +187,7 @@ CHILDREN = {
     "Repetition": {"Interval", "Duration", "StopAtDurationEnd"},
     "ScheduleByDay": {"DaysInterval"},
     "ScheduleByWeek": {"WeeksInterval", "DaysOfWeek"},
-    "ScheduleByMonth": {"DaysOfMonth", "Months"},
-    "ScheduleByMonthDayOfWeek": {"Weeks", "DaysOfWeek", "Months"},
-    "DaysOfMonth": {"Day"},
-    "Weeks": {"Week"},
     "DaysOfWeek": set(windows.DAYS),
-    "Months": set(windows.MONTHS),
     "Principals": {"Principal"},
     "Principal": {"LogonType", "RunLevel"},
     "Settings": {
@@ -210,9 +203,7 @@ CHILDREN = {
 }
 
 
-@pytest.mark.parametrize(
-    "cron", ["0 */6 * * *", "*/5 9-17 * * 1-5", "0 0 1,15 6 1", "0 0 * 2 *", "5 5 3 * 0"]
-)
+@pytest.mark.parametrize("cron", ["0 */6 * * *", "*/5 9-17 * * 1-5", "5 5 * * 0"])
 def test_windows_task_xml_follows_schema_elements_and_order(cron: str, plan: SchedulePlan) -> None:
     root = _parse_task_xml(replace(plan, cron=cron))
     assert root.tag == f"{{{windows.NAMESPACE}}}Task"
@@ -225,7 +216,7 @@ def test_windows_task_xml_follows_schema_elements_and_order(cron: str, plan: Sch
             assert children == sorted(children, key=order.index)
         elif children:
             assert set(children) <= CHILDREN[name], name
-        if children and name not in ("Triggers", "DaysOfMonth", "Weeks"):
+        if children and name != "Triggers":
             assert len(children) == len(set(children)), name
     context = root.find(f"{{{windows.NAMESPACE}}}Actions")
     assert context is not None
@@ -235,7 +226,7 @@ def test_windows_task_xml_follows_schema_elements_and_order(cron: str, plan: Sch
 @pytest.mark.integration
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="no systemd-analyze here")
 @pytest.mark.parametrize("is_daemon", [False, True])
-@pytest.mark.parametrize("cron", ["0 */6 * * *", "*/7 1-5,9 1,15 jan-mar mon"])
+@pytest.mark.parametrize("cron", ["0 */6 * * *", "*/7 1-5,9 * * mon"])
 def test_systemd_analyze_accepts_the_generated_units(
     cron: str, is_daemon: bool, plan: SchedulePlan, tmp_path: Path
 ) -> None:
