@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing, nullcontext
+from contextlib import AbstractContextManager, closing
 from typing import Any, NamedTuple
 
 from peer.kernel.base.config import settings, settings_editor
@@ -25,8 +25,6 @@ from peer.service.scheduling.plan import (
     SERVICE_SUFFIX,
     UNIT_PREFIX,
     InstallStep,
-    RemoveFile,
-    RunCommand,
     SchedulePlan,
     Scheduler,
     SchedulerError,
@@ -77,7 +75,6 @@ def install_schedule(
     scheduler: str | None = None,
     *,
     daemon: bool | None = None,
-    dry_run: bool = False,
     on_fallback: Callable[[str, str], None] | None = None,
 ) -> dict[str, Any]:
     """Install a job in the system's scheduler that runs a peer's ticks.
@@ -89,11 +86,10 @@ def install_schedule(
         cron: A cron expression that replaces the setting `schedule.cron`, or None.
         scheduler: The scheduler's name, or None for the first one that works.
         daemon: Whether the peer also gets a service, or None to leave that unchanged.
-        dry_run: Plan the steps without applying them.
         on_fallback: Called with the chosen scheduler's name and the problem of each skipped one.
 
     Returns:
-        A JSON summary of the job and the installation steps. With launchd, `access_problem` says
+        A JSON summary of the job. With launchd, `access_problem` says
         why a test job could not read the shared folder, or is None. The job is installed either
         way, so that it starts to work once access is granted.
 
@@ -106,29 +102,23 @@ def install_schedule(
     daemon = service.is_service_enabled(folder) if daemon is None else daemon
     service_plan, _, _ = _build_plan(home, folder, identity, cron, daemon=True)
     is_switched |= daemon != service.is_service_enabled(folder)
-    with _lock_schedule(folder, dry_run):
+    with _lock_schedule(folder):
         plan, candidates, host = _build_plan(home, folder, identity, cron, daemon=False)
-        selected, problems = _select_scheduler(scheduler, candidates, host, folder, dry_run)
+        selected, problems = _select_scheduler(scheduler, candidates, host, folder)
         steps = select.plan_install_steps(plan, selected, candidates)
-        if not dry_run:
-            make_private_file(plan.log)  # The scheduler would create it readable by everyone.
-            host.apply_steps(steps)
-            _save_schedule_settings(folder, cron)
+        make_private_file(plan.log)  # The scheduler would create it readable by everyone.
+        host.apply_steps(steps)
+        _save_schedule_settings(folder, cron)
         if daemon:
-            steps += _install_service(service_plan, selected, candidates, dry_run=dry_run)
+            steps += _install_service(service_plan, selected, candidates)
         elif is_switched:
-            steps += _remove_service(folder, service_plan.label, candidates, dry_run=dry_run)
+            steps += _remove_service(folder, service_plan.label, candidates)
     # Report skipped schedulers last, so that an installation error takes precedence.
     if on_fallback is not None:
         for problem in problems:
             on_fallback(selected.name, problem)
-    changes = {
-        "changed": bool(steps) or is_switched,
-        "dry_run": dry_run,
-        "steps": list(map(_step_to_json, steps)),
-    }
-    summary = _plan_to_json(plan, selected, daemon) | changes
-    if isinstance(selected, Launchd) and not dry_run:
+    summary = _plan_to_json(plan, selected, daemon) | {"changed": bool(steps) or is_switched}
+    if isinstance(selected, Launchd):
         summary["access_problem"] = find_access_problem(selected, plan)
     return summary
 
@@ -159,9 +149,9 @@ def install_squad_service(home: str, folder: str, identity: Identity) -> None:
             return
     plan, candidates, _ = _build_plan(home, folder, identity, None, daemon=True)
     tick_label = plan.label.removesuffix(SERVICE_SUFFIX)
-    with _lock_schedule(folder, dry_run=False):
+    with _lock_schedule(folder):
         if installations := select.find_installations(candidates, tick_label):
-            _install_service(plan, installations[0][0], candidates, dry_run=False)
+            _install_service(plan, installations[0][0], candidates)
 
 
 def _can_start_service(scheduler: Scheduler, plan: SchedulePlan) -> bool:
@@ -170,29 +160,24 @@ def _can_start_service(scheduler: Scheduler, plan: SchedulePlan) -> bool:
 
 
 def _install_service(
-    plan: SchedulePlan, selected: Scheduler, candidates: list[Scheduler], *, dry_run: bool
+    plan: SchedulePlan, selected: Scheduler, candidates: list[Scheduler]
 ) -> list[InstallStep]:
     """Enable and start a service, and return the steps in the schedulers."""
     manager_command = selected.build_start_command(plan.label)
-    if not dry_run:
-        service.enable_service(plan.folder, list(plan.command), manager_command)
+    service.enable_service(plan.folder, list(plan.command), manager_command)
     if _can_start_service(selected, plan):
         steps = select.plan_install_steps(plan, selected, candidates)
     else:
         steps = select.plan_removal_steps(plan.label, candidates)
-    if not dry_run:
-        Host(os.environ).apply_steps(steps)
-        service.revive_service(plan.folder)
+    Host(os.environ).apply_steps(steps)
+    service.revive_service(plan.folder)
     return steps
 
 
-def _remove_service(
-    folder: str, label: str, candidates: list[Scheduler], *, dry_run: bool
-) -> list[InstallStep]:
+def _remove_service(folder: str, label: str, candidates: list[Scheduler]) -> list[InstallStep]:
     steps = select.plan_removal_steps(label, candidates)
-    if not dry_run:
-        service.disable_service(folder)
-        Host(os.environ).apply_steps(steps)
+    service.disable_service(folder)
+    Host(os.environ).apply_steps(steps)
     return steps
 
 
@@ -325,42 +310,29 @@ def describe_cron(cron: str) -> str:
     return f"at {cron}"
 
 
-def remove_schedule(
-    home: str, folder: str, identity: Identity, *, dry_run: bool = False
-) -> dict[str, Any]:
+def remove_schedule(home: str, folder: str, identity: Identity) -> dict[str, Any]:
     """Remove a peer's job from every scheduler that has it, and stop its service.
 
     Args:
         home: The home that contains the peer.
         folder: The peer's directory.
         identity: The peer.
-        dry_run: Plan the steps without applying them.
 
     Returns:
-        A JSON summary of the removal steps.
+        A JSON summary, in which `changed` says whether there was a job or a service.
     """
-    with _lock_schedule(folder, dry_run):
+    with _lock_schedule(folder):
         plan, candidates, host = _build_plan(home, folder, identity, None, daemon=False)
         steps = select.plan_removal_steps(plan.label, candidates)
-        if not dry_run:
-            host.apply_steps(steps)
+        host.apply_steps(steps)
         had_service = service.is_service_enabled(folder)
-        steps += _remove_service(folder, plan.label + SERVICE_SUFFIX, candidates, dry_run=dry_run)
-    return {
-        "peer": identity.name,
-        "label": plan.label,
-        "changed": bool(steps) or had_service,
-        "dry_run": dry_run,
-        "steps": list(map(_step_to_json, steps)),
-    }
+        steps += _remove_service(folder, plan.label + SERVICE_SUFFIX, candidates)
+    return {"peer": identity.name, "label": plan.label, "changed": bool(steps) or had_service}
 
 
-def _lock_schedule(folder: str, dry_run: bool) -> AbstractContextManager[None]:
+def _lock_schedule(folder: str) -> AbstractContextManager[None]:
     """Serialize schedule changes within a home, because its peers share one crontab."""
-    folder_of_peers = os.path.dirname(folder)
-    return (
-        nullcontext() if dry_run else wait_for_lock(folder_of_peers, "schedule.lock", lambda: None)
-    )
+    return wait_for_lock(os.path.dirname(folder), "schedule.lock", lambda: None)
 
 
 def find_installed_cron(folder: str, identity: Identity) -> str | None:
@@ -408,9 +380,9 @@ def _build_plan(
 
 
 def _select_scheduler(
-    name: str | None, candidates: list[Scheduler], host: Host, folder: str, dry_run: bool
+    name: str | None, candidates: list[Scheduler], host: Host, folder: str
 ) -> tuple[Scheduler, list[str]]:
-    """Choose the named or first usable scheduler. In a dry run it need not be usable."""
+    """Choose the named or first usable scheduler."""
     eligible = candidates
     if name is not None:
         eligible = [select.get_scheduler(name, host, folder)]
@@ -419,8 +391,6 @@ def _select_scheduler(
     try:
         return select.select_scheduler(eligible)
     except SchedulerError as error:
-        if dry_run:
-            return eligible[0], []
         alternatives = [
             candidate.name
             for candidate in candidates
@@ -447,11 +417,3 @@ def _plan_to_json(plan: SchedulePlan, selected: Scheduler, daemon: bool) -> dict
         "test": advice.test,
         "notes": list(advice.notes),
     }
-
-
-def _step_to_json(step: InstallStep) -> dict[str, str]:
-    if isinstance(step, RunCommand):
-        return {"run": " ".join(step.argv)} | ({"text": step.stdin} if step.stdin else {})
-    if isinstance(step, RemoveFile):
-        return {"remove": step.path}
-    return {"write": step.path, "text": step.text}

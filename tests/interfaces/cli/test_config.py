@@ -120,7 +120,7 @@ def test_invalid_settings_file_stops_tick_with_explanation(peer: PeerCli) -> Non
             ("tick",),
             ("tick", "--spread"),
             ("config", "show"),
-            ("config", "schedule", "install", "--dry-run"),
+            ("config", "schedule", "install"),
         ):
             result = peer(*args, "--as", "core", code=2)
             assert f"{file}" in result.stderr

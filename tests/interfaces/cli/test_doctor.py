@@ -129,10 +129,11 @@ def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) ->
     for path in protected[2:]:
         path.write_bytes(b"under way")
     before = _snapshot_files(cli.base)
-    dry = cli("doctor", "--fix", "--dry-run", "--json", code=1)
-    assert dry.json["fixes"] == []
-    assert _snapshot_files(cli.base) == before, "a dry run changes nothing"
-    safe = [(entry["check"], entry["severity"]) for entry in dry.json["checks"] if entry["fixable"]]
+    check = cli("doctor", "--json", code=1)
+    assert _snapshot_files(cli.base) == before, "a check changes nothing"
+    safe = [
+        (entry["check"], entry["severity"]) for entry in check.json["checks"] if entry["fixable"]
+    ]
     assert set(safe) == {
         ("home", "critical"),
         ("core: permissions", "warn"),
@@ -140,7 +141,6 @@ def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) ->
         ("core: leftovers", "warn"),
         ("scout: folder", "warn"),
     }
-    assert "--fix would apply this fix" in cli("doctor", "--fix", "--dry-run", code=1).stdout
     assert "`peer doctor --fix` applies this fix" in cli("doctor", code=1).stdout
     result = cli("doctor", "--fix", "--json")
     assert result.json["ok"]
@@ -177,7 +177,6 @@ def test_apply_fixes_reports_a_repair_that_fails(cli: PeerCli) -> None:
 
     results = apply_fixes([finding_warn("a", "wrong", "do it", refuse), finding_ok("b", "well")])
     assert results == [FixResult("a", "wrong", "[Errno 1] Operation not permitted")]
-    cli("doctor", "--dry-run", code=2)
 
 
 @pytest.mark.integration

@@ -66,8 +66,6 @@ def test_schedule_can_be_installed_shown_and_removed_idempotently(
 def test_schedule_install_saves_its_cron_option_as_a_setting(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
-    peer("config", "schedule", "install", "--cron", "5 */2 * * *", "--dry-run")
-    assert not (peer.get_peer_dir("core") / "settings.toml").exists()
     peer("config", "schedule", "install", "--cron", "5 */2 * * *")
     rows = {row["name"]: row for row in peer("config", "show", "--json").json}
     assert rows["schedule.cron"]["value"] == "5 */2 * * *"
@@ -84,30 +82,11 @@ def test_schedule_install_saves_its_cron_option_as_a_setting(
     assert peer("config", "schedule", "show", "--json").json["current"] is True
 
 
-def test_schedule_dry_run_changes_nothing(peer: PeerCli, tools: FakeSchedulerTools) -> None:
-    tools.crontab = "# mine\n"
-    value = peer("config", "schedule", "install", "--dry-run", "--json").json
-    assert (value["changed"], value["dry_run"]) == (True, True)
-    result = peer("config", "schedule", "install", "--dry-run").stdout
-    assert "OnCalendar=" in result
-    result = peer("config", "schedule", "install", "--scheduler", "cron", "--dry-run").stdout
-    assert "run crontab -" in result
-    assert "| # mine" in result
-    assert tools.modifying_calls == []
-    assert list_unit_files(tools) == []
-    assert tools.crontab == "# mine\n"
-    peer("config", "schedule", "install", "--scheduler", "cron")
-    value = peer("config", "schedule", "remove", "--dry-run", "--json").json
-    assert (value["changed"], value["dry_run"]) == (True, True)
-    assert peer("config", "schedule", "show", "--json").json["scheduler"] == "cron"
-
-
-def test_schedule_dry_run_shows_the_job_even_if_no_scheduler_is_available(
+def test_schedule_install_fails_if_no_scheduler_is_available(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
     for tool in ("systemctl", "crontab"):
         tools.uninstall(tool)
-    assert "[Timer]" in peer("config", "schedule", "install", "--dry-run").stdout
     stderr = peer("config", "schedule", "install", code=1).stderr
     assert "systemctl" in stderr
     assert "crontab" in stderr
@@ -241,8 +220,6 @@ def test_scheduled_job_still_works_after_the_same_peer_name_joins_a_second_netwo
 def test_schedule_install_saves_schedule_environment_variables_as_settings(peer: PeerCli) -> None:
     """The scheduled job lacks these variables, so its heartbeats would announce the wrong time."""
     env = {"PEER_SCHEDULE_CRON": "0 9 * * *", "PEER_SCHEDULE_SPREAD_S": "7"}
-    peer("config", "schedule", "install", "--dry-run", env=env)
-    assert not (peer.get_peer_dir("core") / "settings.toml").exists()
     peer("config", "schedule", "install", env=env)
     assert peer("config", "schedule", "show", "--json").json["current"] is True
     peer("tick")
@@ -340,11 +317,6 @@ def test_default_schedule_fails_and_removes_a_test_job_that_never_reports(
     with pytest.raises(SchedulerError, match="permission dialog"):
         install_default_schedule(str(peer.home), folder, read_identity(folder), None)
     assert len(list(tools.base.glob("agent.*"))) == 1
-
-
-def test_launchd_dry_run_starts_no_test_job(peer: PeerCli, tools: FakeSchedulerTools) -> None:
-    peer(*INSTALL_WITH_LAUNCHD, "--dry-run")
-    assert tools.modifying_calls == []
 
 
 def test_schedule_install_creates_a_private_log_for_cron(peer: PeerCli) -> None:

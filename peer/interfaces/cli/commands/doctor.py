@@ -20,7 +20,7 @@ from peer.service.doctor.checks import run_diagnostics
 from peer.service.findings import Finding, FixResult, fix_and_recheck
 from peer.service.hooks import ServiceHooks
 from peer.service.installation.uninstall import plan_uninstall
-from soma_protocol.errors import HomeError, NotFoundError, UsageError
+from soma_protocol.errors import HomeError, NotFoundError
 
 SEVERITY_LABELS = {"ok": "ok  ", "warn": "warn", "critical": "FAIL"}
 _PATH_INDENT = " " * 8
@@ -28,11 +28,10 @@ _PATH_INDENT = " " * 8
 
 @click.command(
     cls=PeerCommand,
-    examples=["peer doctor", "peer doctor --as core --json", "peer doctor --fix --dry-run"],
+    examples=["peer doctor", "peer doctor --as core --json", "peer doctor --fix"],
 )
 @click.option("--fix", is_flag=True, help="Fix what can safely be fixed, and check again")
-@click.option("--dry-run", is_flag=True, help="With --fix: only show what it would fix")
-def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
+def command(invocation: Invocation, fix: bool) -> None:
     """Check the shared folder, permissions, keys, database, clock and installed commands.
 
     Each problem is shown with its fix. --fix applies the safe fixes: permissions of the home, your
@@ -40,10 +39,8 @@ def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
     installs. Exits with 0 if there is no problem, 5 for a problem with the shared folder, and 1
     otherwise.
     """
-    if dry_run and not fix:
-        raise UsageError("--dry-run requires --fix; without --fix nothing is changed")
     fix_results: list[FixResult] = []
-    if fix and not dry_run:
+    if fix:
         findings, fix_results = fix_and_recheck(lambda: _run_checks(invocation))
     else:
         findings = _run_checks(invocation)
@@ -57,7 +54,7 @@ def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
     if fix:
         value["fixes"] = [result._asdict() for result in fix_results]
     output.print_result(
-        invocation, value, lambda: _format_findings(findings, fix_results, fix, is_set_up)
+        invocation, value, lambda: _format_findings(findings, fix_results, is_set_up)
     )
     raise click.exceptions.Exit(code)
 
@@ -100,7 +97,7 @@ def _format_paths(paths: Sequence[str]) -> list[str]:
 
 
 def _format_findings(
-    findings: list[Finding], fix_results: list[FixResult], fix: bool, is_set_up: bool
+    findings: list[Finding], fix_results: list[FixResult], is_set_up: bool
 ) -> Iterator[str]:
     """Yield the applied fixes, each finding with its remedy, and a summary."""
     name_width = max(len(finding.check) for finding in findings)
@@ -118,10 +115,7 @@ def _format_findings(
         if remedy:
             yield f"{' ' * (name_width + 8)}→ {output.sanitize_line(remedy)}"
         if repair and not fix_results:
-            fix_hint = (
-                "--fix would apply this fix" if fix else "`peer doctor --fix` applies this fix"
-            )
-            yield f"{' ' * (name_width + 8)}→ {fix_hint}"
+            yield f"{' ' * (name_width + 8)}→ `peer doctor --fix` applies this fix"
     problems = sum(finding.severity == "critical" for finding in findings)
     warnings = sum(finding.severity == "warn" for finding in findings)
     if problems:

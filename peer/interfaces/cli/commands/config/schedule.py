@@ -35,7 +35,6 @@ SCHEDULER_OPTION = click.option(
     type=SCHEDULERS,
     help="Scheduler to use  [default: the first that works]",
 )
-DRY_RUN_OPTION = click.option("--dry-run", is_flag=True, help="Show the steps without running them")
 
 
 @group.group("schedule", examples=["peer config schedule install", "peer config schedule show"])
@@ -48,7 +47,7 @@ def command(invocation: Invocation) -> None:
     examples=[
         "peer config schedule install",
         'peer config schedule install --cron "0 */2 * * *" --as core',
-        "peer config schedule install --scheduler cron --dry-run",
+        "peer config schedule install --scheduler cron",
         "peer config schedule install --daemon --all",
     ],
 )
@@ -56,14 +55,12 @@ def command(invocation: Invocation) -> None:
 @SCHEDULER_OPTION
 @DAEMON_OPTION
 @ALL_OPTION
-@DRY_RUN_OPTION
 def install_job(
     invocation: Invocation,
     cron: str | None,
     scheduler: str | None,
     daemon: bool | None,
     all_peers: bool,
-    dry_run: bool,
 ) -> None:
     """Install a job that runs `peer tick` regularly.
 
@@ -77,15 +74,13 @@ def install_job(
         cron=cron,
         scheduler=scheduler,
         daemon=daemon,
-        dry_run=dry_run,
         on_fallback=_warn_about_fallback,
     )
     access_problems = list[str]()
 
     def install_for_peer(folder: str, identity: Identity) -> dict[str, Any]:
         value = action(folder, identity)
-        if not dry_run:
-            _record_environment(folder, identity)
+        _record_environment(folder, identity)
         if problem := value.get("access_problem"):
             access_problems.append(f"{identity.name} is scheduled, but {problem}")
         return value
@@ -105,14 +100,11 @@ def show_job(invocation: Invocation, all_peers: bool) -> None:
     _run_for_peers(invocation, all_peers, action, _format_schedule)
 
 
-@command.command(
-    "remove", examples=["peer config schedule remove", "peer config schedule remove --dry-run"]
-)
+@command.command("remove", examples=["peer config schedule remove"])
 @ALL_OPTION
-@DRY_RUN_OPTION
-def remove_job(invocation: Invocation, all_peers: bool, dry_run: bool) -> None:
+def remove_job(invocation: Invocation, all_peers: bool) -> None:
     """Remove the job and the service; the peer itself is not changed."""
-    action = partial(remove_schedule, invocation.home, dry_run=dry_run)
+    action = partial(remove_schedule, invocation.home)
     _run_for_peers(invocation, all_peers, action, _format_removal, output.print_committed)
 
 
@@ -162,10 +154,6 @@ def _format_install(value: dict[str, Any]) -> Iterator[str]:
     schedule = f"{'checks its service' if value['daemon'] else 'runs'} at {value['cron']}"
     if not value["changed"]:
         yield f"{name}  is already installed with {value['scheduler']}, and {schedule}"
-    elif value["dry_run"]:
-        yield f"{name}  would be installed with {value['scheduler']}:"
-        yield from _format_steps(value["steps"])
-        return
     else:
         yield f"{name}  is installed with {value['scheduler']}, and {schedule}"
     yield from _format_advice(value)
@@ -202,16 +190,5 @@ def _format_removal(value: dict[str, Any]) -> Iterator[str]:
     name = output.bold(value["peer"])
     if not value["changed"]:
         yield f"{name}  is not scheduled; nothing to do"
-    elif value["dry_run"]:
-        yield f"{name}  would be removed:"
-        yield from _format_steps(value["steps"])
     else:
         yield f"{name}  is no longer scheduled"
-
-
-def _format_steps(steps: list[dict[str, str]]) -> Iterator[str]:
-    for step in steps:
-        action = next(iter(step))
-        yield output.Verbatim(f"  {action} {output.sanitize_line(step[action])}")
-        for text in step.get("text", "").splitlines():
-            yield f"    | {output.sanitize_text(text)}"
