@@ -11,6 +11,7 @@ are also listed periodically.
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -21,7 +22,6 @@ from peer.service.daemon.alerts import AlertScanner, FeedTracker
 from soma_protocol.errors import MissingError, WrongShareError
 from soma_registry import inbox, layout
 from soma_registry.batch import get_batching
-from soma_registry.probe import silence_watchdog_logging
 
 if TYPE_CHECKING:
     from watchdog.observers.api import ObservedWatch
@@ -142,7 +142,7 @@ class NativeNotifier:
                 on_change()
 
         _disable_rename_delay()
-        silence_watchdog_logging()
+        _silence_watchdog_logging()
         self._root = root
         self._run_with_watchdog = run_with_watchdog
         self._handler = Handler()
@@ -218,3 +218,8 @@ def _disable_rename_delay() -> None:
         from watchdog.observers.inotify_move_event_grouper import InotifyMoveEventGrouper
 
         InotifyMoveEventGrouper.delay = 0.0
+
+
+def _silence_watchdog_logging() -> None:
+    """Suppress the harmless errors that the `watchdog` library logs when its threads stop."""
+    logging.getLogger("watchdog.observers.inotify").setLevel(logging.CRITICAL)

@@ -60,11 +60,10 @@ from soma_protocol.errors import (
     UsageError,
 )
 from soma_protocol.names import get_worker_pool
-from soma_registry import layout, peer_folder, steward_documents
+from soma_registry import peer_folder, steward_documents
 from soma_registry.git.remote import GitError
 from soma_registry.git.url import parse_git_location
 from soma_registry.interface import Share
-from soma_registry.probe import probe_drive
 
 PACKAGES = ("peer", "soma_protocol", "soma_registry")
 MIN_PYTHON_VERSION = (3, 11)
@@ -365,7 +364,7 @@ def _check_own_files(share: Share, identity: Identity, folder: str, clock: Clock
             if acquired:
                 yield from _probe_write(share, identity)
                 if on_drive:
-                    yield from _probe_drive(identity, clock)
+                    yield _describe_drive(identity)
     except HomeError as error:
         yield finding_from_error(f"{identity.name}: lock", error)
 
@@ -392,23 +391,16 @@ def _probe_write(share: Share, identity: Identity) -> Findings:
         )
 
 
-def _probe_drive(identity: Identity, clock: Clock) -> Findings:
-    """Report the drive's type and any weaknesses compared with a local disk."""
-    check = f"{identity.name}: drive"
+def _describe_drive(identity: Identity) -> Finding:
+    """Report the drive's type, its main limitation and how `peer run` notices changes on it."""
     filesystem = get_storage_type(identity.share)
     kind = drives.classify_drive(filesystem, identity.share)
-    peer_path = os.path.join(identity.share, *layout.peer_folder(identity.name).split("/"))
-    capabilities = probe_drive(peer_path, clock.monotonic_ms)
     watch_text = "changes are detected immediately"
-    if drives.select_watch_mode(kind, capabilities) == "polling":
+    if kind.watch_mode == "polling":
         watch_text = f"changes are polled every {drives.MIN_NETWORK_POLL_S} s"
     caveat = f"; {kind.caveat}" if kind.caveat else ""
-    yield finding_ok(
-        check, f"looks like {kind.label} ({filesystem or 'unknown'}): {watch_text}{caveat}"
-    )
-    for weakness in drives.list_drive_weaknesses(capabilities):
-        remedy = "no action is needed; every message is resent until its recipient acknowledges it"
-        yield finding_warn(check, weakness, remedy)
+    text = f"looks like {kind.label} ({filesystem or 'unknown'}): {watch_text}{caveat}"
+    return finding_ok(f"{identity.name}: drive", text)
 
 
 def _check_free_space(check: str, path: str) -> Findings:

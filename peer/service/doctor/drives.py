@@ -1,4 +1,4 @@
-"""Classify the drive that holds a shared folder, from its file system type and a probe.
+"""Classify the drive that holds a shared folder, from its file system type.
 
 The result tells the user what to expect and selects the watch mode of `peer run`. Correctness does
 not depend on it, because peers treat every drive as unreliable.
@@ -11,11 +11,9 @@ from typing import Literal
 
 from peer.kernel.platform.drives import CLOUD, is_network_filesystem
 from soma_protocol.records import record
-from soma_registry.probe import DriveCapabilities
 
 WatchMode = Literal["native", "polling"]
 MIN_NETWORK_POLL_S = 2  # On CIFS and NFS, an earlier read may return stale data.
-_SLOW_MS = 100
 
 
 @record
@@ -65,27 +63,3 @@ def classify_drive(filesystem: str, root: str) -> DriveKind:
     if prefixes:
         return _KINDS[max(prefixes, key=len)]
     return _NETWORK if is_network_filesystem(filesystem) else _LOCAL
-
-
-def select_watch_mode(kind: DriveKind, probe: DriveCapabilities) -> WatchMode:
-    """Return how to detect new files on a drive: "polling" if a test saw no change events.
-
-    Otherwise it is the usual mode for that kind of drive.
-    """
-    return kind.watch_mode if probe.supports_change_events else "polling"
-
-
-def list_drive_weaknesses(probe: DriveCapabilities) -> list[str]:
-    """Describe each way in which a probed drive is weaker or slower than a local disk."""
-    weaknesses = []
-    if not probe.supports_replace:
-        weaknesses.append("files cannot be replaced atomically")
-    if not probe.supports_exclusive_create:
-        weaknesses.append("exclusive file creation is not supported")
-    if not (probe.syncs_files and probe.syncs_folders):
-        weaknesses.append("the drive does not confirm that writes are durable")
-    if max(probe.write_ms, probe.list_ms) >= _SLOW_MS:
-        weaknesses.append(
-            f"the drive is slow: a write takes {probe.write_ms} ms and a listing {probe.list_ms} ms"
-        )
-    return weaknesses
