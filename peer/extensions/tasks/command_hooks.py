@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 class TaskCommandHooks(CommandHooks):
     """The hooks of this extension."""
 
-    def fetch_updates(self, peer: Peer, *, is_repeat: bool) -> None:
+    def fetch_updates(self, peer: Peer) -> None:
         """Tick if tasks on other machines may have changed."""
         if has_tasks(peer.local):
             from peer.extensions.tasks.api import Tasks

@@ -12,11 +12,8 @@ if TYPE_CHECKING:
 class CommandHooks:
     """An extension's part in the commands of the core."""
 
-    def fetch_updates(self, peer: Peer, *, is_repeat: bool) -> None:
-        """Read news from the shared folder before a view, or set `peer.warning`.
-
-        A command then reads the heartbeats, except while it redraws its screen (`is_repeat`).
-        """
+    def fetch_updates(self, peer: Peer) -> None:
+        """Read news from the shared folder before a view, or set `peer.warning`."""
 
     def admits_task_agent(self, peer: Peer, attempt_id: str) -> bool:
         """Return whether it runs the attempt in `PEER_TASK`, whose agent may then use commands.

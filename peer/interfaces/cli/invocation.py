@@ -117,20 +117,16 @@ def _omit_running(folders: list[str]) -> list[str]:
     return [folder for folder in folders if not lock.is_held(folder, lock.DAEMON_LOCK)]
 
 
-def fetch_updates(peer: Peer, *, is_repeat: bool = False) -> None:
+def fetch_updates(peer: Peer) -> None:
     """Read the changes since the last tick, which is hours ago on a machine that has just woken.
 
     A failure leaves the stored state, and sets `peer.warning` if it may be out of date.
-
-    Args:
-        peer: The opened peer.
-        is_repeat: Whether a screen is being redrawn. Only the extensions fetch then.
     """
     from peer.interfaces.api.hooks import CommandHooks
     from peer.kernel.tick.receiving import fetch_presence
 
     for hooks in list_hooks(CommandHooks):
-        hooks.fetch_updates(peer, is_repeat=is_repeat)
-    if not (peer.warning or is_repeat):
+        hooks.fetch_updates(peer)
+    if not peer.warning:
         with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
             fetch_presence(peer.local)

@@ -39,14 +39,14 @@ _AGENT_COMMANDS = {
     "charter value": "list",
     "config": "schedule",
     "config schedule": "show",
-    "knowledge": "add ask dispute endorse experts feed graph list retract search show",
-    "member": "list reputation show",
+    "knowledge": "add ask dispute endorse experts feed list retract search show",
+    "member": "list reputation",
     "message": "alert cancel erase outbox reply save show thread trace",
     "network": "link show",
     "network link": "list",
     "squad": "list",
     "status": "attention show spend",
-    "steward": "approvals verify",
+    "steward": "approvals",
 }
 # The flags of those commands that also need the user.
 _USER_FLAGS = ("doctor --fix",)

@@ -18,7 +18,6 @@ from peer.kernel.base.text import Row, format_minute, format_timestamp
 from peer.kernel.delivery.cluster_budgets import list_cluster_budgets
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.health import liveness
-from peer.kernel.health.heartbeats import get_last_tick_ms, get_next_tick_ms
 from peer.kernel.storage import state_keys, statistics
 from peer.kernel.storage.paths import diagnose_unwritable_disk
 from peer.trust.governance.authorization import get_authorization
@@ -41,10 +40,10 @@ def build_status(peer: LocalPeer) -> Status:
     home = peer.home
     state = peer.home.state
     auth = get_authorization(peer)
-    last_tick_ms = get_last_tick_ms(peer)
+    last_tick_ms = _get_last_tick_ms(peer)
     now_ms = peer.clock.wall_ms()
     report = state.get(state_keys.TICK_REPORT)
-    next_tick_ms = get_next_tick_ms(peer)
+    next_tick_ms = _get_next_tick_ms(peer)
     outage = next((item for item in action_items if item.kind == "outage"), None)
     outbox_counts = statistics.count_unacknowledged_messages(home.db)
     neighbours = _list_neighbour_rows(peer, outage)
@@ -92,6 +91,24 @@ def build_status(peer: LocalPeer) -> Status:
         action_items=tuple(action_items),
         details=details,
     )
+
+
+def _get_last_tick_ms(peer: LocalPeer) -> int | None:
+    """Return the Unix time at which the last tick ended or failed, or None if none has run."""
+    state = peer.home.state
+    return max(state.get(state_keys.LAST_TICK_AT), state.get(state_keys.TICK_ENDED_AT)) or None
+
+
+def _get_next_tick_ms(peer: LocalPeer) -> int | None:
+    """Return the Unix time by which the last heartbeat promised the next one.
+
+    The time is in the past if a tick is overdue. Returns None before the first heartbeat.
+    """
+    data = peer.home.state.get(state_keys.HEARTBEAT)
+    if data is None:
+        return None
+    heartbeat = canonical.decode(data)["signed"]  # This peer wrote it, so it needs no validation.
+    return int(heartbeat["at"] + heartbeat["next_tick_ms"])
 
 
 def _list_agents(peer: LocalPeer) -> list[AgentSummary]:

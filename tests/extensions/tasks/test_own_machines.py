@@ -235,7 +235,6 @@ def test_output_for_own_machines_avoids_the_term(laptop: PeerCli) -> None:
         "task list",
         f"task show {task_id}",
         "member list",
-        "member show server",
         "status report",
         "agent briefing",
         "network show",

@@ -158,7 +158,6 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
         "send librarian hello",
         "member list",
         "status",
-        "member show",
         "inbox",
         "message outbox",
         "status attention",

@@ -223,7 +223,7 @@ def test_schedule_install_saves_schedule_environment_variables_as_settings(peer:
     peer("config", "schedule", "install", env=env)
     assert peer("config", "schedule", "show", "--json").json["current"] is True
     peer("tick")
-    assert peer("member", "show", "--json").json["next_tick_s"] > 23 * 3600
+    assert peer("status", "--json").json["next_tick_s"] > 23 * 3600
     peer("config", "schedule", "install", "--cron", "30 11 * * *", env=env)
     rows = {row["name"]: row["value"] for row in peer("config", "show", "--json").json}
     assert rows["schedule.cron"] == "30 11 * * *"

@@ -1,13 +1,9 @@
-"""`peer status`, `peer member show` and `peer message trace`."""
+"""`peer status` and `peer message trace`."""
 
 from __future__ import annotations
 
 import os
-import pty
 import re
-import select
-import signal
-import subprocess
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,7 +16,7 @@ from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import select_identity
 from peer.kernel.tick.phases import run_tick
 from soma_protocol import peer_documents
-from soma_protocol.peer_documents import verify_heartbeat, verify_receipt
+from soma_protocol.peer_documents import verify_receipt
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 
@@ -172,55 +168,6 @@ def test_status_before_first_tick_suggests_tick(peer: PeerCli) -> None:
     result = peer("status", "--as", "newcomer")
     assert "never" in result.stdout
     assert "`peer tick --as newcomer`" in result.stdout
-    assert "never synced" in peer("member", "show", "--as", "newcomer").stdout
-
-
-def test_heartbeat_command_shows_last_and_next_tick(peer: PeerCli) -> None:
-    peer("tick", "--all")
-    own = peer("member", "show", "--as", "core", "--json").json
-    assert (own["name"], own["source"], own["seq"], own["lifecycle"]) == (
-        "core",
-        "home",
-        3,
-        "idle",
-    )
-    assert own["last_tick_s"] < 60
-    assert 0 < own["next_tick_s"] <= 6 * 3600 + 60
-    other = peer("member", "show", "--as", "core", "librarian", "--json").json
-    assert (other["source"], other["state"], other["error"]) == ("share", "alive", None)
-    assert {head["document_type"] for head in other["heads"]} >= {"soma/root/1", "soma/roster/1"}
-    seen = peer("member", "show", "--as", "librarian", "core", "--json").json
-    assert abs(seen["next_tick_s"] - own["next_tick_s"]) < 60, (
-        "both peers expect the same next tick"
-    )
-    assert own["next_tick_s"] > 6 * 3600 - 60
-    text = peer("member", "show", "--as", "core", "librarian").stdout
-    assert "next tick" in text
-    assert "root 1" in text
-    peer("member", "show", "--as", "core", "nobody", code=3)
-
-
-def test_heartbeat_command_uses_cached_copy_when_shared_folder_is_missing(peer: PeerCli) -> None:
-    os.rename(peer.share, f"{peer.share}.away")
-    result = peer("member", "show", "--as", "core", "librarian", "--json")
-    assert result.json["source"] == "remembered"
-    assert result.json["seq"] == 1  # core ticked before librarian
-    assert result.json["software"] is None
-    assert result.stderr.startswith("peer: ")
-    assert "as of your last tick" in peer("member", "show", "--as", "core", "librarian").stdout
-    assert peer("member", "show", "--as", "core").stdout
-
-
-def test_heartbeat_command_ignores_forged_heartbeat(peer: PeerCli) -> None:
-    scout = open_peer(*select_identity(str(peer.home), "peers", "scout", None))
-    path = peer.share / "peers" / "librarian" / "heartbeat.json"
-    heartbeat = verify_heartbeat(path.read_bytes(), scout.identity.network, "librarian@lab")
-    forged = replace(heartbeat, key=scout.signer.key, seq=99, lifecycle="left")
-    path.write_bytes(peer_documents.sign_peer_document(forged, scout.signer))
-    scout.home.close()
-    summary = peer("member", "show", "--as", "core", "librarian", "--json").json
-    assert (summary["source"], summary["seq"]) == ("remembered", 1)
-    assert "not signed by an active key of librarian" in summary["error"]
 
 
 def list_stages(rows: list[dict[str, str]]) -> list[str]:
@@ -351,48 +298,3 @@ def test_trace_of_published_item_shows_every_local_recipient(peer: PeerCli) -> N
     assert [side["peer"] for side in trace["other_peers"]] == ["librarian", "scout"]
     assert all("received" in list_stages(side["events"]) for side in trace["other_peers"])
     assert trace["share"]["facts"] == []
-
-
-@pytest.mark.integration
-def test_status_watch_redraws_until_interrupted(peer: PeerCli) -> None:
-
-    os.rename(peer.share, f"{peer.share}.away")  # Only the home is needed.
-    controller, terminal = pty.openpty()
-    process = subprocess.Popen(
-        peer.build_argv("status", "--watch", "--as", "core"),
-        stdin=terminal,
-        stdout=terminal,
-        stderr=subprocess.PIPE,
-        cwd=peer.base,
-        env=peer.environment | {"TERM": "xterm", "LINES": "24"},
-    )
-    assert process.stderr is not None
-    try:
-        seen = _read_until(controller, b"core@lab", 1)
-        assert seen.startswith(b"\x1b[?1049h"), "it uses the alternate screen"
-        peer("send", "scout", "hello", "--as", "core")
-        _read_until(controller, b"1 queued", 1)
-        process.send_signal(signal.SIGINT)
-        _read_until(controller, b"\x1b[?1049l", 1)  # The original screen is restored.
-        assert process.wait(30) == 0
-        with process.stderr as stderr:
-            assert stderr.read() == b""
-    finally:
-        process.kill()
-        process.wait()
-        os.close(terminal)
-        os.close(controller)
-
-
-def test_status_watch_requires_a_terminal(peer: PeerCli) -> None:
-    assert "needs a terminal" in peer("status", "--watch", "--as", "core", code=2).stderr
-
-
-def _read_until(descriptor: int, marker: bytes, times: int) -> bytes:
-    """Read from a terminal until `marker` has appeared `times` times."""
-    seen = b""
-    while seen.count(marker) < times:
-        ready, _, _ = select.select([descriptor], [], [], 30)
-        assert ready, f"nothing more after {seen!r}"
-        seen += os.read(descriptor, 65536)
-    return seen

@@ -1,6 +1,6 @@
 """Show a peer's health, pending work, costs and log.
 
-Without a subcommand, show the peer's state on one screen; --watch refreshes it until Ctrl-C.
+Without a subcommand, show the peer's state on one screen.
 """
 
 from peer.interfaces.cli.groups import PackageGroup
@@ -8,6 +8,6 @@ from peer.interfaces.cli.groups import PackageGroup
 group = PackageGroup(
     __name__,
     __doc__,
-    examples=["peer status", "peer status --watch", "peer status attention"],
+    examples=["peer status", "peer status attention"],
     default="show",
 )
