@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from html.parser import HTMLParser
 from pathlib import Path
-from typing import Any
 
 from starlette.testclient import TestClient
 
@@ -46,10 +45,6 @@ class WebClient:
         assert response.status_code == code, response.text
         return response.text
 
-    def json(self, path: str) -> Any:
-        """Return the parsed response of an `/api/...` route."""
-        return self.client.get(f"/api/{path}").json()
-
     def post(self, path: str, code: int = 303, **form: str) -> str:
         """Submit a form, and return the page that it redirects to or the error page."""
         response = self.client.post(path, data=form, headers={"origin": ORIGIN})
@@ -66,12 +61,8 @@ class WebClient:
 
 
 def list_get_routes() -> list[str]:
-    """Return the path templates of all pages and JSON routes, including those of extensions."""
-    return [
-        path
-        for page_set in pages.list_page_sets()
-        for path in (*page_set.pages, *(f"/api/{name}" for name in page_set.json))
-    ]
+    """Return the path templates of all pages, including those of extensions."""
+    return [path for page_set in pages.list_page_sets() for path in page_set.pages]
 
 
 def make_dashboard_network(base: Path) -> PeerCli:

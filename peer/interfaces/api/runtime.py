@@ -161,7 +161,7 @@ class RuntimeApi(PeerBase):
         refresh_views(self.local)
         return list_action_items(self.local)
 
-    def spending(self, by: str = "model", *, days: float = 7, offline: bool = False) -> Row:
+    def spending(self, by: str = "model", *, days: float = 7) -> Row:
         """Return the token usage and cost of the agents of all members of the cluster.
 
         The latest heartbeats are read first, for at most two seconds. If that fails,
@@ -170,7 +170,6 @@ class RuntimeApi(PeerBase):
         Args:
             by: The grouping: peer, project, model, label, pillar or department.
             days: The period to cover. Other members report only their last 35 days.
-            offline: Do not read the shared folder.
 
         Returns:
             The total `tokens`, `cost` in US dollars, `runs`, and `unpriced_runs`, which reported no
@@ -189,7 +188,7 @@ class RuntimeApi(PeerBase):
         self.warning = None
         try:
             is_alone = not get_authorization(peer).active_members - {peer.name}
-            is_current = offline or fetch_presence(peer) or is_alone
+            is_current = fetch_presence(peer) or is_alone
         except HomeError:  # An agent's sandbox can read the home, but not write to it.
             is_current = False
         if not is_current:

@@ -58,8 +58,8 @@ class Page(NamedTuple):
 
 PageBuilder = Callable[[Peer, PageRequest], Page]
 FormHandler = Callable[..., FormResult]  # Takes the peer, the form and the path parameters.
-JsonHandler = Callable[..., object]  # Takes the peer, the query and the path parameters.
-FileHandler = Callable[..., tuple[bytes, str]]  # Takes the same; returns data and its media type.
+# Takes the peer, the query and the path parameters, and returns data and its media type.
+FileHandler = Callable[..., tuple[bytes, str]]
 
 
 class Pages(NamedTuple):
@@ -71,7 +71,6 @@ class Pages(NamedTuple):
     Attributes:
         folder: The directory that has its `templates` and its `static` files, if any.
         menu: The path and label of its entries in the navigation.
-        json: The routes below `/api/`.
         filters: Its filters for templates.
         parts: The templates that it adds to other templates, by the name of the place.
         revisions: Functions that change a page before it is rendered, by the page's template.
@@ -85,7 +84,6 @@ class Pages(NamedTuple):
     menu: tuple[tuple[str, str], ...] = ()
     pages: Mapping[str, PageBuilder] = {}
     forms: Mapping[str, FormHandler] = {}
-    json: Mapping[str, JsonHandler] = {}
     files: Mapping[str, FileHandler] = {}
     filters: Mapping[str, Callable[..., object]] = {}
     parts: Mapping[str, str] = {}

@@ -18,7 +18,6 @@ from peer.interfaces.web import (
     charts,
     filters,
     graphs,
-    json_api,
     knowledge,
     messages,
     network,
@@ -57,7 +56,6 @@ _CORE_PAGES = Pages(
         "/spending": spending.build_usage_page,
     },
     forms=actions.FORM_ROUTES,
-    json=json_api.JSON_ROUTES,
     text_fields=("text",),
 )
 

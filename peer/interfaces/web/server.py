@@ -38,13 +38,11 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.formatting.output import encode_json
 from peer.interfaces.web import auth, pages
 from peer.interfaces.web.models import (
     FileHandler,
     FormHandler,
     FormResult,
-    JsonHandler,
     PageBuilder,
     PageRequest,
     Pages,
@@ -218,8 +216,6 @@ def create_app(dashboard: Dashboard) -> ASGIApp:
 def _list_routes(dashboard: Dashboard, page_set: Pages) -> Iterator[Route]:
     for path, build_page in page_set.pages.items():
         yield Route(path, partial(_handle_page, dashboard, build_page), methods=["GET"])
-    for path, load in page_set.json.items():
-        yield Route(f"/api/{path}", partial(_handle_json, dashboard, load), methods=["GET"])
     for path, read in page_set.files.items():
         yield Route(path, partial(_handle_file, dashboard, read), methods=["GET"])
     for path, submit in page_set.forms.items():
@@ -289,20 +285,6 @@ async def _handle_file(dashboard: Dashboard, read: FileHandler, request: Request
             except SomaError as error:
                 return PlainTextResponse(str(error), _get_status_code(error))
             return Response(data, media_type=media_type)
-
-    return await run_in_threadpool(respond)
-
-
-async def _handle_json(dashboard: Dashboard, handler: JsonHandler, request: Request) -> Response:
-    def respond() -> Response:
-        with dashboard.open_peer() as peer:
-            try:
-                result = handler(peer, request.query_params, **request.path_params)
-                status = 200
-            except SomaError as error:
-                result = {"error": str(error)}
-                status = _get_status_code(error)
-            return Response(encode_json(result), status, media_type="application/json")
 
     return await run_in_threadpool(respond)
 

@@ -39,11 +39,6 @@ class ItemLink(NamedTuple):
     label: str
 
 
-def load_team(peer: Peer) -> Row:
-    """Return the data of the opening page as JSON; see `_describe_team`."""
-    return _describe_team(peer, peer.status())
-
-
 def _describe_team(peer: Peer, status: Status) -> Row:
     """Return the `agents`, `conversations`, `goals`, `values` and `daily_cost`."""
     conversations = [

@@ -112,7 +112,7 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
     page = ParsedPage(dashboard.get("/network"))
     assert text in page.text
     assert page.active_content == []
-    assert [row["name"] for row in dashboard.json("clusters")["clusters"]] == CLUSTERS
+    assert all(cluster in page.text for cluster in CLUSTERS)
 
     ada("message", "alert", "--resolve", alert_id)
     world.sync()

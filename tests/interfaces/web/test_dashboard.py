@@ -15,13 +15,13 @@ from pathlib import Path
 
 import pytest
 
+from peer import Message
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.api.runtime import RuntimeApi
 from peer.interfaces.views.models import Neighbour, Status
-from peer.interfaces.web import auth, pages, server, sync
+from peer.interfaces.web import auth, server, sync
 from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
 from peer.kernel.base import lock
-from peer.kernel.base.text import JsonModel
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 from tests.support import homes
@@ -249,7 +249,7 @@ def test_viewing_a_message_marks_it_read_unless_it_is_a_question_or_a_browser_pr
     tick_peer(cli)
 
     def unread() -> set[str]:
-        return {message["id"] for message in kay.json("inbox")}
+        return {message.id for message in read_inbox(kay)}
 
     kay.get("/messages")
     kay.client.get(f"/messages/{note}", headers={"sec-purpose": "prefetch;prerender"})
@@ -260,25 +260,6 @@ def test_viewing_a_message_marks_it_read_unless_it_is_a_question_or_a_browser_pr
     assert f"/messages/{asked}/reply" in kay.get("/")
     kay.post(f"/messages/{asked}/read")
     assert unread() == set()
-
-
-@pytest.mark.integration
-def test_json_api_matches_cli_json_output(cli: PeerCli, kay: WebClient, core: Peer) -> None:
-    core.send("kay", "hello")
-    tick_peer(cli)
-    inbox = cli("inbox", "--as", "kay", "--json").json
-    assert [message["text"] for message in inbox] == ["hello"]
-    assert kay.json("inbox?all") == inbox
-    served = kay.json("peers")
-    printed = cli("member", "list", "--as", "kay", "--json").json
-    for earlier, later in zip(served, printed, strict=True):
-        for field in ("last_seen_s", "phi"):
-            assert earlier.pop(field) <= later.pop(field)
-        assert earlier == later
-    assert kay.json("status").keys() == cli("status", "--as", "kay", "--json").json.keys()
-    assert kay.client.get("/api/messages/aaaaaaaa").status_code == 404
-    assert set(kay.json("liveness")) == {"core", "librarian", "scout"}
-    assert kay.json("action_items") == kay.json("status")["action_items"]
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
@@ -488,16 +469,6 @@ def test_agent_cannot_start_dashboard(cli: PeerCli, environment: dict[str, str])
     assert "`peer web" in cli("web", "--as", "kay", env=environment, code=6).stderr
 
 
-def test_json_routes_return_only_json_serializable_models(kay: WebClient) -> None:
-    """This keeps their format identical to the `--json` output."""
-    with kay.site.open_peer() as peer:
-        routes = [route for page_set in pages.list_page_sets() for route in page_set.json.items()]
-        results = [handler(peer, {}) for path, handler in routes if "{" not in path]
-    allowed_types = (JsonModel, str, dict)
-    rows = [row for result in results for row in (result if isinstance(result, list) else [result])]
-    assert [row for row in rows if not isinstance(row, allowed_types)] == []
-
-
 def test_running_dashboard_returns_503_and_asks_for_a_restart_after_an_upgrade(
     kay: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -542,8 +513,13 @@ def test_logout_ends_only_its_own_session_and_that_sessions_streams(
         assert await asyncio.wait_for(anext(changes, None), 30) is None
 
     asyncio.run(listen())
-    assert kay.client.get("/api/status", headers={"cookie": f"peer={session}"}).status_code == 403
-    other.get("/api/status")
+    assert kay.client.get("/", headers={"cookie": f"peer={session}"}).status_code == 403
+    other.get("/")
+
+
+def read_inbox(client: WebClient) -> list[Message]:
+    with client.site.open_peer() as peer:
+        return peer.inbox(offline=True)
 
 
 def run_sync_round(client: WebClient) -> str:
@@ -564,9 +540,9 @@ def test_dashboard_syncs_unless_a_daemon_does_and_reports_a_failure(
     core.send("kay", "copper")
     with lock.try_acquire(kay.site.folder, lock.DAEMON_LOCK):
         assert not run_sync_round(kay)
-    assert kay.json("inbox") == []
+    assert read_inbox(kay) == []
     assert not run_sync_round(kay)
-    assert [message["text"] for message in kay.json("inbox")] == ["copper"]
+    assert [message.text for message in read_inbox(kay)] == ["copper"]
     cli.share.rename(cli.base / "unmounted")
     assert run_sync_round(kay)
 

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from peer import Turn
 from peer.interfaces.api.turn import TurnFunction, run_turn_in_process
+from peer.interfaces.web.models import PageRequest
 from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
+from peer.interfaces.web.team import build_team_page
 from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.web_client import ParsedPage, WebClient
@@ -51,7 +54,7 @@ def test_opening_page_agrees_with_status_about_the_agents_of_both_machines(lapto
     take_turn(laptop, "writing", ask_research, 1_000_000)
 
     web = WebClient(laptop).log_in()
-    team = web.json("team")
+    team = load_team(web)
     status = laptop("status", "--json").json
     for shown, printed in zip(team["agents"], status["agents"], strict=True):
         assert {field: shown[field] for field in printed} == printed
@@ -71,6 +74,11 @@ def test_opening_page_agrees_with_status_about_the_agents_of_both_machines(lapto
     web.get("/agents/server", 404)
 
 
+def load_team(web: WebClient) -> Any:
+    with web.site.open_peer() as peer:
+        return build_team_page(peer, PageRequest({}, {})).values["team"]
+
+
 def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Machine) -> None:
     """WEB-10."""
     laptop("send", "writing", "Draft a line.")
@@ -78,7 +86,7 @@ def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Mac
     laptop("send", "research", "A note.", "--as", "writing")
     laptop("tick")
     web = WebClient(laptop).log_in()
-    rows = [row for row in web.json("team")["conversations"] if "research" in row["names"]]
+    rows = [row for row in load_team(web)["conversations"] if "research" in row["names"]]
     assert all(row["path"].endswith("?agent=research") for row in rows)
     assert sorted(row["text"] for row in rows) == [HOSTILE, "A note."]
     for row in rows:

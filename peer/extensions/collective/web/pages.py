@@ -5,11 +5,10 @@ from __future__ import annotations
 import os
 
 from peer.extensions.collective.api import Votes
-from peer.extensions.collective.web.clusters import add_clusters, load_report
+from peer.extensions.collective.web.clusters import add_clusters
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.actions import describe_sent
 from peer.interfaces.web.models import Form, FormResult, Page, Pages
-from peer.interfaces.web.team import load_team
 from peer.kernel.base.text import Row
 from soma_protocol.errors import NotFoundError
 
@@ -42,11 +41,6 @@ def cast_vote(peer: Peer, form: Form, id: str, choice: str) -> FormResult:
 PAGES = Pages(
     folder=os.path.dirname(__file__),
     forms={"/votes/{id}/{choice}": cast_vote},
-    json={
-        "team": lambda peer, query: load_team(peer) | {"votes": _list_votes(peer)},
-        "proposals": lambda peer, query: Votes(peer).proposals(),
-        "clusters": lambda peer, query: load_report(peer),
-    },
     parts={
         "team.sidebar": "votes.html",
         "item.vote": "vote_item.html",

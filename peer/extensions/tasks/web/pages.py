@@ -7,7 +7,6 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from peer.extensions.engines.file_names import TRANSCRIPT
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.evidence import describe_evidence
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import LOG, TASKS_DIR
@@ -68,10 +67,6 @@ PAGES = Pages(
         "/plans/{id}/accept": plans.accept_draft,
         "/plans/{id}/edit": plans.save_draft,
         "/tasks/{id}/{action}": tasks.control_task,
-    },
-    json={
-        "tasks": lambda peer, query: Tasks(peer).tasks(everything="all" in query, limit=100),
-        "tasks/{id}": lambda peer, query, id: Tasks(peer).task(id),
     },
     filters={"state": describe_state, "evidence": describe_evidence, "phase": classify_task},
     parts={"team.headline": "team_work.html"},

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.interfaces.web.json_api import JSON_ROUTES
 from tests.support.governance.two_homes import TwoHomeNetwork
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
@@ -100,9 +99,7 @@ def test_steward_sees_the_local_and_remote_tasks_of_other_homes(
     assert get_costs(kay, "model") == {"claude sonnet": 4.5}
     printed = kay("status", "spend", "--by", "peer", "--json").json
     with Peer.open(home=kay.env["PEER_HOME"], name="kay") as peer:
-        summaries: list[Any] = [peer.spending("peer")]
-        summaries.append(JSON_ROUTES["spending"](peer, {"by": "peer"}))
-    assert [summary["groups"] for summary in summaries] == [printed["groups"]] * 2
+        assert peer.spending("peer")["groups"] == printed["groups"]
     assert all(
         len(line) <= 80 for line in kay("status", "spend", "--by", "peer").stdout.splitlines()
     )
