@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from peer.interfaces.api.base import PeerBase
@@ -27,8 +27,6 @@ if TYPE_CHECKING:
 
 
 RECEIVE_TIMEOUT_MS = 2_000
-FOLLOW_INTERVAL_MS = 500
-FOLLOW_RETRY_MS = 10_000  # The pause after the shared folder was unavailable.
 
 
 class InboxApi(PeerBase):
@@ -59,58 +57,6 @@ class InboxApi(PeerBase):
             include_read=not unread, limit=max_messages, row_ids=self._route_inbox(unread=unread)
         )
         return self._to_messages(stored)
-
-    def follow_inbox(
-        self, *, unread: bool = True, limit: int | None = None, offline: bool = False
-    ) -> Iterator[list[Message]]:
-        """Yield the result of `inbox`, and then the newly arrived messages about twice a second.
-
-        Most lists are empty, which lets the caller stop. A new message is yielded once, even if
-        another process has already read it. `self.warning` is set while the shared folder is
-        unavailable. Like `inbox`, this only receives; receipts are written by ticks.
-
-        Args:
-            unread: Start with only the unread messages.
-            limit: Start with only this many of the newest messages.
-            offline: Do not check the shared folder; yield only what other processes receive.
-
-        Raises:
-            WrongShareError: At the start, the shared folder belongs to another network.
-        """
-        from peer.kernel.base.clock import SystemClock, sleep_ms
-
-        clock = SystemClock()
-        self.warning = None
-        if not offline:
-            self._receive_new()
-        warning = self.warning
-        known_ids = set(self._list_inbox_ids())
-        messages = self.inbox(unread=unread, limit=limit, offline=True)
-        self.warning = warning
-        known_ids.update(message.id for message in messages)
-        yield messages
-        receive_at_ms = 0
-        while True:
-            sleep_ms(FOLLOW_INTERVAL_MS)
-            if not offline and (started_ms := clock.monotonic_ms()) >= receive_at_ms:
-                try:
-                    self._receive_new()
-                except ShareError as error:  # An unmounted drive looks like another folder.
-                    self.warning = str(error)
-                # A slow folder is checked less often.
-                pause_ms = 4 * (clock.monotonic_ms() - started_ms)
-                receive_at_ms = started_ms + max(pause_ms, FOLLOW_RETRY_MS if self.warning else 0)
-            row_ids = self._list_inbox_ids()
-            new_rows = [row_id for item_id, row_id in row_ids.items() if item_id not in known_ids]
-            known_ids.update(row_ids)
-            yield self._to_messages(self.home.messages.get_by_row_ids(new_rows)) if new_rows else []
-
-    def _list_inbox_ids(self) -> dict[str, int]:
-        """Return the row id of each message in the caller's inbox, by id, oldest first."""
-        rows = self.home.messages.list_inbox_ids()
-        own_rows = self._route_inbox(unread=False)
-        visible = None if own_rows is None else set(own_rows)
-        return {item_id: row for row, item_id in rows if visible is None or row in visible}
 
     def count_inbox(self, *, unread: bool = True) -> int:
         """Count the stored messages that `inbox` returns when it has no limit."""

@@ -156,24 +156,13 @@ class KnowledgeApi(PeerBase):
             NotFoundError: No item matches.
             UsageError: Several items match, or the item is not an insight.
         """
-        from peer.kernel.storage.paths import get_home_root, list_identities
         from peer.knowledge.insights.curation.similar import find_caveats
 
         explanation = self._provenance.explain_insight(id)
         if explanation.state == "current":
             caveats = find_caveats(self.local, explanation.id, self._open_history())
             explanation = replace(explanation, caveats=caveats)
-        home = get_home_root(self.folder)
-        cluster = self.identity.cluster
-        if all(
-            identity.cluster == cluster for _, identity in list_identities(home, "peers", errors=[])
-        ):
-            return explanation
-        from peer.knowledge.gossip.status import list_forward_destinations
-
-        return replace(
-            explanation, forwarded=list_forward_destinations(home, cluster, explanation.id)
-        )
+        return explanation
 
     def muted(self) -> list[str]:
         """Return the muted topics, peer addresses and clusters (as `@cluster`)."""

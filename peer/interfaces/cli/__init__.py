@@ -65,25 +65,6 @@ _SECTIONS: dict[str, dict[str, str]] = {
 # The commands that `peer --help` lists before and after those of extensions.
 _FIRST_COMMANDS = ("setup", "agent", "send", "inbox", "message", "knowledge")
 _LAST_COMMANDS = ("member", "status", "web", "doctor", "uninstall")
-_CREATE_HINT = "`peer setup` creates a network and sets up this machine"
-_REMOVE_HINT = (
-    "`peer member leave` removes a local peer, `peer member revoke NAME` removes any other peer"
-)
-# Suggestions for commands that new users expect but that do not exist.
-COMMAND_SUGGESTIONS = {
-    "install": _CREATE_HINT,
-    "create": _CREATE_HINT,
-    "new": _CREATE_HINT,
-    "add": "`peer join DIR --name NAME` adds a local peer, `peer member invite NAME` a remote one",
-    "remove": _REMOVE_HINT,
-    "rm": _REMOVE_HINT,
-    "start": "`peer setup` starts the service, `peer run` syncs in the foreground",
-    "stop": "`peer halt` halts peers, `peer config schedule remove` ends scheduled syncs",
-    "ls": "`peer inbox` lists messages, `peer member list` lists members",
-    "list": "`peer inbox` lists messages, `peer member list` lists members",
-    "sync": "`peer tick` syncs once, `peer run` syncs continuously",
-    "whoami": "`peer status` shows which peer you are acting as",
-}
 
 
 def list_help_sections() -> dict[str, dict[str, str]]:
@@ -142,8 +123,6 @@ class RootGroup(click.Group):
         """Return an error that suggests the names of the commands that may be meant."""
         from difflib import get_close_matches
 
-        if name in COMMAND_SUGGESTIONS:
-            return UsageError(f"unknown command `peer {name}`; {COMMAND_SUGGESTIONS[name]}")
         names = list(_get_summaries())
         # Searching the subcommands imports all of them, which an obvious typo does not justify.
         if not get_close_matches(name, names, cutoff=0.75):

@@ -385,30 +385,3 @@ def _describe_delay(peer: LocalPeer, pending: PendingForward) -> Row:
         "until": format_timestamp(due_wall_ms),
         "reason": pending.reason or "the item will be checked in the next tick",
     }
-
-
-def list_forward_destinations(home: str, cluster: str, item_id: str) -> tuple[Row, ...]:
-    """List the clusters to which this home has forwarded an item or may still forward it.
-
-    Args:
-        home: The home directory.
-        cluster: The cluster in which the item is stored.
-        item_id: The full id of the item.
-
-    Returns:
-        One row per cluster (`to`). `until` and `reason` are None unless the item is still queued.
-    """
-    destinations: list[Row] = []
-    for folder, identity in list_identities(home, "peers", errors=[]):
-        if identity.cluster != cluster:
-            with _open_identity(folder, identity) as peer:
-                destination = {"to": identity.cluster, "until": None, "reason": None}
-                queued = [
-                    pending
-                    for source, pending in peer.home.relays.list_pending(item_id)
-                    if source == cluster
-                ]
-                destinations += [destination | _describe_delay(peer, pending) for pending in queued]
-                if peer.address in peer.home.knowledge.get_bridges([item_id]).get(item_id, ()):
-                    destinations.append(destination)
-    return tuple(destinations)

@@ -62,8 +62,6 @@ class InsightExplanation(RatedInsight):
         replaced_by: The items that supersede it.
         derived: The items derived from it.
         omitted: The number of rows omitted from `opinions`, `replaced_by` and `derived`.
-        forwarded: The clusters to which this home's bridges forwarded it or may still forward it.
-            Each row has `to`, and `until` and `reason` while the insight is queued.
         caveats: Warnings about removed paths and conflicting insights.
     """
 
@@ -72,7 +70,6 @@ class InsightExplanation(RatedInsight):
     replaced_by: tuple[Row, ...]
     derived: tuple[Row, ...]
     omitted: Row
-    forwarded: tuple[Row, ...] = ()
     caveats: tuple[Caveat, ...] = ()
 
 

@@ -332,20 +332,6 @@ def test_knowledge_command_counts_insights_that_have_no_topic(peer: PeerCli) -> 
     assert "No knowledge" in peer("knowledge", "--as", "librarian").stdout
 
 
-def test_guessed_command_name_suggests_real_command(peer: PeerCli) -> None:
-    for guess, command in {
-        "create": "setup",
-        "install": "setup",
-        "ls": "inbox",
-        "whoami": "status",
-        "list": "member list",
-        "add": "join",
-        "remove": "member leave",
-        "stop": "halt",
-    }.items():
-        assert f"`peer {command}" in peer(guess, code=2).stderr
-
-
 def test_errors_for_existing_network_do_not_suggest_creating_one(peer: PeerCli) -> None:
     create = ("network", "create", str(peer.share), "--cluster", "lab", "--steward", "ann")
     stderr = peer(*create, "--no-passphrase", code=2).stderr

@@ -61,8 +61,6 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     assert not hit["unverified"], "the bridge itself can verify the author"
     assert "pia@plant via gate" in lab("message", "show", insight_id, "--as", "gate").stdout
     assert "pia@plant → gate" in lab("message", "trace", insight_id, "--as", "gate").stdout
-    (forwarded,) = lab("knowledge", "show", insight_id, "--as", "lab", "--json").json["forwarded"]
-    assert (forwarded["to"], forwarded["until"]) == ("lab.eu", None)
     lab("knowledge", "dispute", insight_id, "--reason", "it leaks", "--as", "gate")
     reputations = {
         row["name"]: row for row in lab("member", "reputation", "--as", "gate", "--json").json
@@ -167,8 +165,6 @@ def test_muting_hides_a_topic_peer_or_cluster_and_a_muted_topic_is_not_forwarded
     ).stdout.strip()
     lab("knowledge", "mute", "payroll", "--as", "lab")
     lab("tick", "--all")
-    forwarded = lab("knowledge", "show", insight_id, "--as", "gate", "--json").json["forwarded"]
-    assert not any(entry["until"] for entry in forwarded)
     assert lab("knowledge", "search", "wages", "--as", "gate", "--json").json["hits"]
     for target, full_target in (
         ("payroll", "payroll"),

@@ -211,9 +211,6 @@ def test_trace_reports_that_a_deleted_message_file_will_be_written_again(peer: P
 
 def test_trace_shows_local_events_when_shared_folder_is_missing(peer: PeerCli) -> None:
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
-    assert (
-        peer("message", "trace", "--as", "core", item, "--offline", "--json").json["share"] is None
-    )
     os.rename(peer.share, f"{peer.share}.away")
     trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert list_stages(trace["events"]) == ["queued", "delivered"]

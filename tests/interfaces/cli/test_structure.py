@@ -230,20 +230,8 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
     peer("help", "send", "more", code=2)
 
 
-@pytest.mark.parametrize(
-    ("guess", "expected"),
-    [
-        ("create", "peer setup"),
-        ("install", "peer setup"),
-        ("ls", "peer inbox"),
-        ("whoami", "peer status"),
-        ("reply", "peer message reply"),
-    ],
-)
-def test_unknown_command_suggests_intended_command(
-    peer: PeerCli, guess: str, expected: str
-) -> None:
-    assert f"`{expected}" in peer(guess, "x", code=2).stderr
+def test_unknown_command_suggests_intended_command(peer: PeerCli) -> None:
+    assert "`peer message reply" in peer("reply", "x", code=2).stderr
 
 
 def test_at_most_30_commands_are_visible() -> None:

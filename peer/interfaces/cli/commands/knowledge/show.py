@@ -9,7 +9,7 @@ from peer.interfaces.cli.commands.knowledge import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import OPINION_LABELS, format_caveats, format_insight
-from peer.kernel.base.text import Row, format_minute
+from peer.kernel.base.text import Row
 from peer.knowledge.insights.provenance import InsightExplanation
 
 _SOURCE_LABELS = {"derived-from": "concluded from", "answers": "answers", "supersedes": "replaces"}
@@ -33,7 +33,7 @@ def command(invocation: Invocation, id: str) -> None:
 
 
 def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:
-    """Yield the insight, the opinions on it, related insights and its forwarding state."""
+    """Yield the insight, the opinions on it and the related insights."""
     yield from format_insight(explanation)
     yield from format_caveats(explanation.caveats)
     yield ""
@@ -62,15 +62,6 @@ def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:
     yield from _format_omitted(explanation, "replaced_by")
     yield from (f"  led to {_format_reference(item)}" for item in explanation.derived)
     yield from _format_omitted(explanation, "derived")
-
-    for item in explanation.forwarded:
-        if item["until"] is None:
-            yield f"  forwarded to {item['to']}"
-        else:
-            yield (
-                f"  waits until {format_minute(item['until'])} to be forwarded to {item['to']}, "
-                f"{item['reason']}"
-            )
 
 
 def _format_omitted(explanation: InsightExplanation, section: str) -> Iterator[str]:

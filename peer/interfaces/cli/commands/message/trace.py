@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-import click
-
 from peer.interfaces.cli.arguments import id_argument
 from peer.interfaces.cli.commands.message import group
 from peer.interfaces.cli.invocation import Invocation
@@ -25,15 +23,14 @@ _EVENT_LABELS = {
     examples=["peer message trace k3vab2c7", "peer message trace k3va --json"],
 )
 @id_argument
-@click.option("--offline", is_flag=True, help="Do not check the shared folder")
-def command(invocation: Invocation, id: str, offline: bool) -> None:
+def command(invocation: Invocation, id: str) -> None:
     """Show a message's delivery history and its current state in the shared folder.
 
     If an agent session received it, the history says whether the session was woken, or why not,
     and whether the message was read. If the recipient is in this home too, its side is shown as
     well.
     """
-    trace = invocation.open_peer().trace(id, check_share=not offline)
+    trace = invocation.open_peer().trace(id, check_share=True)
     output.print_result(invocation, trace, lambda: _format_trace(trace))
 
 
