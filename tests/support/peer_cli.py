@@ -31,7 +31,6 @@ from peer.trust.membership.join import join_network
 from peer.trust.stewards.admission import admit_peer
 from peer.trust.stewards.create_network import create_network
 from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.steward_keys import back_up_steward
 from peer.trust.stewards.store import FolderArchive
 from tests.support import fork_server
 from tests.support.harness import in_process
@@ -217,7 +216,7 @@ def _build_template() -> Path:
         share=open_share(share, "kay"),
         unlock=lambda: keys.load_key(folder),
     )
-    back_up_steward(folder, identity, None)
+    keys.record_backup(folder, identity.key)
     for name in NAMES:
         join_network(home, share, name, None, clock, entropy)
         admit_peer(signing, name, None, reuse=False, confirm=lambda fingerprint: False)

@@ -66,7 +66,6 @@ from soma_registry.git.url import parse_git_location
 from soma_registry.interface import Share
 
 PACKAGES = ("peer", "soma_protocol", "soma_registry")
-MIN_PYTHON_VERSION = (3, 11)
 MAX_CLOCK_ROLLBACK_MS = 60_000
 MAX_CLOCK_SKEW_MS = 120_000
 MIN_FREE_BYTES = 64 * 1024 * 1024
@@ -87,7 +86,6 @@ def run_diagnostics(
         errors: The errors of identities that were too damaged to load. Each becomes a finding.
     """
     findings = [
-        *_check_python(),
         *_check_packages(),
         *_check_home_folder(home),
         *_check_steward_keys(home, clock),
@@ -107,16 +105,6 @@ def run_diagnostics(
     for identity in {identity.share: identity for _, identity in members}.values():
         findings += check_share_permissions(identity)
     return findings
-
-
-def _check_python() -> Findings:
-    version = ".".join(map(str, sys.version_info[:3]))
-    if sys.version_info[:2] < MIN_PYTHON_VERSION:
-        yield finding_critical(
-            "python", f"Python {version} is too old", "install Python 3.11 or newer"
-        )
-    else:
-        yield finding_ok("python", f"Python {version}")
 
 
 def _check_packages() -> Findings:
@@ -190,8 +178,7 @@ def _check_steward_keys(home: str, clock: Clock) -> Findings:
                 "backup",
                 f"the key of {steward.name} has no backup; if it is lost, no peer can be admitted "
                 "or halted",
-                "run `peer steward backup DIR`, or `peer steward backup --done` if you already "
-                "have a backup",
+                "run `peer steward backup DIR`",
             )
         yield from _check_root_key(home, steward)
         text = f"the key of {steward.name} is {protection.describe()}"

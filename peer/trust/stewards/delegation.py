@@ -238,7 +238,6 @@ def delegate_roles(
     stewards: Mapping[str, str],
     roles: Collection[str],
     *,
-    members_max: int | None = None,
     until: int | None = None,
 ) -> StewardDocument:
     """Sign a delegation that gives stewards some roles within a scope.
@@ -248,7 +247,6 @@ def delegate_roles(
         scope: The cluster or region that the roles cover.
         stewards: The key of each steward, by name. If empty, the current delegates are kept.
         roles: The roles to delegate. If empty, the delegation is withdrawn.
-        members_max: The most active members per cluster. Defaults to the protocol's limit.
         until: The expiry in milliseconds since the Unix epoch, or None for never.
 
     Raises:
@@ -272,7 +270,6 @@ def delegate_roles(
         stewards=tuple(Steward(name=name, key=key) for name, key in stewards.items())
         or (current_body.stewards if current_body else ()),
         roles=tuple(role for role in ROLES if role in roles),
-        members_max=limits.members_max if members_max is None else members_max,
         until=until,
     )
     if not roles and current_body is None:

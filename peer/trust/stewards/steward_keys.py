@@ -136,7 +136,7 @@ def discard_unused_entry(home: str, entry: str) -> None:
             keychain.delete_secret(entry)
 
 
-def back_up_steward(folder: str, identity: Identity, destination: str | None) -> str | None:
+def back_up_steward(folder: str, identity: Identity, destination: str) -> str:
     """Copy a steward's directory to a backup location, and record that the key is backed up.
 
     The record applies only to the current key, so a new key needs a new backup.
@@ -144,10 +144,10 @@ def back_up_steward(folder: str, identity: Identity, destination: str | None) ->
     Args:
         folder: The steward's directory.
         identity: The steward.
-        destination: The folder to copy into, or None to only record a backup made by other means.
+        destination: The folder to copy into.
 
     Returns:
-        The path of the copy, or None if nothing was copied.
+        The path of the copy.
 
     Raises:
         UsageError: The destination is in the shared folder, or only the keychain unlocks the key.
@@ -159,11 +159,9 @@ def back_up_steward(folder: str, identity: Identity, destination: str | None) ->
             "a copy of this key would be useless without this machine's keychain",
             "run `peer steward backup DIR`, which asks for a passphrase",
         )
-    copy = None
-    if destination is not None:
-        copy = os.path.join(os.path.abspath(destination), os.path.basename(folder))
-        require_outside_share(copy, identity)
-        _copy_private_folder(folder, copy)
+    copy = os.path.join(os.path.abspath(destination), os.path.basename(folder))
+    require_outside_share(copy, identity)
+    _copy_private_folder(folder, copy)
     keys.record_backup(folder, identity.key)
     return copy
 
@@ -484,7 +482,6 @@ def move_root_key_offline(
             "choose a folder on a removable drive",
         )
     copy = back_up_steward(folder, identity, os.path.join(destination, _OFFLINE_FOLDER))
-    assert copy is not None
     signing.root_signer = ring.unlock_offline_key(destination)
     change = RootChange(add={get_offline_name(identity.name): identity.key})
     rotate_root(signing, ring, change, new_key=True)

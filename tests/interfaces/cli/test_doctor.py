@@ -59,7 +59,7 @@ def test_doctor_reports_no_errors_on_healthy_network(cli: PeerCli) -> None:
 def test_doctor_runs_without_a_home_and_creates_none(tmp_path: Path) -> None:
     cli = PeerCli(tmp_path)
     result = cli("doctor", "--json")
-    assert {"python", "packages"} <= set(list_check_names(result, "ok"))
+    assert "packages" in list_check_names(result, "ok")
     cli("doctor", "--as", "nobody", code=3)
     assert not cli.home.exists()
 

@@ -170,12 +170,6 @@ def test_doctor_asks_for_key_backup_until_a_restorable_one_exists(
 
 
 @pytest.mark.integration
-def test_backup_done_option_clears_doctor_reminder(kay: Machine) -> None:
-    assert kay("steward", "backup", "--done", "--json").json["copy"] is None
-    assert "backup" not in {check["check"] for check in kay("doctor", "--json").json["checks"]}
-
-
-@pytest.mark.integration
 def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path: Path) -> None:
     code = invite_peer(kay, "codex")
     laptop = Machine(tmp_path, "laptop")

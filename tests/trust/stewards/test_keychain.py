@@ -113,7 +113,6 @@ def test_backup_needs_a_passphrase_and_works_without_the_keychain(
     cli: PeerCli, backend: MemoryKeychain
 ) -> None:
     cli(*CREATE)
-    cli("steward", "backup", "--done", code=2)
     cli("steward", "backup", "stick", code=2)
     cli("steward", "backup", "stick", *PASSPHRASE)
     delete_keychain_entries(str(cli.home))

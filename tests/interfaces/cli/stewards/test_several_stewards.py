@@ -23,21 +23,12 @@ def peer(tmp_path: Path) -> PeerCli:
 
 
 @pytest.mark.integration
-def test_delegated_steward_cannot_exceed_scope_roles_or_member_limit(peer: PeerCli) -> None:
-    """AUTH-4, AUTH-14."""
+def test_delegated_steward_cannot_exceed_scope_or_roles(peer: PeerCli) -> None:
+    """AUTH-4."""
     ann = create_steward(peer, ANN)
-    peer("steward", "delegate", "lab", "--to", ann, "--members-max", "4")
-    peer("join", str(peer.share), "--name", "dora")
-    peer("join", str(peer.share), "--name", "emil")
-    fingerprints = {
-        name: peer("join", str(peer.share), "--name", name, "--json").json["fingerprint"]
-        for name in ("dora", "emil")
-    }
-    run_as(peer, ANN, "member", "admit", "dora", "--fingerprint", fingerprints["dora"])
-    result = run_as(
-        peer, ANN, "member", "admit", "emil", "--fingerprint", fingerprints["emil"], code=6
-    )
-    assert "at most 4" in result.stderr
+    peer("steward", "delegate", "lab", "--to", ann)
+    joined = peer("join", str(peer.share), "--name", "dora", "--json").json
+    run_as(peer, ANN, "member", "admit", "dora", "--fingerprint", joined["fingerprint"])
     run_as(peer, ANN, "charter", "goal", "add", "x", "We want x.", code=6)
     run_as(peer, ANN, "halt", code=6)
     run_as(peer, ANN, "steward", "delegate", "lab", "--to", ann, code=6)

@@ -151,39 +151,31 @@ def protect_key(
 @group.command(
     "backup",
     short_help="Back up your steward key.",
-    examples=["peer steward backup /media/usb", "peer steward backup --done"],
+    examples=["peer steward backup /media/usb"],
 )
-@click.argument("dir", required=False)
-@click.option("--done", is_flag=True, help="Only record that you already have a backup")
+@click.argument("dir")
 @passphrase_option
-def back_up_key(
-    invocation: Invocation, dir: str | None, done: bool, passphrase_file: str | None
-) -> None:
+def back_up_key(invocation: Invocation, dir: str, passphrase_file: str | None) -> None:
     """Copy your steward key and the documents that you signed into DIR.
 
     An encrypted key stays encrypted. If the keychain protects it, you choose a passphrase for the
     copy, which also unlocks the key here when the keychain is unavailable. DIR must be private,
     such as a removable drive. `peer doctor` reminds you until you have a backup.
     """
-    if done == (dir is not None):
-        raise UsageError("specify either a backup folder, or --done if you already have a backup")
     folder, identity = invocation.steward()
-    destination = None if dir is None else parse_directory(dir)
-    if destination is not None:
-        ring = open_key_ring(invocation, passphrase_file)
-        if is_passphrase_given(passphrase_file):
-            if not keys.is_key_encrypted(folder):
-                raise UsageError("the key is not encrypted; run `peer steward protect` first")
-            ring.unlock()  # The user expects this passphrase to open the copy.
-        hold_signing_lock(folder, identity.name)
-        make_key_portable(ring, identity.name, passphrase_file)
+    destination = parse_directory(dir)
+    ring = open_key_ring(invocation, passphrase_file)
+    if is_passphrase_given(passphrase_file):
+        if not keys.is_key_encrypted(folder):
+            raise UsageError("the key is not encrypted; run `peer steward protect` first")
+        ring.unlock()  # The user expects this passphrase to open the copy.
+    hold_signing_lock(folder, identity.name)
+    make_key_portable(ring, identity.name, passphrase_file)
     copy = back_up_steward(folder, identity, destination)
-    lines = [f"recorded that the key of {identity.name} has a backup"]
-    if copy is not None:
-        lines = [
-            f"the key of {identity.name} was copied to {copy}",
-            "keep the copy private; on a new machine, run `peer steward restore DIR`",
-        ]
+    lines = [
+        f"the key of {identity.name} was copied to {copy}",
+        "keep the copy private; on a new machine, run `peer steward restore DIR`",
+    ]
     output.print_committed(invocation, {"steward": identity.name, "copy": copy}, lambda: lines)
 
 
@@ -313,9 +305,6 @@ def rotate_stewards(
     metavar="ROLE",
     help=f"Role to delegate; {', '.join(DEFAULT_DELEGATED_ROLES)} if none is named; repeatable",
 )
-@click.option(
-    "--members-max", type=click.IntRange(0), metavar="N", help="Maximum members per cluster"
-)
 @click.option("--until", metavar="TIME", help="Lifetime of the delegation, such as 90d")
 @click.option("--revoke", is_flag=True, help="End the delegation for SCOPE")
 @passphrase_option
@@ -325,7 +314,6 @@ def delegate_scope(
     scope_: str,
     stewards: tuple[str, ...],
     roles: tuple[str, ...],
-    members_max: int | None,
     until: str | None,
     revoke: bool,
     passphrase_file: str | None,
@@ -340,7 +328,7 @@ def delegate_scope(
         raise UsageError(
             "specify either --to NAME:KEY to delegate, or --revoke to end the delegation"
         )
-    if revoke and (roles or members_max is not None or until):
+    if revoke and (roles or until):
         raise UsageError("--revoke ends the whole delegation; remove the other options")
     scope = parse_scope(scope_)
     delegates = _parse_steward_keys(stewards)
@@ -351,7 +339,6 @@ def delegate_scope(
         scope,
         delegates,
         () if revoke else roles or DEFAULT_DELEGATED_ROLES,
-        members_max=members_max,
         until=expires_ms,
     )
     value = {
