@@ -47,6 +47,7 @@ class Extension(Manifest):
     }
     command_traits = {
         "agent": (
+            "agent skills",
             "do",
             "work",
             "squad skill",

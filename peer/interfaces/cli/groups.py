@@ -1,4 +1,4 @@
-"""The group behind each noun, such as `peer task`, whose verbs are defined in a directory."""
+"""The group behind each noun, such as `peer agent`, whose verbs are defined in a directory."""
 
 from __future__ import annotations
 

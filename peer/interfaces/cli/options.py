@@ -33,7 +33,7 @@ _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 # The commands of the core that an agent may run, by group. Every other command needs the user.
 _AGENT_COMMANDS = {
     "": "demo doctor help inbox mcp send simulate tick",
-    "agent": "briefing list skills",
+    "agent": "briefing list",
     "charter": "diff goal show value",
     "charter goal": "list",
     "charter value": "list",
@@ -264,10 +264,9 @@ def _check_agent_access(agent: str, task: str) -> None:
         # then only checks for a halt, and refusing it would block every tool.
         return
     if is_human_only(command_path):
-        # Without that option, the user would merge into their own branch.
-        command = f"peer {command_path}" + (" --pr" if context.params.get("pull_request") else "")
         raise HumanNeededError(
-            f"the caller is an agent and may not run `{command}`; ask your user to run it"
+            f"the caller is an agent and may not run `peer {command_path}`; ask your user to run "
+            "it with the same options"
         )
     for entry in _USER_FLAGS + list_commands_with("user_flag"):
         words, _, flag = entry.partition(" --")

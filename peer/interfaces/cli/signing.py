@@ -28,7 +28,7 @@ from peer.kernel.platform.encoding import decode_text
 from peer.kernel.platform.terminal import is_terminal
 from peer.kernel.storage.paths import expand_user_path
 from peer.trust.governance.goals import load_effective_charters
-from peer.trust.stewards.charters import list_charters, read_charters
+from peer.trust.stewards.charters import list_charters
 from peer.trust.stewards.describe import WarningLine
 from peer.trust.stewards.halts import resolve_scope
 from peer.trust.stewards.move_network import have_all_followed
@@ -121,7 +121,7 @@ def load_charters(
     role, folder, identity = invocation.find_network_identity()
     if role == "stewards":
         signing = open_documents(invocation)
-        return read_charters(signing), resolve_scope(signing, scope)
+        return list_charters(signing.load_readable_catalog()), resolve_scope(signing, scope)
 
     peer = open_peer(folder, identity)
     resolved_scope = peer.full_address(scope) if scope == peer.name else parse_scope(scope or "*")

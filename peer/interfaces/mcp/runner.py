@@ -109,7 +109,7 @@ class ToolRunner:
         except TimeoutError as error:
             raise ToolError(
                 f"the call timed out after {CALL_TIMEOUT_S} s; the shared folder may be "
-                "unresponsive. Check `peer message outbox` or `peer task list` before repeating it"
+                "unresponsive. Check whether it took effect before repeating it: `peer status`"
             ) from error
 
     async def wait_until(self, condition: Callable[[Peer], bool], wait_s: int) -> None:

@@ -24,10 +24,6 @@ def _render_svg(width: float, height: float, label: str, parts: Iterable[str]) -
     return Markup(f"<svg {size}{accessibility}{''.join(parts)}</svg>")
 
 
-def _render_text(x: float, y: float, text: object, css_class: str = "") -> str:
-    return f'<text x="{x:g}" y="{y:g}" class="{css_class}">{escape(text)}</text>'
-
-
 def _render_path(css_class: str, data: str, attributes: str = "") -> str:
     return f'<path class="{css_class}" d="{data}"{attributes}/>'
 
@@ -97,5 +93,6 @@ def draw_daily_costs(days: Sequence[tuple[str, float]], width: int = 1080) -> Ma
         )
         # A label ends at its column, so the first two columns have no room for one.
         if index > 1 and index % 7 == (len(days) - 1) % 7:
-            parts.append(_render_text(x + step - 4, 138, name, "t-soft t-end"))
+            position = f'x="{x + step - 4:g}" y="138"'
+            parts.append(f'<text {position} class="t-soft t-end">{escape(name)}</text>')
     return _render_svg(width, 142, f"daily cost over {len(days)} days", parts)

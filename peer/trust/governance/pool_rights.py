@@ -52,5 +52,5 @@ def check_pool_mail(sender: str, recipients: Iterable[str], bodies: Iterable[Bod
     if worker and not all(_is_allowed(body.kind, body) for body in bodies):
         raise UsageError(
             f"{worker} is a pool worker, which exchanges nothing but tasks",
-            "put the text in the task's result" if worker == sender else "use `peer task tell`",
+            "put the text in the task's result" if worker == sender else "steer its task instead",
         )

@@ -39,11 +39,6 @@ def list_charters(catalog: DocumentCatalog) -> list[Charter]:
     return list(build_policy([body for body in bodies if isinstance(body, Charter)]).charters)
 
 
-def read_charters(signing: SigningSession) -> list[Charter]:
-    """Load the effective charters from the shared folder and the steward's archive."""
-    return list_charters(signing.load_readable_catalog())
-
-
 def build_next_charter(
     signing: SigningSession, scope: str, sections: Mapping[str, Any], base: StewardDocument | None
 ) -> Charter:

@@ -25,8 +25,5 @@ def command(invocation: Invocation, scope: str | None, passphrase_file: str | No
     value = {"order": "resume", "scope": resolved_scope, "lifted": lifted, "digests": digests}
     lines = [f"{format_count(lifted, 'halt')} lifted; peers resume at their next tick"]
     if covers_linked_clusters(signing, resolved_scope):
-        lines = [
-            f"{format_count(lifted, 'halt')} lifted; peers resume once the order reaches them",
-            "to see which clusters have confirmed it: peer network clusters",
-        ]
+        lines = [f"{format_count(lifted, 'halt')} lifted; peers resume once the order reaches them"]
     output.print_committed(invocation, value, lambda: lines)

@@ -97,8 +97,7 @@ def command(
     """Send TEXT to the comma-separated peers TO, or to `all`.
 
     Address a peer in a linked cluster as `core@plant.eu`, and one open agent session of a peer as
-    `core/shop`. `peer agent sessions` lists the sessions, including those of this peer. `squad:dev`
-    sends a copy to each other member of the squad dev.
+    `core/shop`. `squad:dev` sends a copy to each other member of the squad dev.
 
     The message is delivered at once if the shared folder is reachable, and otherwise by a later
     tick; it is never lost. The ID of each message is printed. You are notified if it is not

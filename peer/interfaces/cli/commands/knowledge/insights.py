@@ -43,11 +43,6 @@ def list_knowledge(invocation: Invocation, topics: tuple[str, ...], limit: int) 
     The most certain insight comes first. Certainty runs from 0 to 1. It combines the author's
     confidence, endorsements and disputes, each weighted by the peer's local reputation.
     """
-    _print_knowledge(invocation, topics, limit)
-
-
-def _print_knowledge(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
-    """Print the insights about some topics, or the list of topics if none is given."""
     peer = invocation.open_peer()
     valid_topics = validate_topics(topics)
     if not valid_topics:

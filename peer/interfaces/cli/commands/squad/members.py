@@ -87,7 +87,7 @@ def name_coordinator(
     """Make the member NAME the coordinator of SQUAD, as a steward.
 
     The coordinator assigns, checks, retries and merges the squad's tasks, so choose a machine that
-    stays on. Tasks that were already submitted keep their coordinator until `peer task move`.
+    stays on. Tasks that were already submitted keep their coordinator until they are moved.
     """
     signing = open_signing(invocation, passphrase_file)
     previous = load_draft_roster(signing).get_squad_coordinator(squad)
@@ -98,7 +98,7 @@ def name_coordinator(
     if previous == name:
         lines = [f"{name} is already the coordinator of {squad}"]
     elif previous is not None:
-        lines.append(f"to move existing tasks: peer task move --from {previous} --to {name}")
+        lines.append(f"existing tasks stay with {previous} until their submitters move them")
     output.print_committed(invocation, value, lambda: lines)
     if warning is not None:
         # The remedy is for another machine, so no local options are added to it.

@@ -80,7 +80,8 @@ def reset_stewards(
     adopt_next_key(signing, ring, root)
     catalog = signing.load_catalog()
     fingerprint = format_root_fingerprint(catalog.trust.hash)
-    local_peers = _list_local_addresses(invocation.home)
+    identities = list_identities(invocation.home, "peers", errors=[])  # Whatever their network.
+    local_peers = sorted({identity.address for _, identity in identities})
     value = {
         "root": fingerprint,
         "root_version": root.version,
@@ -127,11 +128,6 @@ def _confirm_plan(plan: ResetPlan, confirmed_id: str | None) -> None:
         raise HumanNeededError(
             "nothing was signed", f"to sign this plan, repeat the command with --confirm {plan.id}"
         )
-
-
-def _list_local_addresses(home: str) -> list[str]:
-    """Return the addresses of all peers whose keys are in a home, whatever their network."""
-    return sorted({identity.address for _, identity in list_identities(home, "peers", errors=[])})
 
 
 @group.command(
