@@ -128,7 +128,7 @@ class PeerCommand(click.Command):
     def __init__(self, name: str, *, examples: Sequence[str], **attributes: Any) -> None:
         super().__init__(name, epilog=format_examples(*examples), **attributes)
         self._examples = [*examples]
-        self._extras: list[ExtraOptions] = []
+        self.extras: list[ExtraOptions] = []
         self._own_param_count = len(self.params)
         self._function = self.callback
         self.params += [*make_common_options(), make_help_option()]
@@ -138,9 +138,9 @@ class PeerCommand(click.Command):
     def extend(self, extra: ExtraOptions) -> None:
         """Add an extension's options with their help, unless the command has them already."""
         assert extra.callback is not None
-        if extra in self._extras:
+        if extra in self.extras:
             return
-        self._extras.append(extra)
+        self.extras.append(extra)
         self.params[self._own_param_count : self._own_param_count] = extra.params
         self._own_param_count += len(extra.params)
         self._examples += extra.examples
@@ -264,9 +264,13 @@ def _check_agent_access(agent: str, task: str) -> None:
         # then only checks for a halt, and refusing it would block every tool.
         return
     if is_human_only(command_path):
+        assert isinstance(context.command, PeerCommand)
+        # An extension's flag can change what the command does, so the user needs it too.
+        extras = (param for extra in context.command.extras for param in extra.params)
+        flags = [param.opts[0] for param in extras if context.params.get(str(param.name)) is True]
+        command = " ".join(["peer", command_path, *flags])
         raise HumanNeededError(
-            f"the caller is an agent and may not run `peer {command_path}`; ask your user to run "
-            "it with the same options"
+            f"the caller is an agent and may not run `{command}`; ask your user to run it"
         )
     for entry in _USER_FLAGS + list_commands_with("user_flag"):
         words, _, flag = entry.partition(" --")

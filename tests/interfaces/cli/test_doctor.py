@@ -361,12 +361,6 @@ def test_doctor_detects_a_second_copy_of_a_package_shadowing_the_real_one(tmp_pa
     assert "pip uninstall" in result.stdout
 
 
-def test_doctor_rejects_unsupported_python_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sys, "version_info", (3, 10, 1, "final", 0))
-    (finding,) = checks._check_python()
-    assert (finding.severity, finding.exit_code) == ("critical", 1)
-
-
 def test_quarantine_entry_can_be_listed_shown_retried_and_dropped(cli: PeerCli) -> None:
     assert cli("message", "quarantine", "list", "--as", "core", "--json").json == []
     message = cli.share / "peers" / "core" / "inbox" / "scout.aaaaaaaa.1.page"

@@ -160,9 +160,7 @@ def test_muting_hides_a_topic_peer_or_cluster_and_a_muted_topic_is_not_forwarded
     ):
         plant(*command)
     lab("tick", "--all")
-    insight_id = lab(
-        "knowledge", "add", "wages rise", "--topic", "payroll", "--as", "gate"
-    ).stdout.strip()
+    lab("knowledge", "add", "wages rise", "--topic", "payroll", "--as", "gate")
     lab("knowledge", "mute", "payroll", "--as", "lab")
     lab("tick", "--all")
     assert lab("knowledge", "search", "wages", "--as", "gate", "--json").json["hits"]

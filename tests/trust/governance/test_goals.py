@@ -10,7 +10,7 @@ import pytest
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.tick import routing
 from peer.trust.governance.goals import list_goals, load_effective_charters, unflag_announcements
-from peer.trust.stewards.charters import add_goal, read_charters, retire_goal
+from peer.trust.stewards.charters import add_goal, list_charters, retire_goal
 from soma_protocol import limits
 from soma_protocol.effect import Effect
 from soma_protocol.errors import NotFoundError, UsageError
@@ -206,7 +206,9 @@ def test_charter_with_broadest_scope_wins_when_two_define_the_same_goal_id(
     applicable = load_effective_charters(home, network.network, network.peers["core"].address)
     assert [charter.scope for charter in applicable] == ["*", CLUSTER]
     assert [row["scope"] for row in list_goals(applicable, include_inactive=True)] == ["*", CLUSTER]
-    assert list(load_effective_charters(home, network.network)) == read_charters(network.signing)
+    assert list(load_effective_charters(home, network.network)) == list_charters(
+        network.signing.load_readable_catalog()
+    )
 
 
 def test_goal_changes_bump_charter_version_and_ids_cannot_be_reused(network: Network) -> None:

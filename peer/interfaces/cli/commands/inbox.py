@@ -32,19 +32,13 @@ PREVIEW_LINES = 6
 @click.option("--mark-read", is_flag=True, help="Mark the listed messages as read")
 @click.option("--offline", is_flag=True, help="Do not check the shared folder for new messages")
 def command(
-    invocation: Invocation,
-    *,
-    include_all: bool,
-    limit: int,
-    mark_read: bool,
-    offline: bool,
+    invocation: Invocation, *, include_all: bool, limit: int, mark_read: bool, offline: bool
 ) -> None:
     """List unread direct and broadcast messages: urgent ones first, then the oldest.
 
     New messages are received first. Listing does not mark a message as read; `peer message show`,
     `peer message reply` and --mark-read do. Published items are in `peer knowledge feed`. With
-    --json, the oldest comes first. With --follow, messages are printed in order of arrival until
-    Ctrl-C is pressed, and --json prints one object per line.
+    --json, the oldest comes first.
     """
     peer = invocation.open_inbox()
     messages = peer.inbox(unread=not include_all, limit=limit, offline=offline)

@@ -429,12 +429,11 @@ class RelayStore(Store):
         """Remove all pending forwards from a cluster."""
         self._db.write("DELETE FROM forward_queue WHERE source = ?", source)
 
-    def list_pending(self, item_id: str | None = None) -> list[tuple[str, PendingForward]]:
-        """Return (source cluster, pending forward) pairs, for one item or for all."""
+    def list_pending(self) -> list[tuple[str, PendingForward]]:
+        """Return all (source cluster, pending forward) pairs."""
         rows = self._db.read(
-            "SELECT source, id, since_ms, due_ms, reason FROM forward_queue WHERE ?1 IS NULL"
-            " OR id = ?1 ORDER BY source, since_ms, id",
-            item_id,
+            "SELECT source, id, since_ms, due_ms, reason FROM forward_queue"
+            " ORDER BY source, since_ms, id"
         )
         return [(row[0], PendingForward(*row[1:])) for row in rows]
 

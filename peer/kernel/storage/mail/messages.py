@@ -145,12 +145,6 @@ class MessageStore(Store):
         where = _build_inbox_condition(include_read, row_ids)
         return self._select_visible(f"{where} ORDER BY item.row_id DESC LIMIT ?", limit)[::-1]
 
-    def list_inbox_ids(self) -> list[tuple[int, str]]:
-        """Return the row id and id of every message in the inbox. Do not modify the result."""
-        return self._db.read_cached(
-            f"SELECT row_id, id FROM item WHERE {IN_INBOX_SQL} ORDER BY row_id"
-        )
-
     def list_unread_from(self, authors: Sequence[str], max_items: int) -> list[StoredMessage]:
         """Return the newest unread direct messages from within this home or from some addresses."""
         return self._select_visible(
