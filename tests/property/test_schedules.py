@@ -175,10 +175,3 @@ def test_systemd_itself_computes_the_same_run_times_as_the_cron_library(cron: st
 def test_dates_and_extended_cron_syntax_are_rejected(cron: str) -> None:
     with pytest.raises(UsageError):
         cron_fields.parse_cron(cron)
-
-
-def test_schedule_that_exceeds_the_limit_of_a_scheduler_is_rejected() -> None:
-    with pytest.raises(UsageError, match="entries"):
-        launchd.build_plist(make_plan("*/2 8-19 * * 1-5"))
-    with pytest.raises(UsageError, match="triggers"):
-        windows.render_task_xml(make_plan("0,1,5,7,20,23 * * * *"))

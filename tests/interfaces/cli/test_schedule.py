@@ -161,7 +161,7 @@ def test_schedule_unsupported_by_scheduler_is_rejected(
     result = peer(
         "config", "schedule", "install", "--scheduler", "launchd", "--cron", "0 6 * 6 1", code=2
     )
-    assert '--cron "0 6 * * 1"' in result.stderr
+    assert "minutes, hours and weekdays" in result.stderr
     peer("config", "schedule", "install", "--scheduler", "anacron", code=2)
     assert list_unit_files(tools) == []
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()

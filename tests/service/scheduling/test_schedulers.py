@@ -269,9 +269,8 @@ def test_launchd_windows_and_systemd_reject_unsupported_jobs_with_an_explanation
 
     for name in ("launchd", "windows"):
         assert_rejected(name, replace(plan, zone="Europe/Berlin"), "--scheduler systemd")
-    assert_rejected("launchd", replace(plan, cron="0 6 * 6 1"), r'--cron "0 6 \* \* 1"')
-    assert_rejected("launchd", replace(plan, cron="0 6 1 6 1"), r'--cron "0 6 1 6 \*"')
-    assert_rejected("windows", replace(plan, cron="1,2,4,9,11,30 * * * *"), r'--cron "\*/10 ')
+    assert_rejected("launchd", replace(plan, cron="*/2 8-19 * * 1-5"), "1,440 entries")
+    assert_rejected("windows", replace(plan, cron="1,2,4,9,11,30 * * * *"), "48 triggers")
     assert_rejected("systemd", replace(plan, command=("/bin/a\nb",)), "control character")
     zoned = systemd.render_timer(replace(plan, zone="Europe/Berlin"))
     assert "OnCalendar=*-*-* 0..18/6:0:00 Europe/Berlin\n" in zoned
