@@ -46,7 +46,7 @@ class Locator:
         Args:
             home: The home directory. Defaults to PEER_HOME.
             network: The path of the shared folder. Defaults to PEER_NETWORK.
-            name: The peer's name or address. Defaults to PEER_AGENT, which `peer connect` sets for
+            name: The peer's name or address. Defaults to PEER_AGENT, which is set for
                 an agent, and then to PEER_NAME.
             environment: The environment variables.
         """
