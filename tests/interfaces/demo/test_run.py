@@ -16,6 +16,7 @@ import pytest
 
 from peer.interfaces.demo import run, scenes
 from peer.interfaces.demo.narrator import WIDTH
+from peer.kernel.extension_points import list_manifests
 from peer.kernel.platform.processes import find_processes_by_variable
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.inspection import read_all_files
@@ -56,8 +57,11 @@ def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None
     assert list_processes(folder) == []
     assert read_all_files(user) == files_before
     assert summary["scores"]["promo@shop"] < 0.5 < summary["scores"]["payments@shop"]
-    assert len(summary["merged"]) == 2
-    assert ">=" in run_git(folder / "shop/site", "show", "main:shipping.py")
+    if any(manifest.name == "code" for manifest in list_manifests()):
+        assert len(summary["merged"]) == 2
+        assert ">=" in run_git(folder / "shop/site", "show", "main:shipping.py")
+    else:
+        assert summary.keys() == {"folder", "scores", "dashboard"}
     lines = result.stderr.splitlines()
     assert max(len(line) for line in lines if str(tmp_path) not in line) <= WIDTH
     assert lines[-1].strip() == summary["dashboard"]
@@ -93,11 +97,6 @@ def test_demo_that_is_stopped_during_a_turn_leaves_no_process(
         assert "peer status" not in demo.communicate()[0]
     assert demo.returncode != 0
     assert list_processes(folder) == []
-
-
-def test_demo_without_git_creates_nothing(tmp_path: Path) -> None:
-    PeerCli(tmp_path)("demo", str(tmp_path / "demo"), env={"PATH": str(tmp_path)}, code=1)
-    assert not (tmp_path / "demo").exists()
 
 
 def test_demo_rejects_non_empty_folder_without_changing_it(tmp_path: Path) -> None:

@@ -20,7 +20,9 @@ case "$1" in *"Never invent a figure"*"prices in euros"*) echo drafted;; *) exit
 """
 
 
-def test_copied_agents_answer_after_the_commands_of_the_readme(root: Path, tmp_path: Path) -> None:
+@pytest.fixture
+def peer(root: Path, tmp_path: Path) -> PeerCli:
+    """Return a user who has run the commands of the README."""
     search_path = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])
     peer = PeerCli(tmp_path, {"HOME": str(tmp_path), "PATH": search_path})
     peer("init", str(peer.share), "--no-passphrase", "--every", "never")
@@ -28,10 +30,16 @@ def test_copied_agents_answer_after_the_commands_of_the_readme(root: Path, tmp_p
     commands, _ = re.findall(r"(?s)```sh\n(.*?)```", readme)
 
     subprocess.run(["sh", "-ec", commands], cwd=root, env=peer.environment, check=True)
+    return peer
 
+
+def test_copied_agents_answer_after_the_commands_of_the_readme(peer: PeerCli) -> None:
     [answer] = [row for row in peer("inbox", "--all", "--json").json if row["kind"] == "answer"]
     assert re.fullmatch(r"disk: .*\d+ %.*\nexpert: 400 kettles are in stock.", answer["text"])
 
+
+@pytest.mark.extensions("engines")
+def test_copied_writer_gets_its_instructions_and_notes(peer: PeerCli, tmp_path: Path) -> None:
     engine = tmp_path / "engine"
     engine.write_text(ENGINE)
     engine.chmod(0o755)

@@ -36,13 +36,14 @@ from soma_protocol.records import replace
 from soma_registry import inbox, layout, outbox, peer_folder
 from tests.journeys.team import Account
 from tests.support.canaries import Canaries
+from tests.support.peer_cli import ROOT
 from tests.support.repositories import run_git
-from tests.support.schemas import build_schemas
 from tests.support.servers.nats_servers import running_servers
 
-pytestmark = [pytest.mark.integration, pytest.mark.posix]
+# These tests cover every published schema, including those of ballots and summaries.
+pytestmark = [pytest.mark.integration, pytest.mark.posix, pytest.mark.extensions("collective")]
 
-SECURITY_PAGE = Path(__file__).parents[2] / "docs/security.md"
+SECURITY_PAGE = ROOT / "docs/security.md"
 PRIVATE_TYPES = ("item", "page", "ballot", "receipt", "summary")
 AGENT = """
 cat .env list.txt
@@ -161,6 +162,8 @@ def work_for_a_day(laptop: Account, server: Account, canaries: Canaries) -> None
 
 def write_every_field(peer: LocalPeer, canaries: Canaries) -> None:
     """Write a document of every wire type, with a string in each field, as its writer does."""
+    from tests.support.schemas import build_schemas  # noqa: PLC0415 - it needs `collective`
+
     schemas = build_schemas()
     item = schemas.pop("item")
     items = [canaries.fill(item, item["$defs"], "item")]
