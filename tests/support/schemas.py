@@ -158,7 +158,8 @@ def _item_schema() -> Schema:
     # An approval request contains an item. Its body is unconstrained, to avoid recursion.
     requested_item = {keyword: value for keyword, value in schema.items() if keyword != "$defs"}
     schema["allOf"] = []
-    for kind in dict.fromkeys([*_PUBLISHED_KINDS.split(), *list_item_kinds()]):
+    order = [*_PUBLISHED_KINDS.split(), *list_item_kinds()]
+    for kind in sorted(list_item_kinds(), key=order.index):
         body_type = find_body_type(kind)
         assert body_type is not None
         body = _record_schema(body_type)

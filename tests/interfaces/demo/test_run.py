@@ -61,7 +61,7 @@ def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None
         assert len(summary["merged"]) == 2
         assert ">=" in run_git(folder / "shop/site", "show", "main:shipping.py")
     else:
-        assert summary.keys() == {"folder", "scores", "dashboard"}
+        assert summary.keys() == {"ok", "folder", "scores", "dashboard"}
     lines = result.stderr.splitlines()
     assert max(len(line) for line in lines if str(tmp_path) not in line) <= WIDTH
     assert lines[-1].strip() == summary["dashboard"]
