@@ -31,7 +31,7 @@ from peer.kernel.storage.paths import select_identity
 from soma_protocol import canonical, wire
 from soma_protocol.encrypted_fields import PUBLIC_FIELDS
 from soma_protocol.governance import texts
-from soma_protocol.peer_documents import Heartbeat
+from soma_protocol.peer_documents import Heartbeat, select_extra_fields
 from soma_protocol.records import replace
 from soma_registry import inbox, layout, outbox, peer_folder
 from tests.journeys.team import Account
@@ -185,10 +185,14 @@ def write_every_field(peer: LocalPeer, canaries: Canaries) -> None:
     receipt = canonical.encode(documents.pop("receipt"))
     peer_folder.write_receipt(peer.share, peer.name, peer.identity.cluster, "scout", receipt)
     peer.share.write(layout.summaries_path(peer.name), canonical.encode(documents.pop("summary")))
+    fields = documents.pop("heartbeat")
     heartbeat = replace(
-        wire.trusted(Heartbeat, documents.pop("heartbeat")), key=peer.signer.key, encrypted=None
+        wire.trusted(Heartbeat, fields),
+        key=peer.signer.key,
+        encrypted=None,
+        extra_fields=select_extra_fields(fields),
     )
-    with patch.object(write_heartbeat, "_add_announcements", return_value=(heartbeat, 0)):
+    with patch.object(write_heartbeat, "_fill_free_room", return_value=(heartbeat, 0)):
         write_heartbeat.publish_heartbeat(peer, "idle")
     if key := get_writing_key(peer):
         for body_type in get_args(texts.TextBody):
