@@ -216,15 +216,16 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
     assert peer.run([]).stderr == peer("help").stdout == short_help
     match = re.search(r"^Commands:\n((?:  .+\n)+)", short_help, re.MULTILINE)
     assert match is not None
-    assert len(match[1].splitlines()) == 13
+    has_tasks = any(manifest.name == "tasks" for manifest in list_manifests())
+    assert len(match[1].splitlines()) == (13 if has_tasks else 11)
     assert "peer help --all" in short_help
     full_help = peer("help", "--all").stdout
     for path in ALL_COMMANDS:
         if path.count(" ") == 1 and path.split()[1] not in list_hidden_commands():
             assert f"\n  {path.removeprefix('peer ')} " in full_help, path
     assert (
-        peer("help", "charter", "vote", "cast").stdout
-        == peer("charter", "vote", "cast", "--help").stdout
+        peer("help", "charter", "goal", "add").stdout
+        == peer("charter", "goal", "add", "--help").stdout
     )
     peer("help", "sned", code=2)
     peer("help", "send", "more", code=2)
