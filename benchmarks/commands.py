@@ -204,7 +204,6 @@ class _Commands:
         os.makedirs(os.path.join(self._project, ".git"))
         with open(os.path.join(self._project, ".git", "HEAD"), "w") as file:
             file.write("ref: refs/heads/main\n")
-        # The hook must also look at the edits of another peer's session in the same home.
         self._sessions = [
             register_session(network.peers[name], "claude", self._project, name, handle=name)
             for name in ("scout", "librarian")
@@ -237,7 +236,7 @@ class _Commands:
         return self.time_command("hook", "PreToolUse", "--home", home, "--as", "warden")
 
     def edit_hook(self) -> float:
-        """Time the hook for a session's edit of a new file, which it has to record."""
+        """Time the hook for a session's edit of a new file."""
         scout = self._peers["scout"]
         run_tick(scout)
         assert self._sessions[0] is not None
