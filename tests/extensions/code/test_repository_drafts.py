@@ -64,7 +64,7 @@ def test_remote_draft_leaves_no_change_and_its_tasks_pass_both_checks(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PLAN-2: the first result passes the plan's check, but not the repository's."""
-    # No sandbox is installed here; tests/sandbox covers the confinement.
+    # No sandbox is installed here; tests/extensions/code/sandbox covers the confinement.
     monkeypatch.setattr(confinement, "select_sandbox_mode", lambda *_, trusted: "off")
     core = squad.submitter
     squad.shop.commit_files({".peer.toml": 'check = "test ! -e junk"\n'})

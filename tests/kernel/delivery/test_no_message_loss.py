@@ -44,7 +44,7 @@ from tests.support.network import (
 )
 from tests.support.strategies import sample_cases
 
-# For a long run: CAMPAIGN_ROUNDS=5000 CAMPAIGN_SEEDS=100 pytest tests/delivery -k attacker
+# For a long run: CAMPAIGN_ROUNDS=5000 CAMPAIGN_SEEDS=100 pytest tests/kernel/delivery -k attacker
 ROUNDS = int(os.environ.get("CAMPAIGN_ROUNDS", "300"))
 SEEDS = [
     pytest.param(seed, marks=[pytest.mark.slow] if seed else [])
