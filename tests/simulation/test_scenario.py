@@ -81,48 +81,68 @@ def test_invalid_duration_parses_as_none(text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "fragment"),
+    ("line", "fragments"),
     [
-        ('links = [["lab"]]', "`links"),
-        ('links = [["lab", "lab"]]', "`links"),
-        ('links = [["lab", "EU"]]', "`links"),
-        ('links = [["lab", "eu"], ["eu", "lab"]]', "`links"),
-        ('links = [["lab", "eu"]]\n[[at]]\nround = 3\nfault = "kill"\npeer = "eu-3@lab"', "eu-3"),
-        ("[faults]\nkil = 3", "'kil'"),
-        ("[faults]\nkill = 1001", "1000"),
-        ("[faults]\nkill = true", "integer"),
-        ('faults = "all"', "`faults"),
-        ("qiet = 3", "`qiet`"),
-        ('every = "6hours"', "`every`"),
-        ('every = "0s"', "`every`"),
-        ('drive = "sync"', "'synced'"),
-        ('names = ["Ann"]', "`names"),
-        ('names = ["ann", "ann"]', "duplicates"),
-        ("[traffic]\nnotes = 3", "'notes'"),
-        ("[traffic]\nnote = -1", "traffic.note"),
-        ("[[at]]\nround = 3", "at.0.fault"),
-        ('[[at]]\nround = 9\nfault = "kill"', "at.round"),
-        ('[[at]]\nround = 3\nfault = "kil"', "'kil'"),
-        ('[[at]]\nround = 3\nfault = "kill"\npeer = "cor"', "'cor'"),
-        ('[[at]]\nround = 3\nfault = "kill"\npeeer = "core"', "peeer"),
-        ("[", "not valid TOML"),
+        ('links = [["lab"]]', ["`links`", "pair of different clusters"]),
+        ('links = [["lab", "lab"]]', ["`links`", "pair of different clusters"]),
+        ('links = [["lab", "EU"]]', ["`links`"]),
+        ('links = [["lab", "eu"], ["eu", "lab"]]', ["`links`", "twice"]),
+        (
+            'links = [["lab", "eu"]]\n[[at]]\nround = 3\nfault = "kill"\npeer = "eu-3@lab"',
+            ["did you mean 'eu-"],
+        ),
+        ("[faults]\nkil = 3", ["'kil'", "did you mean 'kill'", "python -m tests.simulation list"]),
+        ("[faults]\npower_cut = 3", ["did you mean 'power-cut'"]),
+        ("[faults]\nkill = 1001", ["faults.kill", "0 to 1000", "1001"]),
+        ("[faults]\nkill = 0.5", ["faults.kill", "integer"]),
+        ("[faults]\nkill = true", ["faults.kill", "integer"]),
+        ('faults = "all"', ["`faults`", '"random"']),
+        ("qiet = 3", ["'qiet'", "did you mean 'quiet'"]),
+        ('every = "6hours"', ["`every`", '"6h"']),
+        ("every = 6", ["`every`", '"6h"']),
+        ('every = "0s"', ["`every`"]),
+        ('every = "31d"', ["`every`", "30 days"]),
+        ('drive = "sync"', ["`drive`", "direct, synced, cached", "did you mean 'synced'"]),
+        ('names = ["Ann"]', ["`names`"]),
+        ('names = ["ann", "ann"]', ["`names`", "duplicates"]),
+        ('names = "ann"', ["`names`", "list"]),
+        ("[traffic]\nnotes = 3", ["[traffic]", "'notes'", "did you mean 'note'"]),
+        ("[traffic]\nnote = -1", ["traffic.note", "0 to"]),
+        ("traffic = 3", ["[traffic]"]),
+        ("at = 3", ["[[at]]"]),
+        ("at = [3]", ["[at]"]),
+        ('[[at]]\nfault = "kill"', ["[[at]]", "`round` is missing"]),
+        ("[[at]]\nround = 3", ["[[at]]", "`fault` is missing"]),
+        ('[[at]]\nround = 9\nfault = "kill"', ["at.round", "0 to 8"]),
+        ('[[at]]\nround = 3\nfault = "kil"', ["did you mean 'kill'"]),
+        ('[[at]]\nround = 3\nfault = "kill"\npeer = "cor"', ["'cor'", "did you mean 'core'"]),
+        ('[[at]]\nround = 3\nfault = "kill"\npeeer = "core"', ["'peeer'", "did you mean 'peer'"]),
+        ("peers = 3", ["not valid TOML"]),
+        ("[", ["not valid TOML"]),
     ],
 )
-def test_invalid_scenario_error_names_the_key(line: str, fragment: str) -> None:
-    with pytest.raises(UsageError, match=f"^scenario mine.*{fragment}"):
+def test_invalid_scenario_error_names_the_key_and_valid_values(
+    line: str, fragments: list[str]
+) -> None:
+    with pytest.raises(UsageError) as caught:
         scenario.parse_scenario(make_scenario_text(line), "mine")
+    message = str(caught.value)
+    assert message.startswith("scenario mine")
+    assert "\n" not in message
+    assert not [fragment for fragment in fragments if fragment not in message], message
 
 
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("", "`description`: Field required"),
-        ('description = "x"', "`peers`: Field required"),
-        ('description = "x"\npeers = 3', "`ticks`: Field required"),
-        ('description = "x"\npeers = 0\nticks = 3', "`peers"),
-        ('description = "x"\npeers = [3, 2]\nticks = 3', "minimum, maximum"),
-        ('description = "x"\npeers = [3]\nticks = 3', "`peers"),
-        ('description = "x"\npeers = 3\nticks = "9"', "`ticks`.*integer"),
+        ("", "`description` is missing"),
+        ('description = "x"', "`peers` is missing"),
+        ('description = "x"\npeers = 3', "`ticks` is missing"),
+        ('description = ""\npeers = 3\nticks = 3', "`description`"),
+        ('description = "x"\npeers = 0\nticks = 3', "`peers` .* 1 to 1000"),
+        ('description = "x"\npeers = [3, 2]\nticks = 3', "`peers` .* 3 to 1000"),
+        ('description = "x"\npeers = [3]\nticks = 3', "minimum, maximum"),
+        ('description = "x"\npeers = 3\nticks = "9"', "`ticks` .*integer"),
     ],
 )
 def test_missing_or_invalid_required_scenario_key_is_rejected(text: str, message: str) -> None:
@@ -142,10 +162,18 @@ def test_scenario_file_is_loaded_by_path_and_bad_files_are_rejected(tmp_path: Pa
         "the name must work as a command argument"
     )
     file.write_bytes(b"\xff")
-    with pytest.raises(UsageError, match="utf-8"):
+    with pytest.raises(UsageError, match="UTF-8"):
+        scenario.load_scenario(str(file))
+    file.write_bytes(b"#" * (scenario.MAX_FILE_BYTES + 1))
+    with pytest.raises(UsageError, match="larger"):
         scenario.load_scenario(str(file))
     with pytest.raises(UsageError, match=r"other\.toml .*No such file"):
         scenario.load_scenario(str(tmp_path / "other.toml"))
+
+
+def test_unknown_scenario_error_suggests_closest_name() -> None:
+    with pytest.raises(UsageError, match="'office-of-fifty'"):
+        scenario.load_scenario("office-of-fivty")
 
 
 def test_generated_peer_names_are_unique_and_stable() -> None:

@@ -8,7 +8,6 @@ from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.web import task_list
 from peer.extensions.tasks.worker.loop import run_slot
@@ -83,5 +82,5 @@ def test_attempt_has_the_workers_times_although_the_submitter_slept(coordinator:
     assert run_slot(scout, 0, work)
     network.clock.advance(8 * HOUR_MS)
     network.run_rounds(2)
-    times = core.home[TaskStore].get_attempt_times(homes.get_task(core, task.id))
+    times = homes.get_attempt_times(core, task)
     assert [*times.values()] == [(started_ms, started_ms + 120_000)]

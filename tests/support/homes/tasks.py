@@ -360,3 +360,8 @@ def mark_finished_tasks_seen(owner: HomeOwner) -> int:
         finished = home[SessionTaskStore].list_finished_tasks()
         home[SessionTaskStore].mark_tasks_seen(finished)
     return len(finished)
+
+
+def get_attempt_times(owner: HomeOwner, task: Task) -> dict[int, tuple[int | None, int | None]]:
+    """Return the start and the end of each attempt, as its worker has reported them."""
+    return _get_home(owner)[TaskStore].get_attempt_times(get_task(owner, task.id))
