@@ -75,6 +75,7 @@ def test_self_running_names_match_in_any_case_and_at_any_depth() -> None:
         assert classify_name(path), path
     assert classify_name(".claude/settings.json") == "agent"
     assert classify_name(".githooks/pre-commit") == "hook"
+    assert classify_name("src/peer_extensions/sample/__init__.py") == "install"
     for path in ("src/hooks/use.js", ".github/CODEOWNERS", ".envrc.example", "uv.lock", "Makefile"):
         assert classify_name(path) is None, path
     renamed = add_file("old.yml")._replace(old_path=".github/workflows/test.yml")

@@ -60,7 +60,8 @@ _NAMES: dict[FileReason, str] = {
     "install": """
         .npmrc .yarnrc .yarnrc.yml .yarn/plugins .yarn/releases .pnpmfile.* .pnp.*js bunfig.toml
         binding.gyp node_modules/.bin .cargo/config .cargo/config.toml .bundle/config pip.conf
-        uv.toml .mvn/extensions.xml .mvn/*.config sitecustomize.py usercustomize.py *.pth""",
+        uv.toml .mvn/extensions.xml .mvn/*.config sitecustomize.py usercustomize.py *.pth
+        peer_extensions""",
     "configuration": ".peer.toml .gitmodules .gitconfig .lfsconfig",
 }
 _NAME_PATTERN = re.compile(
