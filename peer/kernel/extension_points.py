@@ -92,7 +92,7 @@ def list_manifests() -> Sequence[Manifest]:
     """Return the manifests of all extensions, each after those that it requires.
 
     Raises:
-        HomeError: An extension requires one that is not installed.
+        HomeError: An extension requires one that is not installed, or has the name of another.
     """
     if not _manifests:
         _manifests[:] = _sort_by_requirements(sorted(import_manifests(), key=attrgetter("package")))
@@ -110,5 +110,10 @@ def _sort_by_requirements(remaining: list[Manifest]) -> list[Manifest]:
                 f"install what it requires, or remove {remaining[0].get_path('')}",
             )
         remaining.remove(manifest)
-        ordered[manifest.name] = manifest
+        first = ordered.setdefault(manifest.name, manifest)
+        if first.package != manifest.package:
+            raise HomeError(
+                f"the extensions {first.package} and {manifest.package} have the same name",
+                f"rename or remove {manifest.get_path('')}",
+            )
     return list(ordered.values())

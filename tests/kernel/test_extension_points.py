@@ -29,8 +29,10 @@ def list_tables(invocation):
 """
 
 
-def install_extension(cli: PeerCli, *tables: str, requires: tuple[str, ...] = ()) -> None:
-    directory = cli.base / "site" / "peer_extensions" / "sample"
+def install_extension(
+    cli: PeerCli, *tables: str, requires: tuple[str, ...] = (), name: str = "sample"
+) -> None:
+    directory = cli.base / "site" / "peer_extensions" / name
     directory.mkdir(parents=True, exist_ok=True)
     (directory / "__init__.py").write_text(MANIFEST.format(requires=requires))
     (directory / "command.py").write_text(COMMAND)
@@ -69,3 +71,12 @@ def test_extension_without_its_requirement_is_refused(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     install_extension(cli, requires=("absent",))
     assert "absent" in cli("inbox", "--as", "core", code=1).stderr
+
+
+@pytest.mark.integration
+@pytest.mark.skipif(not list_manifests(), reason="no extension is installed")
+def test_extension_cannot_displace_another_of_the_same_name(tmp_path: Path) -> None:
+    """The other's hooks, such as those that erase text or hide secrets, would no longer run."""
+    cli = make_network(tmp_path)
+    install_extension(cli, name=list_manifests()[0].name)
+    assert "same name" in cli("inbox", "--as", "core", code=1).stderr
