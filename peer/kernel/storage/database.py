@@ -28,6 +28,12 @@ _OLDEST_VERSION = 15  # That of release 0.4.0.
 SCHEMA_VERSION = _OLDEST_VERSION + len(MIGRATIONS)  # Stored as SQLite's `user_version`.
 _SCHEMA_PATH = os.path.join(os.path.dirname(__file__), "schema.sql")
 _SELECT_SCRIPTS_STAMP = "SELECT value FROM key_value WHERE name = 'extension_tables'"
+# The key that is set until erasures have reached the extensions that were absent at the time.
+REPEAT_ERASURES_KEY = "repeat_erasures"
+_REQUEST_REPEATED_ERASURES = (
+    f"REPLACE INTO key_value SELECT '{REPEAT_ERASURES_KEY}', 1"
+    " WHERE EXISTS (SELECT 1 FROM item WHERE state = 'erased')"
+)
 
 # These errors are bugs in the SQL, not problems with the file.
 _PROGRAMMING_ERRORS = (
@@ -438,6 +444,7 @@ class Database:
         if self._connection.execute(_SELECT_SCRIPTS_STAMP).fetchone() != (stamp,):
             with self.transaction(durable=not self._read_only):
                 _create_extension_tables(self._connection)
+                self._connection.execute(_REQUEST_REPEATED_ERASURES)
 
 
 class Store:

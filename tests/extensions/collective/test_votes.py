@@ -110,6 +110,26 @@ def test_proposal_can_be_erased_but_ballot_cannot() -> None:
         cast_votes(network, ["scout"], slow)
 
 
+def test_erasure_during_the_absence_of_the_extension_applies_on_its_return(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """ERASE-1."""
+    network = make_trusting_network(*THREE)
+    slow = propose_value(network, "core", "slow")
+    network.run_rounds()
+    db = network.peers["scout"].home.db
+    with monkeypatch.context() as absence:
+        absence.setattr("peer.kernel.storage.mail.erasures.list_hooks", lambda base: ())
+        erase_item(network.peers["core"], slow)
+        network.run_rounds(2)
+        with db.transaction():
+            db.write("UPDATE key_value SET value = 0 WHERE name = 'extension_tables'")
+    assert db.read("SELECT value FROM proposal")
+    db._ensure_extension_tables()
+    network.run_rounds()
+    assert not db.read("SELECT value FROM proposal")
+
+
 def agree_on(network: Network, value: str) -> str:
     """Have core and scout agree on a value, and return the id of the proposal."""
     network.clock.advance(1_000)

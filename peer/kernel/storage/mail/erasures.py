@@ -13,7 +13,7 @@ from collections.abc import Iterable
 
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
-from peer.kernel.storage.database import Store
+from peer.kernel.storage.database import REPEAT_ERASURES_KEY, Store
 from peer.kernel.storage.hooks import StorageHooks
 from soma_protocol import canonical
 from soma_protocol.messages import id_of_hash
@@ -109,13 +109,18 @@ class ErasureStore(Store):
 
     def purge_if_needed(self) -> None:
         """Overwrite recently erased content on disk. Must be called outside a transaction."""
-        if (
-            self._db.read_one(
-                "SELECT 1 FROM key_value WHERE name = ?", state_keys.PURGE_PENDING.name
-            )
-            is None
-        ):
+        flags = self._db.read(
+            "SELECT name FROM key_value WHERE name IN (?, ?)",
+            state_keys.PURGE_PENDING.name,
+            REPEAT_ERASURES_KEY,
+        )
+        if not flags:
             return
+        if (REPEAT_ERASURES_KEY,) in flags:
+            with self._db.transaction():
+                for (item_id,) in self._db.read("SELECT id FROM item WHERE state = 'erased'"):
+                    self._erase_copies(item_id)
+                self._db.write("DELETE FROM key_value WHERE name = ?", REPEAT_ERASURES_KEY)
         tables = [table for hooks in list_hooks(StorageHooks) for table in hooks.full_text_tables]
         if self._db.purge_deleted(("knowledge_fts", *tables)):
             with self._db.transaction(durable=False):
