@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
 MAX_GUIDE_LINES = 60
 TABLE_DEFINITION = re.compile(r"CREATE (?:VIRTUAL )?TABLE IF NOT EXISTS (\w+)")
 TABLE_USE = re.compile(r"\b(?:FROM|JOIN|INTO|UPDATE) (\w+)")
+REFERENCE = re.compile(r"[\w.]+:\w+")
 EXTENSION_NAME = re.compile(r"\bpeer[./]extensions[./](\w+)")
 EXTENSION_IMPORT = re.compile(r"(?:from|import) peer\.extensions\.(\w+)")
 
@@ -51,6 +53,30 @@ def test_manifests_import_only_their_base_class(sources: list[Source]) -> None:
             assert [line.strip() for line in imports] == [
                 "from peer.kernel.manifest import Manifest"
             ]
+
+
+def test_manifests_register_all_hook_classes_and_name_only_existing_objects(
+    sources: list[Source],
+) -> None:
+    """A class that no manifest names is never called, so its checks would be lost silently."""
+    registered = set[tuple[str, str]]()
+    for manifest in list_manifests():
+        for point in filter(lambda value: isinstance(value, dict), vars(type(manifest)).values()):
+            for reference in filter(REFERENCE.fullmatch, map(str, point.values())):
+                manifest.load(reference)
+        for base, reference in manifest.hooks.items():
+            subclass = manifest.load(reference)
+            assert subclass.__base__.__name__ == base
+            methods = {name for name in vars(subclass) if not name.startswith("_")}
+            assert methods <= set(dir(subclass.__base__)), reference
+            registered.add((manifest.name, subclass.__name__))
+    assert registered == {
+        (get_owner(source.path), node.name)
+        for source in sources
+        for node in source.tree.body
+        if isinstance(node, ast.ClassDef)
+        and any(ast.unparse(base).endswith("Hooks") for base in node.bases)
+    }
 
 
 def test_extension_of_the_guide_is_short(root: Path) -> None:

@@ -10,6 +10,7 @@ import pytest
 from pydantic import Field, TypeAdapter
 
 import soma_protocol
+from peer.kernel.delivery.heartbeat_sections import load_sections
 from peer.kernel.extension_points import ExtensionPoint
 from soma_protocol.core_schemas import build_core_schema
 from soma_protocol.errors import RuleError
@@ -57,9 +58,10 @@ def normalize(value: Any, definitions: dict[str, Any]) -> Any:
 
 
 def list_wire_types() -> list[type[Any]]:
-    """Return the keyword-only records of the protocol and of the modules that define item kinds."""
+    """Return the keyword-only records of the protocol and of extensions' items and heartbeats."""
     names = {each.name for each in pkgutil.walk_packages(soma_protocol.__path__, "soma_protocol.")}
     names |= {body.__module__ for body in ExtensionPoint[type]("item_kinds").load_all()}
+    names |= {section.wire_type.__module__ for section in load_sections().values()}
     return [
         value
         for name in sorted(names - {"soma_protocol.effect"})  # Effects are never parsed.
