@@ -43,7 +43,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help venv demo test test-integration test-without test-slow test-latest coverage coverage-all model static \
+.PHONY: help venv demo test test-integration test-extensions test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs fuzz soak drives crash \
         networks sandbox postgres gitea github-api behaviours acceptance agents windows check constraints clean
@@ -62,6 +62,9 @@ test: $(DEV)  ## Run the unit tests and the journeys; needs only Python and git
 
 test-integration: model  ## Test with real git, workers, daemons and the sandbox; TESTS=tests/extensions/tasks selects
 	$(PYTEST) -n $(TESTERS) -m 'integration and not slow' $(TESTS)
+
+test-extensions: model  ## Run the integration tests that `make test-without` leaves out
+	$(PYTEST) -n $(TESTERS) -m 'integration and extensions and not slow' $(TESTS)
 
 test-without: model  ## Test the bare core; REMOVE=leaves removes each extension that no other needs
 	$(BIN)/python -m tests.support.harness.removal $(REMOVE) --dist worksteal -n $(TESTERS) -m 'not slow' $(TESTS)
@@ -211,7 +214,7 @@ windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micro
 
 static: format-check lint types layers sample-is-current docs  ## Run the checks that are not tests
 
-check: static test test-integration  ## Run every check that a change must pass
+check: static test test-without test-extensions  ## Run every check that a change must pass
 
 constraints:  ## Pin the newest allowed dependencies in constraints.txt
 	rm -rf build/pins && $(PYTHON) -m venv build/pins

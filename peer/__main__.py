@@ -16,8 +16,11 @@ _LARGE_THRESHOLD = 150_000  # Some commands' imports alone would trigger a colle
 
 def main() -> int:
     """Run the command in `sys.argv` and return its exit code."""
-    if _try_fast_command(sys.argv[1:]):
-        return 0
+    try:
+        if _try_fast_command(sys.argv[1:]):
+            return 0
+    except _get_extension_error():
+        pass  # The command line meets the same error, and reports it.
     if sys.argv[1:2] in (["status"], ["tick"]):
         gc.set_threshold(_LARGE_THRESHOLD)
     from peer.interfaces.cli import main
@@ -29,6 +32,13 @@ def main() -> int:
         return main()
     finally:
         gc.freeze()  # Skips the final garbage collection, which would take 4 ms.
+
+
+def _get_extension_error() -> type[Exception]:
+    """Import the class only if an exception occurs, because a fast command cannot afford it."""
+    from soma_protocol.errors import ExtensionError
+
+    return ExtensionError
 
 
 def _try_fast_command(argv: list[str]) -> bool:

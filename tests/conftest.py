@@ -31,6 +31,20 @@ pytest_plugins = ["tests.support.harness.tiers", "tests.support.harness.cpu_time
 PACKAGES = ("peer", "protocol", "registry")
 EXTENSIONS = {manifest.name for manifest in list_manifests()}
 _EMBEDDING_MODULE = "peer.extensions.memory.embedding"
+# `make test-extensions` runs these, because they need extensions or expect more if there are any.
+WHOLE_PRODUCT_SUITES = (
+    "architecture/",
+    "docs/",
+    "extensions/",
+    "interfaces/api/test_peer.py",
+    "interfaces/cli/test_json_contract.py",
+    "interfaces/cli/test_run.py",
+    "interfaces/cli/test_structure.py",
+    "interfaces/demo/",
+    "interfaces/mcp/",
+    "kernel/storage/",
+    "kernel/test_extension_points.py",
+)
 SAMPLERS = {"sample_cases", "scaled_examples"}  # From `tests.support.strategies`.
 # These suites test verification itself, or manage the verification cache on their own.
 UNCACHED_SUITES = {
@@ -78,12 +92,15 @@ def pytest_collection_finish() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests that the Hypothesis profile scales, and order the tests."""
+    """Mark the tests that the Hypothesis profile scales or that need extensions, and order all."""
     for item in items:
         if isinstance(item, pytest.Function) and (
             is_hypothesis_test(item.obj) or not SAMPLERS.isdisjoint(vars(item.module))
         ):
             item.add_marker("sampled")
+        path = item.nodeid.removeprefix("tests/")
+        if path.startswith(WHOLE_PRODUCT_SUITES) or item.get_closest_marker("model"):
+            item.add_marker("extensions")
     # The longest tests go first, so that parallel workers finish together.
     items.sort(key=_get_timeout_s, reverse=True)
 

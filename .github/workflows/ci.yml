@@ -30,6 +30,7 @@ jobs:
           - target: static
           - target: ${{ github.event_name == 'schedule' && 'test-slow' || 'test' }}
           - target: coverage
+          - target: test-without
           - {target: test-integration, tests: "tests/[a-d]*/"}
           - {target: test-integration, tests: "tests/e*/"}
           - {target: test-integration, tests: "tests/[f-j]*/"}

@@ -15,7 +15,6 @@ from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
 from peer.kernel.manifest import Manifest, import_manifests
-from soma_protocol.errors import HomeError
 
 T = TypeVar("T")
 _manifests: list[Manifest] = []
@@ -92,7 +91,8 @@ def list_manifests() -> Sequence[Manifest]:
     """Return the manifests of all extensions, each after those that it requires.
 
     Raises:
-        HomeError: An extension requires one that is not installed, or has the name of another.
+        ExtensionError: A manifest is invalid, requires an extension that is not installed, or uses
+            a name that another has taken.
     """
     if not _manifests:
         _manifests[:] = _sort_by_requirements(sorted(import_manifests(), key=attrgetter("package")))
@@ -105,15 +105,23 @@ def _sort_by_requirements(remaining: list[Manifest]) -> list[Manifest]:
         manifest = next((each for each in remaining if ordered.keys() >= {*each.requires}), None)
         if manifest is None:
             missing = ", ".join(sorted({*remaining[0].requires} - ordered.keys()))
-            raise HomeError(
-                f"the extension {remaining[0].name} requires {missing}, which cannot be loaded",
-                f"install what it requires, or remove {remaining[0].get_path('')}",
-            )
+            raise remaining[0].make_error(f"requires {missing}, which cannot be loaded")
         remaining.remove(manifest)
         first = ordered.setdefault(manifest.name, manifest)
         if first.package != manifest.package:
-            raise HomeError(
-                f"the extensions {first.package} and {manifest.package} have the same name",
-                f"rename or remove {manifest.get_path('')}",
-            )
+            raise manifest.make_error(f"has the same name as {first.package}")
+        if not manifest.is_built_in:  # Tests check the others.
+            _check_names(manifest, [*ordered.values(), *remaining])
     return list(ordered.values())
+
+
+def _check_names(manifest: Manifest, installed: Sequence[Manifest]) -> None:
+    """Refuse misspelt points, and contributions that would silently replace others."""
+    others = [each for each in installed if each.package != manifest.package]
+    known = set(dir(Manifest)).union(*(dir(each) for each in others if each.is_built_in))
+    if unknown := set(dir(type(manifest))) - known:
+        raise manifest.make_error(f"names the unknown extension point {min(unknown)}")
+    for point in ("commands", "heartbeat_sections", "item_kinds", "runners", "settings"):
+        for other in others:
+            if taken := getattr(manifest, point).keys() & getattr(other, point).keys():
+                raise manifest.make_error(f"has {min(taken)} in {point}, and so has {other.name}")

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
     from typing import Any
 
+_LOAD_ERRORS = (AttributeError, ImportError, NameError, SyntaxError, TypeError)
+
 
 class Manifest:
     """The contributions of one extension. Its subclass overrides the attributes that apply.
@@ -23,6 +25,7 @@ class Manifest:
     Attributes:
         package: The dotted name of the extension's package.
         name: The last part of that name.
+        is_built_in: Whether it is distributed with `peer`.
     """
 
     requires: Sequence[str] = ()  # The names of the extensions that it imports.
@@ -52,10 +55,22 @@ class Manifest:
     def __init__(self, package: str) -> None:
         self.package = package
         self.name = package.rpartition(".")[2]
+        self.is_built_in = package.startswith("peer.")
 
     def load(self, reference: str) -> Any:
-        """Import and return the object `MODULE:OBJECT` of this extension."""
-        return import_member(f"{self.package}.{reference}")
+        """Import and return the object `MODULE:OBJECT` of this extension.
+
+        Raises:
+            ExtensionError: The module or the object is missing, or the module is invalid.
+        """
+        try:
+            return import_member(f"{self.package}.{reference}")
+        except _LOAD_ERRORS as error:
+            raise self.make_error(f"cannot load {reference} ({error})") from error
+
+    def make_error(self, problem: str) -> Exception:
+        """Return an `ExtensionError` that names this extension and its directory."""
+        return _make_error(self.get_path(""), problem)
 
     def get_path(self, file: str) -> str:
         """Return the path of a file in this extension's directory."""
@@ -75,8 +90,26 @@ def import_manifests() -> Iterator[Manifest]:
         for directory in directories:
             # In this order, the search for the most frequent fast command ends soonest.
             for name in sorted(os.listdir(directory), reverse=True):
-                if os.path.isfile(os.path.join(directory, name, "__init__.py")):
-                    yield import_member(f"{parent}.{name}:Extension")(f"{parent}.{name}")
+                path = os.path.join(directory, name)
+                if os.path.isfile(os.path.join(path, "__init__.py")):
+                    yield _import_manifest(f"{parent}.{name}", path)
+
+
+def _import_manifest(package: str, path: str) -> Manifest:
+    try:
+        manifest: Manifest = import_member(f"{package}:Extension")(package)
+    except _LOAD_ERRORS as error:
+        raise _make_error(path, f"has an invalid manifest ({error})") from error
+    return manifest
+
+
+def _make_error(path: str, problem: str) -> Exception:
+    from soma_protocol.errors import ExtensionError
+
+    path = os.path.normpath(path)
+    return ExtensionError(
+        f"the extension {os.path.basename(path)} {problem}", f"correct or remove {path}"
+    )
 
 
 def import_member(reference: str) -> Any:

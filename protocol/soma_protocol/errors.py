@@ -178,6 +178,10 @@ class HumanNeededError(SomaError):
     exit_code = 6
 
 
+class ExtensionError(SomaError):
+    """An installed extension cannot be used."""
+
+
 class HomeError(SomaError):
     """The peer's local storage is unusable because of a full disk, wrong ownership or damage."""
 

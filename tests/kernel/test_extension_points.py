@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import click
@@ -81,3 +82,52 @@ def test_extension_cannot_displace_another_of_the_same_name(tmp_path: Path) -> N
     cli = make_network(tmp_path)
     install_extension(cli, name=list_manifests()[0].name)
     assert "same name" in cli("inbox", "--as", "core", code=1).stderr
+
+
+def replace_file(cli: PeerCli, name: str, text: str) -> Path:
+    """Overwrite a file of the sample extension, and return the extension's directory."""
+    directory = cli.base / "site/peer_extensions/sample"
+    (directory / name).write_text(text)
+    shutil.rmtree(directory / "__pycache__", ignore_errors=True)
+    return directory
+
+
+@pytest.mark.integration
+def test_invalid_extension_is_reported_with_its_directory(tmp_path: Path) -> None:
+    cli = make_network(tmp_path)
+    manifest = MANIFEST.format(requires=())
+    for name, text, command in (
+        ("__init__.py", "class (", "inbox"),
+        ("__init__.py", manifest.replace("tables =", "table ="), "inbox"),
+        ("__init__.py", manifest.replace("status tables", "inbox"), "inbox"),
+        ("__init__.py", manifest.replace("schema.sql", "absent.sql"), "inbox"),
+        ("schema.sql", "CREAT TABLE first (value);\n", "inbox"),
+        ("command.py", "import absent", "status tables"),
+    ):
+        install_extension(cli)
+        directory = replace_file(cli, name, text)
+        error = cli(*command.split(), "--as", "core", code=1).stderr
+        assert str(directory) in error
+        assert "Traceback" not in error
+
+
+@pytest.mark.integration
+def test_failing_job_of_a_separate_extension_is_a_problem_that_stops_no_mail(
+    tmp_path: Path,
+) -> None:
+    cli = make_network(tmp_path)
+    install_extension(cli)
+    manifest = MANIFEST.format(requires=()) + '    jobs = {"sending": "jobs:JOBS"}\n'
+    jobs = 'from peer.kernel.tick.jobs import Job\nJOBS = [Job("divide", lambda tick: 1 / 0)]\n'
+    replace_file(cli, "__init__.py", manifest)
+    replace_file(cli, "jobs.py", jobs)
+    [message] = cli("send", "core", "hello", "--as", "scout", "--json").json["ids"]
+    assert cli("tick", "--as", "core", "--json").json["problems"]
+    assert "sample" in cli("status", "attention", "--as", "core", "--json").stdout
+    cli("tick", "--as", "scout")
+    events = cli("message", "trace", message, "--as", "scout", "--json").json["events"]
+    assert "received" in [event["what"] for event in events]
+
+    replace_file(cli, "jobs.py", jobs.replace("1 / 0", "1"))
+    assert not cli("tick", "--as", "core", "--json").json["problems"]
+    assert "sample" not in cli("status", "attention", "--as", "core", "--json").stdout

@@ -17,7 +17,7 @@ from urllib.parse import unquote_to_bytes, urlsplit
 from peer.extensions.chat.content import Notification
 from peer.extensions.chat.delivery import Channel, SendError
 from peer.extensions.chat.notifier_exchange import identify_target
-from peer.kernel.base.http import HttpRequestError, send_request
+from peer.extensions.engines.http import HttpRequestError, send_request
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.text import truncate

@@ -33,11 +33,11 @@ from peer.extensions.chat.state_keys import (
     TELEGRAM_SEEN_MESSAGES,
 )
 from peer.extensions.chat.wire import TelegramBot
+from peer.extensions.engines.http import HttpRequestError, post_json
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.wire.task_messages import MAX_CHAT_MESSAGES
 from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.http import HttpRequestError, post_json
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import one_line

@@ -26,7 +26,7 @@ from soma_protocol.errors import UsageError
 # The summary of each command, by section of `peer help --all`.
 _SECTIONS: dict[str, dict[str, str]] = {
     "Setup": {
-        "setup": "Set up this machine: network, agents, sandbox and service",
+        "setup": "Set up this machine: network, agents and service",
         "uninstall": "Reverse the setup, and keep your data",
         "init": "Create a network in a folder, with you as its steward",
         "join": "Add a peer on this machine and ask to be admitted",
@@ -100,6 +100,9 @@ class RootGroup(click.Group):
         if cmd_name not in self.list_commands(ctx):
             return None
         if extension_command := EXTENSION_COMMANDS.load(cmd_name):
+            if any(cmd_name in section for section in _SECTIONS.values()):
+                manifest = next(each for each in list_manifests() if cmd_name in each.commands)
+                raise manifest.make_error(f"would replace `peer {cmd_name}`")
             return add_extra_options(extension_command, cmd_name)
         module = importlib.import_module(f"peer.interfaces.cli.commands.{cmd_name}")
         command: click.Command = module.group if hasattr(module, "__path__") else module.command

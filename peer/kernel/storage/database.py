@@ -18,6 +18,7 @@ from functools import lru_cache
 from typing import Any, TypeVar
 
 from peer.kernel.extension_points import list_manifests
+from peer.kernel.manifest import Manifest
 from peer.kernel.storage.migrations import MIGRATIONS
 from peer.kernel.storage.paths import OldHomeError, diagnose_unwritable_disk, make_private_file
 from peer.kernel.storage.reserve import make_room, release_reserve
@@ -493,9 +494,15 @@ def _create_schema(connection: sqlite3.Connection) -> None:
 
 
 def _create_extension_tables(connection: sqlite3.Connection) -> None:
-    script, stamp = _read_extension_scripts()
-    for statement in _split_statements(script.splitlines(keepends=True)):
-        connection.execute(statement)
+    scripts, stamp = _read_extension_scripts()
+    for manifest, script in scripts.items():
+        try:
+            for statement in _split_statements(script.splitlines(keepends=True)):
+                connection.execute(statement)
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode != sqlite3.SQLITE_ERROR:  # The disk is at fault.
+                raise
+            raise manifest.make_error(f"has invalid SQL in {manifest.tables} ({error})") from error
     for manifest in list_manifests():
         for condition, name in manifest.conversions.items():
             if connection.execute(f"SELECT {condition}").fetchone()[0]:
@@ -504,14 +511,17 @@ def _create_extension_tables(connection: sqlite3.Connection) -> None:
 
 
 @lru_cache(maxsize=1)
-def _read_extension_scripts() -> tuple[str, int]:
-    """Return the SQL that creates the tables of all extensions, and its checksum."""
-    script = ""
+def _read_extension_scripts() -> tuple[dict[Manifest, str], int]:
+    """Return the SQL that creates the tables of each extension, and the checksum of all."""
+    scripts = {}
     for manifest in list_manifests():
         if manifest.tables:
-            with open(manifest.get_path(manifest.tables), encoding="utf-8") as file:
-                script += f"{file.read()}\n"
-    return script, zlib.crc32(script.encode())
+            try:
+                with open(manifest.get_path(manifest.tables), encoding="utf-8") as file:
+                    scripts[manifest] = f"{file.read()}\n"
+            except FileNotFoundError as error:
+                raise manifest.make_error(f"lacks its file {manifest.tables}") from error
+    return scripts, zlib.crc32("".join(scripts.values()).encode())
 
 
 def _migrate_schema(connection: sqlite3.Connection, version: int) -> None:

@@ -13,12 +13,14 @@ them, so it imports little. The stages are, in order:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from typing import Literal, NamedTuple
+from collections.abc import Callable, Iterable
+from typing import Literal, NamedTuple, get_args
 
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.tick_report import TickReport
-from peer.kernel.extension_points import ExtensionPoint
+from peer.kernel.extension_points import list_manifests
+from peer.kernel.manifest import Manifest
 from peer.trust.governance import refresh
 from peer.trust.governance.authorization import Authorization, get_authorization
 from soma_protocol.names import get_worker_pool
@@ -65,8 +67,32 @@ class Tick:
 
     def run_stage(self, stage: Stage) -> None:
         """Run the extensions' jobs of one stage, in the order of their manifests."""
-        for jobs in _JOBS.load_all(stage):
-            self.run_jobs(jobs)
+        for manifest in list_manifests():
+            if not manifest.is_built_in:
+                self._run_guarded(manifest, stage)
+            elif stage in manifest.jobs:
+                self.run_jobs(manifest.load(manifest.jobs[stage]))
+
+    def _run_guarded(self, manifest: Manifest, stage: Stage) -> None:
+        """Keep a problem open while a separate extension's jobs fail, and let the tick go on."""
+        error = call_safely(self._run_checked, manifest, stage)
+        problems, subject = self.peer.home.problems, f"{manifest.name} {stage}"
+        now_ms = self.peer.clock.wall_ms()
+        if error is not None:
+            text = f"a job of the extension {manifest.name} failed: {error!r}"
+            remedy = f"correct or remove {manifest.get_path('')}"
+            self.report.problems.append(text)
+            with self.peer.home.transaction():
+                problems.open_or_update("extension_job", "warn", text, remedy, now_ms, subject)
+        elif subject in problems.get_subjects("extension_job"):
+            with self.peer.home.transaction():
+                problems.resolve("extension_job", now_ms, subject)
+
+    def _run_checked(self, manifest: Manifest, stage: Stage) -> None:
+        if stage == "sending" and (unknown := manifest.jobs.keys() - get_args(Stage)):
+            raise ValueError(f"{min(unknown)} is not one of {', '.join(get_args(Stage))}")
+        if stage in manifest.jobs:
+            self.run_jobs(manifest.load(manifest.jobs[stage]))
 
 
 class Job(NamedTuple):
@@ -85,6 +111,3 @@ class Job(NamedTuple):
     is_due: Callable[[Tick], object] = lambda tick: True
     acts: bool = True
     in_pools: bool = True
-
-
-_JOBS = ExtensionPoint[Sequence[Job]]("jobs")

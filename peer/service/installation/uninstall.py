@@ -64,7 +64,7 @@ def plan_uninstall(home: str, *, purge: bool) -> list[UninstallStep]:
         for job in list_installed_jobs(home)
     ]
     if any(map(service.is_service_enabled, _list_peer_folders(home))) or _find_processes(home):
-        description = "stop the service and the workers, which interrupts running tasks"
+        description = "stop the service and its processes, which interrupts running work"
         steps.append(UninstallStep(description, partial(_stop_processes, home)))
     if not is_other_home_scheduled(home):
         if os.path.exists(os.path.join(home, systemd.LINGER_FILE)):

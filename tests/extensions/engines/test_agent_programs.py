@@ -31,7 +31,9 @@ ALLOWED_MENTIONS = {
     "peer/extensions/code/git/snapshot.py": {".claude"},
     "peer/extensions/engines/sandbox/launch.py": {"/tmp/claude", "CLAUDE_CODE_TMPDIR"},
     "peer/extensions/engines/settings.py": {"claude-sonnet-5"},  # A model, not a program.
-    "peer/kernel/base/skill_format.py": {"${CLAUDE_SKILL_DIR}"},  # Skills for any agent use it.
+    "peer/extensions/engines/skill_format.py": {
+        "${CLAUDE_SKILL_DIR}"
+    },  # Skills for any agent use it.
 }
 
 

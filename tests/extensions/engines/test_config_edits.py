@@ -22,7 +22,7 @@ from peer.extensions.engines.connect.config_files import (
     ConfigEntry,
     ServerEntry,
 )
-from peer.kernel.base.config.json_editor import JsonError, list_comments, parse_json, update_json
+from peer.extensions.engines.json_editor import JsonError, list_comments, parse_json, update_json
 from tests.support.agents.config_entries import ElementsEntry, ValueEntry
 
 TEXTS = st.sampled_from(["a", "b", "é", "// c", "/* d", '"', "\\", ",]", "\n", "\ud800", ""])

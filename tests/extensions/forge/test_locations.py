@@ -7,10 +7,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.extensions.engines.http import HttpResponse
 from peer.extensions.forge.clients.errors import OutageError, UnknownForgeError
 from peer.extensions.forge.clients.locations import locate_forge
 from peer.extensions.forge.clients.tokens import StoredToken, store_token
-from peer.kernel.base.http import HttpResponse
 from peer.kernel.base.subprocesses import CommandResult
 
 MISSING = HttpResponse(404, {}, "", ())

@@ -8,6 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
+from peer.extensions.engines.http import HttpConnectionError, HttpResponse
 from peer.extensions.forge.clients.errors import (
     BadTokenError,
     NotFoundError,
@@ -17,7 +18,6 @@ from peer.extensions.forge.clients.errors import (
 )
 from peer.extensions.forge.clients.gitea import GiteaForge
 from peer.extensions.forge.clients.records import ForgeLocation
-from peer.kernel.base.http import HttpConnectionError, HttpResponse
 
 TOKEN = "token-of-the-test"
 

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
+from peer.extensions.engines.skill_format import SkillError, parse_skill
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.methods import list_automatic_skills
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
-from peer.kernel.base.skill_format import SkillError, parse_skill
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import add_script_engine, open_local_peer

@@ -98,7 +98,7 @@ def test_unsetting_a_setting_without_settings_file_creates_no_file(tmp_path: Pat
         ("[schedule]\ncron = 5\n", 'a string in "quotes"'),
         ('# a\ncron = ""\n', "line 2: cron is outside any section"),
         ("[schedule]\ncron = \n", "is not valid TOML: .*line 2.*; fix or remove that file"),
-        ('[nothing]\nx = "y"\n', "`peer config show`"),
+        ('[nothing]\nx = "y"\n', "remove that line"),
         ('[schedule]\nzone = "Mars/Olympus"\n', "unknown time zone"),
         ('[run]\nwatch = "never"\n', "choose from"),
     ],

@@ -23,9 +23,14 @@ from peer.extensions.engines.api.tools import Tool
 from peer.extensions.engines.base.engine import ErrorKind
 from peer.extensions.engines.base.error_kinds import classify_message, classify_status
 from peer.extensions.engines.base.reset_times import find_reset_time, parse_reset_headers
+from peer.extensions.engines.http import (
+    HttpConnectionError,
+    HttpRequestError,
+    HttpResponse,
+    send_request,
+)
 from peer.extensions.engines.providers import Provider
 from peer.kernel.base.clock import SystemClock, sleep_ms
-from peer.kernel.base.http import HttpConnectionError, HttpRequestError, HttpResponse, send_request
 from peer.kernel.base.text import one_line
 from soma_protocol.records import replace
 

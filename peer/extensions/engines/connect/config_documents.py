@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from peer.kernel.base.config.json_editor import (
+from peer.extensions.engines.json_editor import (
     Dialect,
     JsonError,
     list_comments,

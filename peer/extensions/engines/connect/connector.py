@@ -32,7 +32,7 @@ from peer.extensions.engines.connect.hook_settings import HookEntry
 from peer.extensions.engines.connect.plugin_systems import (
     PluginSystem,
 )
-from peer.kernel.base.config.json_editor import Dialect
+from peer.extensions.engines.json_editor import Dialect
 from peer.kernel.storage.paths import expand_user_path
 from peer.service.findings import Findings
 from soma_protocol.records import record

@@ -15,8 +15,8 @@ from typing import Any
 
 from peer.extensions.engines.connect.connector import list_connectors
 from peer.extensions.engines.git.command import Git
+from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.extensions.engines.wire import MAX_TOOL_DEFINITION_CHARS
-from peer.kernel.base.config.json_editor import JsonError, parse_json
 from peer.kernel.platform.shell import join_posix
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace

@@ -12,6 +12,7 @@ from typing import Any
 from peer.agents.turns.directory import read_beginning
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.connect.server_definitions import REPOSITORY_FILE, parse_definition
+from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.extensions.engines.providers import describe_disabled_provider, list_providers
 from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.engines.selection.candidate import Candidate
@@ -26,7 +27,6 @@ from peer.extensions.engines.selection.status import list_engine_programs, list_
 from peer.extensions.engines.settings import CUSTOM_ENGINES, WORK
 from peer.extensions.engines.wire import MAX_TOOL_SERVERS, SERVER_NAME_PATTERN
 from peer.kernel.base.agent_config import AgentConfig
-from peer.kernel.base.config.json_editor import JsonError, parse_json
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 

@@ -19,7 +19,12 @@ from peer.extensions.engines.references import (
     list_references,
 )
 from peer.extensions.engines.sandbox.paths import has_prefix
-from peer.kernel.base.skill_format import MAX_SKILL_BYTES, SKILL_FILE, SkillError, parse_skill
+from peer.extensions.engines.skill_format import (
+    MAX_SKILL_BYTES,
+    SKILL_FILE,
+    SkillError,
+    parse_skill,
+)
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import REQUEST_MARGIN, quote_untrusted
 

@@ -14,6 +14,7 @@ from http import HTTPStatus
 from typing import Any, ParamSpec, TypeVar
 from urllib.parse import urlsplit
 
+from peer.extensions.engines.http import HttpRequestError, HttpResponse, send_request
 from peer.extensions.engines.sandbox.ports import LOOPBACK_HOSTS
 from peer.extensions.forge.clients.errors import (
     BadTokenError,
@@ -25,7 +26,6 @@ from peer.extensions.forge.clients.errors import (
 )
 from peer.extensions.forge.clients.records import ForgeLocation
 from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.http import HttpRequestError, HttpResponse, send_request
 from peer.kernel.base.text import one_line
 
 MAX_PAGES = 200

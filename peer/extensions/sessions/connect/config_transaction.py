@@ -45,6 +45,7 @@ from peer.extensions.engines.connect.config_io import (
     read_optional_file,
     replace_file,
 )
+from peer.extensions.engines.json_editor import Dialect
 from peer.extensions.sessions.connect.config_journal import (
     MAX_WRITE_ATTEMPTS,
     PRIVATE_MODE,
@@ -56,7 +57,6 @@ from peer.extensions.sessions.connect.config_journal import (
     make_busy_error,
     remove_empty_directories,
 )
-from peer.kernel.base.config.json_editor import Dialect
 from peer.kernel.base.lock import wait_for_lock
 from peer.kernel.storage.paths import make_private_folder
 from soma_protocol.records import record, replace

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 
 import click
 
+from peer.extensions.engines.skill_format import SKILL_FILE, SkillError, parse_skill
 from peer.extensions.tasks.equipment.skill_approval import (
     approve_skill,
     read_skill_file,
@@ -19,7 +20,6 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import load_charters, open_signing, passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
-from peer.kernel.base.skill_format import SKILL_FILE, SkillError, parse_skill
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import NotFoundError, SomaError

@@ -17,16 +17,13 @@ from typing import NamedTuple
 from peer.extensions.engines.base.engine import Subagent
 from peer.extensions.engines.base.event_fields import Json, list_objects, read_object
 from peer.extensions.engines.catalog import list_equipment_paths
+from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.extensions.engines.references import (
     MAX_REFERENCE_DEPTH,
     is_file_name,
     list_references,
 )
-from peer.extensions.tasks.git.file_sources import LFS_POINTER, CommitSource, Source, SourceFile
-from peer.extensions.tasks.repository.repo_config import find_path_problem
-from peer.extensions.tasks.wire.task_messages import Lack
-from peer.kernel.base.config.json_editor import JsonError, parse_json
-from peer.kernel.base.skill_format import (
+from peer.extensions.engines.skill_format import (
     DIRECTORY_PLACEHOLDER,
     MAX_SKILL_BYTES,
     SKILL_FILE,
@@ -35,6 +32,9 @@ from peer.kernel.base.skill_format import (
     parse_front_matter,
     parse_skill,
 )
+from peer.extensions.tasks.git.file_sources import LFS_POINTER, CommitSource, Source, SourceFile
+from peer.extensions.tasks.repository.repo_config import find_path_problem
+from peer.extensions.tasks.wire.task_messages import Lack
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.platform.encoding import decode_text

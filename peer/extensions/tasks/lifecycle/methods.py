@@ -13,19 +13,19 @@ from __future__ import annotations
 import os
 from typing import NamedTuple
 
-from peer.extensions.tasks.settings import CUSTOM_METHODS
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.task_paths import get_skills_dir
-from peer.extensions.tasks.wire import tasks
-from peer.extensions.tasks.wire.tasks import AGENT, BUILTIN_METHODS, SHELL
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.skill_format import (
+from peer.extensions.engines.skill_format import (
     MAX_SKILL_BYTES,
     SKILL_FILE,
     SkillDocument,
     SkillError,
     parse_skill,
 )
+from peer.extensions.tasks.settings import CUSTOM_METHODS
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.task_paths import get_skills_dir
+from peer.extensions.tasks.wire import tasks
+from peer.extensions.tasks.wire.tasks import AGENT, BUILTIN_METHODS, SHELL
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.platform.encoding import decode_text
 from peer.trust.governance.goals import load_effective_charters

@@ -10,12 +10,12 @@ from pathlib import Path
 
 from peer.extensions.engines.connect import server_definitions
 from peer.extensions.engines.git.command import Git
+from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.extensions.engines.wire import SERVER_NAME_PATTERN
 from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.tool_servers import offers
 from peer.extensions.tasks.wire.task_messages import Lack
-from peer.kernel.base.config.json_editor import JsonError, parse_json
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
 from peer.kernel.base.text import one_line

@@ -188,4 +188,4 @@ def _choose_next_step(home: str, result: SetupResult) -> str:
         return result.next_step
     if not list_identities(home, "stewards", errors=[]):
         return "restart your agents; `peer status` shows the other members"
-    return "run `peer agent add NAME DIR`"
+    return "run `peer agent add NAME DIR --run COMMAND`"

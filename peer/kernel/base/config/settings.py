@@ -342,7 +342,8 @@ def get_definition(name: str) -> Any:
     """
     definition = _find_definition(name)
     if definition is None:
-        raise UsageError(f"unknown setting {name}", _suggest_setting(name))
+        remedy = _suggest_setting(name) or "run `peer config show` to list all settings"
+        raise UsageError(f"unknown setting {name}", remedy)
     return definition
 
 
@@ -374,7 +375,11 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
             name = f"{table}.{key}"
             location = f"{path}{describe_line(text, table, key)}"
             if _find_definition(name) is None:
-                raise UsageError(f"{location}: unknown setting {name}", _suggest_setting(name))
+                is_known = _find_section(section) is not None
+                fallback = "remove that line" + ("" if is_known else ", or install its extension")
+                raise UsageError(
+                    f"{location}: unknown setting {name}", _suggest_setting(name) or fallback
+                )
             parsed[name] = validate_setting(name, value, f"{location}: {name}")
     return parsed
 
@@ -419,7 +424,7 @@ def validate_setting(name: str, value: Any, source: str) -> SettingValue:
 
 
 def _suggest_setting(name: str) -> str:
-    """Return the remedy for an unknown setting, which names a similar setting if there is one."""
+    """Return a remedy that names the setting which may be meant, or an empty string."""
     from difflib import get_close_matches
 
     section_name, _, key = name.partition(".")
@@ -431,6 +436,4 @@ def _suggest_setting(name: str) -> str:
     similar = get_close_matches(name, list_setting_names(), 1, 0.85) or [
         by_key[key] for key in get_close_matches(name.rpartition(".")[2], by_key, 1, 0.65)
     ]
-    if similar:
-        return f"did you mean {similar[0]}?"
-    return "run `peer config show` to list all settings"
+    return f"did you mean {similar[0]}?" if similar else ""

@@ -21,7 +21,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from peer.extensions.engines.base.event_fields import get_text
-from peer.kernel.base.config.json_editor import JsonError, parse_json
+from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.kernel.platform.programs import find_program
 from peer.kernel.platform.system import build_keychain_query
 from soma_protocol.errors import UsageError

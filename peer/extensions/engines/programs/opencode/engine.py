@@ -29,6 +29,7 @@ from peer.extensions.engines.base.whole_agent import (
     list_rule_files,
     prepare_state_directory,
 )
+from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.extensions.engines.programs.opencode.connect import CONNECTOR
 from peer.extensions.engines.programs.opencode.login import (
     OpencodeLogin,
@@ -38,7 +39,6 @@ from peer.extensions.engines.programs.opencode.login import (
 )
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.config.json_editor import JsonError, parse_json
 from peer.kernel.base.config.settings import strip_privileged_variables
 from peer.kernel.platform.programs import resolve_command
 from soma_protocol.errors import UsageError

@@ -15,8 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.extensions.engines.base.event_fields import Json, read_object
+from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.extensions.engines.sandbox.environment import select_variables
-from peer.kernel.base.config.json_editor import JsonError, parse_json
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
 

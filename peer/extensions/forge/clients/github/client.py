@@ -13,6 +13,7 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
+from peer.extensions.engines.http import HttpResponse
 from peer.extensions.forge.clients import rest
 from peer.extensions.forge.clients.errors import (
     BadTokenError,
@@ -24,7 +25,6 @@ from peer.extensions.forge.clients.errors import (
 )
 from peer.extensions.forge.clients.records import ForgeLocation
 from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.http import HttpResponse
 from peer.kernel.base.text import one_line
 
 Json = dict[str, Any]
