@@ -126,7 +126,7 @@ def test_failing_job_of_a_separate_extension_is_a_problem_that_stops_no_mail(
     assert "sample" in cli("status", "attention", "--as", "core", "--json").stdout
     cli("tick", "--as", "scout")
     events = cli("message", "trace", message, "--as", "scout", "--json").json["events"]
-    assert "received" in [event["what"] for event in events]
+    assert "acknowledged" in [event["what"] for event in events]
 
     replace_file(cli, "jobs.py", jobs.replace("1 / 0", "1"))
     assert not cli("tick", "--as", "core", "--json").json["problems"]
