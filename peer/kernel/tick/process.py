@@ -200,12 +200,12 @@ def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
     problems = []
     with peer.home.db.savepoint():
         item = load_stored_item(pending.data, understood=True)
-        if receiver and item.body and (problem := receiver(peer, item, pending.audience)):
-            problems.append(problem)
         if handler:
             received = Received(item, pending.audience, _find_original_question(peer, item))
             item_effects = handler(received, HomeView(peer, received))
             problems += effects.apply_effects(peer, item_effects, received)
+        if receiver and item.body and (problem := receiver(peer, item, pending.audience)):
+            problems.append(problem)
     return problems
 
 

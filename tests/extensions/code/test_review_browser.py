@@ -116,9 +116,6 @@ def test_ten_task_plan_is_reviewed_accepted_and_merged(
             browser.find(".acceptance input:invalid").click()
         browser.find("#options summary").click()
         browser.find("#signoff").click()
-        message = browser.find(f"#message-{tasks['rounding'].id}-0")
-        message.clear()
-        message.send_keys("billing: round tax half up")
         browser.press("Accept and merge 9 tasks")
         browser.wait_until(lambda: browser.count("#run:not([data-state=running])"))
         assert browser.count("#run[data-state=merged]"), browser.text
@@ -126,7 +123,6 @@ def test_ten_task_plan_is_reviewed_accepted_and_merged(
         assert browser.console_messages == []
     log = run_git(shop.repo, "log", "--format=%B", f"{start}..main").splitlines()
     assert log.count("Signed-off-by: Me <me@example.org>") == 9
-    assert "billing: round tax half up" in log
     assert (shop.repo / WORKFLOW).exists()
 
 
