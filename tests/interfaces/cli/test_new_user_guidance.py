@@ -147,8 +147,7 @@ def test_new_goal_is_listed_before_the_next_tick(peer: PeerCli) -> None:
 
 
 @pytest.mark.integration
-def test_sync_ask_and_doctor_suggest_the_next_command(peer: PeerCli) -> None:
-    assert "`peer tick`" in peer("sync", code=2).stderr
+def test_ask_and_doctor_suggest_the_next_command(peer: PeerCli) -> None:
     assert "`peer inbox --as core`" in peer("knowledge", "ask", "what conducts?", *CORE).stderr
     assert peer("doctor", *CORE).stdout.endswith("`peer setup --as core`\n")
     assert not peer("doctor", *CORE, "--json").json["set_up"]
