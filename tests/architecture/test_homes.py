@@ -29,6 +29,7 @@ EXEMPT = (
     "extensions/code/simulation/planted_bugs.py",
     "knowledge/test_full_text_search.py",
     "extensions/collective/test_migration.py",
+    "extensions/collective/test_votes.py::test_erasure_during_the_absence_of_the_extension_applies_on_its_return",
     "extensions/memory/test_vectors.py",
     "extensions/tasks/test_statistics.py",
     "kernel/storage/test_schema.py",

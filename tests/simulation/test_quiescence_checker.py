@@ -30,7 +30,7 @@ class FakeInstance:
     honest = True
     view = SimpleNamespace(peek_names=lambda folder: ())
     home = SimpleNamespace(
-        db=SimpleNamespace(read_one=lambda *_: (0,), read=lambda *_: []),
+        db=SimpleNamespace(read_int=lambda *_: 0, read_one=lambda *_: (0,), read=lambda *_: []),
         state=SimpleNamespace(list_suffixes=lambda _: ()),
     )
 
