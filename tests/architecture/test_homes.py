@@ -26,7 +26,6 @@ EXEMPT = (
     "support/servers/postgres.py",  # Its SQL is for PostgreSQL, not for a home.
     "simulation/bugs/",
     "crash/planted_bugs.py",
-    "extensions/code/simulation/planted_bugs.py",
     "knowledge/test_full_text_search.py",
     "extensions/collective/test_migration.py",
     "extensions/collective/test_votes.py::test_erasure_during_the_absence_of_the_extension_applies_on_its_return",
