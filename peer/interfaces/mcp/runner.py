@@ -109,7 +109,8 @@ class ToolRunner:
         except TimeoutError as error:
             raise ToolError(
                 f"the call timed out after {CALL_TIMEOUT_S} s; the shared folder may be "
-                "unresponsive. Check whether it took effect before repeating it: `peer status`"
+                "unresponsive. Check whether it took effect before repeating it: "
+                "`peer message outbox` or `peer status`"
             ) from error
 
     async def wait_until(self, condition: Callable[[Peer], bool], wait_s: int) -> None:

@@ -57,6 +57,9 @@ def copy_without(names: Collection[str], copy: Path) -> Path:
         text = f"#!{python}\nimport sys\nfrom peer.__main__ import main\nsys.exit(main())\n"
         python.with_name(script).write_text(text, encoding="utf-8")
         python.with_name(script).chmod(0o755)
+    for program in Path(sys.executable).parent.iterdir():  # Such as `nats-server`.
+        if not python.with_name(program.name).exists():
+            python.with_name(program.name).symlink_to(program)
     return python
 
 
