@@ -225,6 +225,7 @@ def test_bot_of_a_key_thief_is_dropped_with_the_key(night: Night) -> None:
     assert thief not in notifiers.load_states(night["scout"])
 
 
+@pytest.mark.extensions("handoff")
 def test_stuck_session_is_sent_once_after_a_delay_to_another_machines_target(
     night: Night, open_session: SessionOpener
 ) -> None:
