@@ -50,7 +50,7 @@ TARGETS = (
 
 
 class Outcome(NamedTuple):
-    """What became of one question.
+    """The result of routing one question.
 
     Attributes:
         rounds: The rounds until the asker stored the right insight, or None if it never did.

@@ -1,4 +1,4 @@
-"""How often a question reaches the cluster with its answer, as texts and clusters multiply.
+"""The share of questions that reach the right cluster, as texts and clusters multiply.
 
 This runs only the sketches and the division of visits, without peers, so it covers larger networks
 than `routing`, whose texts it uses. The central index is SQLite's BM25 ranking of all texts.

@@ -112,7 +112,7 @@ class ServiceHooks:
         """Pass unfinished work to other peers, before this one shuts down, leaves or is removed."""
 
     def list_departure_warnings(self, peer: LocalPeer) -> Iterable[str]:
-        """Return a warning for each duty that nobody takes over if the peer leaves."""
+        """Return a warning for each duty that no other member takes over if the peer leaves."""
         return ()
 
     def list_purge_warnings(self, peer: LocalPeer) -> Iterable[str]:

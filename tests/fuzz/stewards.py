@@ -118,7 +118,7 @@ def find_steward_violations(world: World) -> list[str]:
 
 
 def find_governance_violations(world: World, name: str) -> list[str]:
-    """Describe the decisions and other records in a home that nobody ever signed."""
+    """Describe the decisions and other records in a home that were never signed."""
     home = world.network.peers[name].home
     bodies = [entry.body for entry in world.network.signing.archive]
     decisions = {(body.subject, body.decision) for body in bodies if isinstance(body, Decision)}

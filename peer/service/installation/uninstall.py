@@ -100,7 +100,7 @@ def apply_uninstall(home: str, steps: list[UninstallStep]) -> tuple[list[str], l
 
 
 def list_departure_warnings(home: str) -> Iterator[str]:
-    """Yield a warning for each duty of a home's peers that nobody takes over."""
+    """Yield a warning for each duty of a home's peers that no other member takes over."""
     for folder, identity in paths.list_identities(home, "peers", errors=[]):
         with suppress(SomaError):  # A damaged home must not prevent its removal.
             peer = open_peer(folder, identity, defer_key=True)

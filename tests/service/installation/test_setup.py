@@ -104,7 +104,7 @@ def test_simultaneous_setups_create_one_network(laptop: PeerCli, step: str) -> N
     assert len(list_identities(home, "stewards")) == len(list_identities(home, "peers")) == 1
 
 
-def test_local_network_invites_nobody_until_it_has_moved(laptop: PeerCli) -> None:
+def test_local_network_refuses_invitations_until_it_has_moved(laptop: PeerCli) -> None:
     share = laptop(*SETUP).json["share"]
     assert not laptop("member", "invite", "server", code=6).stdout
     laptop("member", "invite", "server", "--move-to", str(laptop.base / "no" / "drive"), code=5)

@@ -1,4 +1,4 @@
-"""What two people see of each other after one has joined or left."""
+"""The views that two people have of each other after one has joined or left."""
 
 from __future__ import annotations
 

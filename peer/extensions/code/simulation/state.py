@@ -50,7 +50,7 @@ class WorkerProcess:
 
 @dataclass(slots=True)
 class TaskLedger:
-    """What the user has asked for and what the agents have spent, as `world[TaskLedger]`.
+    """The requests of the user and the spending of the agents, as `world[TaskLedger]`.
 
     Attributes:
         predecessors: The dependencies that the user gave each repository task, by task ID.

@@ -190,7 +190,7 @@ def end_dead_sessions(peer: LocalPeer) -> list[AgentSession]:
 
 
 def _is_interrupted(session: AgentSession) -> bool:
-    """Return whether the end of a session would cut off work that nobody has taken over."""
+    """Return whether the end of a session would cut off work that was not handed off."""
     if session.stuck:
         return session.stuck == "waiting" and session.alert_at is not None
     return session.state == "busy"

@@ -1,4 +1,4 @@
-"""Who is behind a task or a call. The module `permissions` decides what they may do."""
+"""Identify the author of a task or a call. The module `permissions` decides their rights."""
 
 from __future__ import annotations
 
