@@ -19,7 +19,7 @@ from peer.kernel.mail.send import send_items
 from peer.kernel.tick import questions
 from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.questions.history import QuestionLog, is_equivalent
-from peer.trust.governance.policy import MAX_AUTO_SENDS_PER_HOUR
+from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import (

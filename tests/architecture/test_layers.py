@@ -101,7 +101,7 @@ PLANTED = [
     ("soma_registry.interface", "peer.kernel.base.clock", "Top-level packages"),
     ("peer.kernel.base.clock", "peer.kernel.tick.phases", "Layers of the core"),
     ("peer.kernel.delivery.remote_epochs", "peer.kernel.mail.send", "Layers of the core"),
-    ("peer.kernel.storage.key_value", "peer.trust.governance.policy", "Layers of the core"),
+    ("peer.kernel.storage.key_value", "peer.trust.governance.charter_rules", "Layers of the core"),
     (
         "peer.extensions.tasks.budgets.daily",
         "peer.extensions.tasks.dispatch.assign",

@@ -23,7 +23,7 @@ from peer.kernel.delivery import key_state
 from peer.kernel.delivery.read_receipts import is_acknowledged, read_receipt
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.sent import OutgoingStream, SentPage
-from peer.trust.governance.policy import have_rules_changed
+from peer.trust.governance.charter_rules import have_rules_changed
 from soma_protocol import limits
 from soma_protocol.errors import MissingError, ShareDeniedError, ShareError, SpecialFileError
 from soma_protocol.file_encryption import encrypted_size, read_key_id

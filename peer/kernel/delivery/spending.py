@@ -17,7 +17,7 @@ from peer.kernel.storage import state_keys
 from peer.kernel.storage.neighbours import Neighbour
 from peer.kernel.storage.usage import Usage, UsageStore
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.policy import evaluate_policy
+from peer.trust.governance.charter_rules import evaluate_policy
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.messages import Announcement

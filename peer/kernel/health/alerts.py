@@ -17,7 +17,7 @@ from peer.kernel.base.tick_report import TickReport
 from peer.kernel.health.self_checks import CheckResult, run_check
 from peer.kernel.storage.problems import Problem
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.policy import (
+from peer.trust.governance.charter_rules import (
     evaluate_policy,
     find_exceeded_budget,
     is_within_auto_send_limit,

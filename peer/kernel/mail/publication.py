@@ -16,7 +16,7 @@ from peer.kernel.delivery.send import publish_feed
 from peer.kernel.delivery.write_heartbeat import publish_heartbeat
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.send import ItemOptions, compose_item
-from peer.trust.governance import approval_requests, policy
+from peer.trust.governance import approval_requests, charter_rules
 from peer.trust.governance.secret_screening import screen_body
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError
 from soma_protocol.messages import Dispute, Endorsement, Insight, Retraction
@@ -43,10 +43,12 @@ def queue_publication(
         HumanNeededError: The charter forbids the item. Nothing is stored.
         SomaError: A budget or the queue of approval requests is full. Nothing is stored.
     """
-    decision = policy.evaluate_policy(peer, body.kind, ALL, by_user=not is_automatic)
+    decision = charter_rules.evaluate_policy(peer, body.kind, ALL, by_user=not is_automatic)
     if decision.verdict == "forbidden":
         raise HumanNeededError(f"{decision.rule}; only a steward can change that")
-    if not decision.exempt and (reason := policy.find_exceeded_budget(peer, decision.effect, 1)):
+    if not decision.exempt and (
+        reason := charter_rules.find_exceeded_budget(peer, decision.effect, 1)
+    ):
         raise SomaError(reason)
     body = screen_body(peer, body, is_automatic=is_automatic)
     item = compose_item(peer, body, ItemOptions(re=re, thread=re, depth=int(is_automatic)))

@@ -54,7 +54,7 @@ from peer.kernel.mail.sender import describe_sender
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.mail.sent import SentPage
-from peer.trust.governance import policy
+from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.pool_rights import check_pool_mail
 from peer.trust.governance.secret_screening import screen_body
@@ -681,10 +681,10 @@ def _check_cross_cluster_size(peer: LocalPeer, composed_by_audience: dict[str, l
 
 def _evaluate_items(
     peer: LocalPeer, composed: list[Item], audience: str
-) -> list[policy.PolicyDecision]:
+) -> list[charter_rules.PolicyDecision]:
     by_user = all(item.head.is_by_user for item in composed)
     kinds = [item.head.kind for item in composed]
-    return policy.evaluate_policy_batch(peer, kinds, audience, by_user=by_user)
+    return charter_rules.evaluate_policy_batch(peer, kinds, audience, by_user=by_user)
 
 
 def _check_forbidden(peer: LocalPeer, composed_by_audience: dict[str, list[Item]]) -> None:
@@ -704,7 +704,7 @@ def _hold_for_approval(
     decisions = _evaluate_items(peer, composed, audience)
     budgeted_count = sum(not decision.exempt for decision in decisions)
     if budgeted_count and (
-        reason := policy.find_exceeded_budget(peer, decisions[0].effect, budgeted_count)
+        reason := charter_rules.find_exceeded_budget(peer, decisions[0].effect, budgeted_count)
     ):
         raise SomaError(reason)
     held_ids = []

@@ -20,9 +20,9 @@ from collections import deque
 from peer.kernel.base import ingest
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.governance import approval_requests, policy
+from peer.trust.governance import approval_requests, charter_rules
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.policy import (
+from peer.trust.governance.charter_rules import (
     MAX_AUTO_SENDS_PER_HOUR,
     is_within_auto_send_limit,
 )
@@ -93,7 +93,7 @@ def _check_local_policy(peer: LocalPeer, effect: Effect) -> str | None:
     """Return the policy rule that forbids storing an item, or None."""
     if not isinstance(effect, StoreKnowledge | RecordEvidence):
         return None
-    decision = policy.evaluate_local_effect(peer, effect.name)
+    decision = charter_rules.evaluate_local_effect(peer, effect.name)
     if decision.verdict != "allowed":
         peer.home.approvals.count_action(decision.verdict, decision.effect, decision.kind)
     return decision.rule if decision.verdict == "forbidden" else None
@@ -110,7 +110,7 @@ def _queue_reply(
     item = received.item
     label = f"{effect.name} for item {item.id[:8]}"
     audience = effect.to if isinstance(effect, Send) else ALL
-    decision = policy.evaluate_policy(peer, effect.body.kind, audience)
+    decision = charter_rules.evaluate_policy(peer, effect.body.kind, audience)
     if decision.verdict in ("forbidden", "notice"):
         peer.home.approvals.count_action(decision.verdict, decision.effect, decision.kind)
     if decision.verdict == "forbidden":
@@ -118,7 +118,9 @@ def _queue_reply(
     cause = approval_requests.hash_cause(effect, item)
     if decision.verdict == "approve" and peer.home.approvals.has_request_for(cause):
         return False, []
-    if not decision.exempt and (reason := policy.find_exceeded_budget(peer, decision.effect, 1)):
+    if not decision.exempt and (
+        reason := charter_rules.find_exceeded_budget(peer, decision.effect, 1)
+    ):
         return False, [f"{label} refused: {reason}"]
     try:
         head = _build_reply_head(peer, effect.body, _get_reply_target(effect, received))

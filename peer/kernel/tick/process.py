@@ -23,7 +23,7 @@ from peer.kernel.tick.routing import get_handlers
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.visibility import build_reader_beliefs, list_reply_readers
 from peer.knowledge.questions.lookup import find_answering_insight
-from peer.trust.governance import approval_requests, policy
+from peer.trust.governance import approval_requests, charter_rules
 from peer.trust.governance.authorization import get_authorization, list_live_members
 from peer.trust.governance.goals import load_policy
 from soma_protocol import HOUR_MS
@@ -115,7 +115,7 @@ class HomeView:
 
     def may_auto_reply_to(self, address: str) -> bool:
         """Return whether the hourly rate limit allows another automatic message to a peer."""
-        return policy.is_within_auto_send_limit(self._peer, address)
+        return charter_rules.is_within_auto_send_limit(self._peer, address)
 
 
 def process_items(peer: LocalPeer, report: TickReport, may_continue: Callable[[], bool]) -> None:

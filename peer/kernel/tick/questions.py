@@ -33,7 +33,7 @@ from peer.knowledge.questions.asking import (
 )
 from peer.knowledge.questions.history import QuestionHistory, QuestionLog
 from peer.knowledge.questions.lookup import find_answering_insight
-from peer.trust.governance import policy
+from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import is_muted
 from peer.trust.governance.secret_screening import mask_body_secrets
@@ -46,7 +46,7 @@ from soma_protocol.page import ALL
 MAX_QUOTATIONS = 3  # Insights that the asker's own home offers for one question.
 MAX_FOREIGN_LOOKUPS = 30  # Per tick.
 # One asker's questions must not use up the limit that all automatic publications share.
-MAX_HOURLY_REPORTS_PER_ASKER = policy.MAX_AUTO_SENDS_PER_HOUR // 2
+MAX_HOURLY_REPORTS_PER_ASKER = charter_rules.MAX_AUTO_SENDS_PER_HOUR // 2
 _RETRY_MS = 5 * 60_000  # After a limit or a pending approval has prevented a step.
 
 
@@ -291,11 +291,11 @@ class _FollowUp:
             Whether it was queued. A steward is never asked to approve it.
         """
         peer = self._peer
-        decision = policy.evaluate_policy(peer, body.kind, audience)
+        decision = charter_rules.evaluate_policy(peer, body.kind, audience)
         if decision.verdict not in ("allowed", "notice"):
             return False
-        is_within_limit = policy.is_within_auto_send_limit(peer, audience)
-        if not is_within_limit or policy.find_exceeded_budget(peer, decision.effect, 1):
+        is_within_limit = charter_rules.is_within_auto_send_limit(peer, audience)
+        if not is_within_limit or charter_rules.find_exceeded_budget(peer, decision.effect, 1):
             self._is_blocked = True
             return False
         head = question.node.item.head

@@ -14,7 +14,7 @@ from peer.kernel.storage import state_keys
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.knowledge.relays import ItemSource
 from peer.kernel.storage.paths import get_home_root, list_identities
-from peer.trust.governance import policy
+from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.muting import is_muted
 from peer.trust.governance.refresh import refresh_documents
@@ -160,7 +160,7 @@ class Link:
 
     def may_publish(self, kind: str) -> bool:
         """Return whether the destination's charter allows publishing this kind without approval."""
-        return policy.evaluate_policy(self.peer, kind, ALL).verdict in ("allowed", "notice")
+        return charter_rules.evaluate_policy(self.peer, kind, ALL).verdict in ("allowed", "notice")
 
     def publish(self, bundles: Iterable[RelayBundle], extra_items: Iterable[Item] = ()) -> None:
         """Publish forwarded pages (relays) and other items in the destination cluster.

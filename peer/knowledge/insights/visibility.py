@@ -20,8 +20,8 @@ The rules, in order:
    and every reader belong to that squad. This limits what agents get, but is not secrecy: every
    member of the cluster can read the item.
 
-A message that a user addresses to another peer is not a stored item. `peer.trust.governance.policy`
-decides whether it may be sent.
+A message that a user addresses to another peer is not a stored item. The charter decides whether
+it may be sent (`peer.trust.governance.charter_rules`).
 """
 
 from __future__ import annotations

@@ -23,14 +23,14 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import Authorization, get_authorization
-from peer.trust.governance.decision_subjects import DECISION_SUBJECTS, DecisionSubjects
-from peer.trust.governance.policy import (
+from peer.trust.governance.charter_rules import (
     PolicyDecision,
     evaluate_policy,
     get_rules_hash,
     have_rules_changed,
     is_within_auto_send_limit,
 )
+from peer.trust.governance.decision_subjects import DECISION_SUBJECTS, DecisionSubjects
 from peer.trust.governance.secret_screening import mask_body_secrets
 from soma_protocol import DAY_MS, canonical, limits, wire
 from soma_protocol.governance.effective import RUN_EFFECT

@@ -21,7 +21,7 @@ from peer.kernel.storage.governance.escalations import SentEscalation
 from peer.kernel.storage.problems import Problem
 from peer.trust.governance import approval_requests
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.policy import is_within_auto_send_limit
+from peer.trust.governance.charter_rules import is_within_auto_send_limit
 from soma_protocol import DAY_MS, limits
 from soma_protocol.messages import Alert, Digest, Escalation
 from soma_protocol.page import ALL

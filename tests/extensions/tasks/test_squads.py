@@ -23,7 +23,7 @@ from peer.extensions.tasks.views.task_items import list_task_items
 from peer.extensions.tasks.worker.loop import recover_orphaned_tasks, run_slot
 from peer.kernel.base.config import settings
 from peer.kernel.mail.send import build_insight, send_items
-from peer.trust.governance import policy
+from peer.trust.governance import charter_rules
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
@@ -311,9 +311,9 @@ def test_submitter_is_told_task_awaits_approval_and_only_it_is_alerted_on_denial
 def test_task_messages_do_not_count_against_the_automatic_send_limit() -> None:
     network = make_squad_network()
     core = network.peers["core"]
-    for _ in range(policy.MAX_AUTO_SENDS_PER_HOUR):
+    for _ in range(charter_rules.MAX_AUTO_SENDS_PER_HOUR):
         submit.add_task(core, "noop", options=TaskOptions(on="scout"))
-    assert policy.is_within_auto_send_limit(core, network.peers["scout"].address)
+    assert charter_rules.is_within_auto_send_limit(core, network.peers["scout"].address)
 
 
 @pytest.mark.integration

@@ -8,7 +8,7 @@ import pytest
 
 from benchmarks.network import Network, deliver, make_notes, temporary_network
 from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.governance import policy
+from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization
 from tests.support import homes
 
@@ -49,15 +49,15 @@ def test_batch_send_adds_only_one_sql_statement_per_message(
     core = cluster.peers["core"]
     librarian = cluster.peers["librarian"]
     evaluated: list[str] = []
-    evaluate = policy._evaluate_kind
+    evaluate = charter_rules._evaluate_kind
 
     def record_and_evaluate(
         peer: LocalPeer, authorization: Authorization, kind: str, audience: str
-    ) -> policy.PolicyDecision:
+    ) -> charter_rules.PolicyDecision:
         evaluated.append(kind)
         return evaluate(peer, authorization, kind, audience)
 
-    monkeypatch.setattr(policy, "_evaluate_kind", record_and_evaluate)
+    monkeypatch.setattr(charter_rules, "_evaluate_kind", record_and_evaluate)
     counts = []
     for _ in range(3):
         deliver(core, librarian, make_notes(1))

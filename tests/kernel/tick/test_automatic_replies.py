@@ -10,7 +10,7 @@ import pytest
 
 from peer.kernel.tick import routing
 from peer.kernel.tick.effects import MAX_AUTO_DEPTH, MAX_AUTO_QUESTIONS
-from peer.trust.governance.policy import MAX_AUTO_SENDS_PER_HOUR
+from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
 from soma_protocol import canonical
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.handler import Handler, HandlerView, Received

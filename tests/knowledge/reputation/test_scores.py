@@ -30,7 +30,7 @@ from peer.knowledge.reputation.scores import (
     ReputationScorer,
 )
 from peer.trust.governance.authorization import get_authorization, list_live_members
-from peer.trust.governance.policy import MAX_AUTO_SENDS_PER_HOUR
+from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
 from soma_protocol import HOUR_MS, canonical, limits
 from soma_protocol.effect import Effect, Send
 from soma_protocol.errors import NotFoundError, UsageError

@@ -10,8 +10,8 @@ from peer.interfaces.views import status
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.mail.mailbox import Mailbox
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
 from peer.trust.governance.escalations import MAX_REPORTS
-from peer.trust.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Alert, Escalation, Question
 from tests.support import homes

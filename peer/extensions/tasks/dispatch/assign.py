@@ -65,7 +65,7 @@ from peer.kernel.health.liveness import evaluate_liveness
 from peer.kernel.mail.recipients import resolve_recipient
 from peer.kernel.storage.neighbours import Neighbour
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.policy import evaluate_policy
+from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.squads import (
     is_pool_worker,
     list_squad_pools,

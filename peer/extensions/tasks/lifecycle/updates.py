@@ -23,7 +23,7 @@ from peer.kernel.base.text import one_line
 from peer.kernel.delivery import pushes
 from peer.kernel.delivery.between_ticks import push_urgent_items, send_and_announce
 from peer.kernel.mail.attachments import register_attachments
-from peer.trust.governance import approval_requests, policy
+from peer.trust.governance import approval_requests, charter_rules
 from peer.trust.governance.approval_requests import compose_automatic
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
@@ -159,7 +159,7 @@ def send_update(
     """
     item = compose_automatic(peer, body, priority, files)
     # On a steward's peer, an agent's tasks were checked when it submitted them.
-    decision = policy.evaluate_policy(peer, body.kind, to, by_user=True)
+    decision = charter_rules.evaluate_policy(peer, body.kind, to, by_user=True)
     if decision.verdict != "approve":
         if decision.verdict != "forbidden":
             peer.home.sent.add([item], to, peer.clock.wall_ms())

@@ -55,7 +55,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.trust.governance import approval_requests
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.policy import PolicyDecision, evaluate_run_policy
+from peer.trust.governance.charter_rules import PolicyDecision, evaluate_run_policy
 from peer.trust.governance.squads import is_pool_worker, list_common_squads, list_squads_of
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError

@@ -15,7 +15,7 @@ from peer.extensions.tasks.wire.succession import MAX_RANKS, Rank, Succession
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.policy import evaluate_policy
+from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.squads import (
     find_squad_coordinator,
     is_pool_worker,

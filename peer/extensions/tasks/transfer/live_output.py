@@ -29,7 +29,7 @@ from peer.kernel.delivery.tick_lock import SHARE_TIMEOUT_MS
 from peer.kernel.mail.attachments import AttachmentSource, join_attachments, store_attachments
 from peer.kernel.storage.paths import make_private_folder, write_private
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.policy import evaluate_policy
+from peer.trust.governance.charter_rules import evaluate_policy
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Item
 from soma_registry.batch import get_batching

@@ -41,10 +41,10 @@ from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.turns import Cause, TurnRecord
 from peer.knowledge.insights.overlap import measure_overlap
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.charter_rules import evaluate_run_policy
 from peer.trust.governance.home_peers import open_host
 from peer.trust.governance.message_trust import find_trusted_ids
 from peer.trust.governance.own_secrets import refuse_own_secrets
-from peer.trust.governance.policy import evaluate_run_policy
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.trusted_peers import is_trusted_name
 from soma_protocol import DAY_MS
