@@ -10,14 +10,14 @@ Results go to stdout. Explanations go to stderr whenever stdout holds JSON or ID
 
 from __future__ import annotations
 
-import importlib
+import importlib.util
 import sys
 from collections.abc import Sequence
 
 import click
 
 from peer.interfaces.cli.errors import format_guesses, run_cli
-from peer.interfaces.cli.groups import EXTENSION_COMMANDS, add_extra_options
+from peer.interfaces.cli.groups import EXTENSION_COMMANDS, add_extra_options, find_operation_command
 from peer.interfaces.cli.options import make_common_options, make_help_option, make_version_option
 from peer.interfaces.formatting.output import format_examples
 from peer.kernel.extension_points import list_commands_with, list_manifests
@@ -104,7 +104,10 @@ class RootGroup(click.Group):
                 manifest = next(each for each in list_manifests() if cmd_name in each.commands)
                 raise manifest.make_error(f"would replace `peer {cmd_name}`")
             return add_extra_options(extension_command, cmd_name)
-        module = importlib.import_module(f"peer.interfaces.cli.commands.{cmd_name}")
+        module_name = f"peer.interfaces.cli.commands.{cmd_name}"
+        if importlib.util.find_spec(module_name) is None:
+            return add_extra_options(find_operation_command(cmd_name), cmd_name)
+        module = importlib.import_module(module_name)
         command: click.Command = module.group if hasattr(module, "__path__") else module.command
         return add_extra_options(command, cmd_name)
 

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 import click
 
 from peer.interfaces.cli.options import PeerCommand, context_option
+from peer.interfaces.parameters import parse_id
 from peer.kernel.base.text import UNITS_MS
 from peer.kernel.base.validation import (
     check_utf8,
@@ -53,8 +54,8 @@ class TextCommand(PeerCommand):
 
 def text_options(command: Decorated) -> Decorated:
     """Add a TEXT argument and a `--file` alternative, passed to the command as `text`."""
-    return click.argument("text", required=False, callback=_resolve_text)(
-        _file_option("text")(command)
+    return click.argument("text", required=False, callback=resolve_text)(
+        file_option("text")(command)
     )
 
 
@@ -69,19 +70,19 @@ def reason_option(
     """
 
     def check(ctx: click.Context, param: click.Parameter, value: str | None) -> str:
-        reason = _resolve_text(ctx, param, value)
+        reason = resolve_text(ctx, param, value)
         if reason is None and required:
             raise UsageError("a reason is required; use --reason TEXT or --file F")
         return reason or ""
 
     def decorate(command: C) -> C:
         option = click.option("--reason", metavar="TEXT", callback=check, help=help)
-        return option(_file_option("reason")(command))
+        return option(file_option("reason")(command))
 
     return decorate
 
 
-def _file_option(label: str) -> Callable[[C], C]:
+def file_option(label: str) -> Callable[[C], C]:
     """Return a decorator that adds `--file` and saves its value in the click context."""
     help = f"Read the {label} from a file; - is stdin"
     return context_option(
@@ -89,7 +90,7 @@ def _file_option(label: str) -> Callable[[C], C]:
     )
 
 
-def _resolve_text(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+def resolve_text(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
     """Return the text from the argument, from `--file` or from stdin."""
     file = ctx.meta.get(_FILE_KEY)
     if file is None and value != "-":
@@ -116,12 +117,7 @@ def number_option(
 
 def parse_item_id(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
     """Validate an item ID or ID prefix and return it in lower case (a click callback)."""
-    if value is None:
-        return None
-    text = value.lower()
-    if not re.fullmatch(f"[a-z2-7]{{1,{limits.item_id_chars}}}", text):
-        raise UsageError(f"invalid ID {value[:80]!r}; run `peer inbox` to see message IDs")
-    return text
+    return None if value is None else parse_id(value)
 
 
 def id_argument(command: Decorated) -> Decorated:

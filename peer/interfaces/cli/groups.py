@@ -23,6 +23,15 @@ def add_extra_options(command: click.Command | None, words: str) -> click.Comman
     return command
 
 
+def find_operation_command(words: str) -> click.Command | None:
+    """Return the command of the operation with these words, or None if there is none."""
+    from peer.interfaces.cli.operation_commands import build_command
+    from peer.interfaces.operation import find_operation
+
+    operation = find_operation(words)
+    return None if operation is None else build_command(operation)
+
+
 def find_command_words(args: Sequence[str]) -> list[int]:
     """Return the indexes of the arguments that are not common options or their values."""
     indexes = []
@@ -36,13 +45,31 @@ def find_command_words(args: Sequence[str]) -> list[int]:
 
 
 class PeerGroup(PeerCommand, click.Group):
-    """A group whose decorator `command` creates a `PeerCommand`."""
+    """A group of operations, and of the commands that its decorator `command` creates."""
 
     command_class = PeerCommand
+    prefix = ""  # The name of the enclosing group and a space, if it is nested.
+
+    def add_command(self, cmd: click.Command, name: str | None = None) -> None:
+        """Add a subcommand or a nested group."""
+        if isinstance(cmd, PeerGroup):
+            cmd.prefix = f"{self.name} "
+        super().add_command(cmd, name)
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        """Return the sorted names of the subcommands."""
+        from peer.interfaces.operation import list_operations
+
+        words = f"{self.prefix}{self.name}"
+        paths = (each.words.rpartition(" ") for each in list_operations(words.split(maxsplit=1)[0]))
+        return sorted({*self.commands, *(verb for group, _, verb in paths if group == words)})
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Return a subcommand with its extra options, or None if it does not exist."""
-        return add_extra_options(self.commands.get(cmd_name), f"{self.name} {cmd_name}")
+        words = f"{self.prefix}{self.name} {cmd_name}"
+        if cmd_name not in self.commands and (command := find_operation_command(words)):
+            self.add_command(command)
+        return add_extra_options(self.commands.get(cmd_name), words)
 
 
 class PackageGroup(PeerGroup):
@@ -110,15 +137,17 @@ class PackageGroup(PeerGroup):
         words = f"{self.name} {cmd_name}"
         if command := EXTENSION_COMMANDS.load(words):
             return add_extra_options(command, words)
-        self._import_until(cmd_name)
-        return super().get_command(ctx, cmd_name)
+        self._import_until(cmd_name, namesake_only=True)
+        if (command := super().get_command(ctx, cmd_name)) is None:
+            self._import_until(cmd_name)
+        return command or super().get_command(ctx, cmd_name)
 
-    def _import_until(self, name: str | None) -> None:
+    def _import_until(self, name: str | None, *, namesake_only: bool = False) -> None:
         """Import modules until one has added the subcommand `name`, starting with its namesake."""
         files = sorted(os.listdir(importlib.import_module(self._package).__path__[0]))
         stems = (file.removesuffix(".py") for file in files)
         modules = [stem for stem in stems if stem.isidentifier() and stem[0].isalpha()]
         modules.sort(key=lambda module: (module != name, module != self._main_module))
         for module in modules:
-            if name not in self.commands:
+            if name not in self.commands and (module == name or not namesake_only):
                 importlib.import_module(f"{self._package}.{module}")

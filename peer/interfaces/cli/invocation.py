@@ -72,11 +72,13 @@ class Invocation(Locator):
         peer = Peer(*self.identity(), exit_on_hang=True, defer_key=defer_key)
         return self._bind_caller(peer)
 
-    def open_outbox(self) -> OutboxApi:
+    def open_outbox(self, *, defer_key: bool = False) -> OutboxApi:
         """Open only the sending API of the selected peer, which loads faster than `Peer`."""
         from peer.interfaces.api.outbox import OutboxApi
 
-        return self._bind_caller(OutboxApi(*self.identity(), exit_on_hang=True))
+        return self._bind_caller(
+            OutboxApi(*self.identity(), exit_on_hang=True, defer_key=defer_key)
+        )
 
     def open_inbox(self) -> InboxApi:
         """Open only the reading API of the selected peer, which loads faster than `Peer`."""

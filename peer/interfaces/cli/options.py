@@ -11,7 +11,7 @@ prevents mistakes. It is not a security boundary, because an agent can unset the
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from inspect import cleandoc
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -122,11 +122,20 @@ class PeerCommand(click.Command):
     """A command with the common options, whose function gets an `Invocation` as first argument.
 
     It also enforces the restrictions on agents, and adds the given options to any commands
-    suggested in an error message. `examples` are the command lines that end its help.
+    suggested in an error message. `examples` are the command lines that end its help. An agent may
+    run it if `callers` contains `agent`.
     """
 
-    def __init__(self, name: str, *, examples: Sequence[str], **attributes: Any) -> None:
+    def __init__(
+        self,
+        name: str,
+        *,
+        examples: Sequence[str],
+        callers: Collection[str] = (),
+        **attributes: Any,
+    ) -> None:
         super().__init__(name, epilog=format_examples(*examples), **attributes)
+        self.callers = callers
         self._examples = [*examples]
         self.extras: list[ExtraOptions] = []
         self._own_param_count = len(self.params)
@@ -263,8 +272,8 @@ def _check_agent_access(agent: str, task: str) -> None:
         # An agent that another agent, a task or a turn started inherits that one's name. The hook
         # then only checks for a halt, and refusing it would block every tool.
         return
-    if is_human_only(command_path):
-        assert isinstance(context.command, PeerCommand)
+    assert isinstance(context.command, PeerCommand)
+    if "agent" not in context.command.callers and is_human_only(command_path):
         # An extension's flag can change what the command does, so the user needs it too.
         extras = (param for extra in context.command.extras for param in extra.params)
         flags = [param.opts[0] for param in extras if context.params.get(str(param.name)) is True]

@@ -162,7 +162,8 @@ def print_note(text: str) -> None:
 def print_warning(text: str | None) -> None:
     """Print a warning, if there is one, as one sanitized line on stderr."""
     if text:
-        print_note(f"peer: {sanitize_line(text)}")
+        line = f"peer: {sanitize_line(text)}"
+        print_line(line if isinstance(text, Verbatim) else complete_hints(line), err=True)
 
 
 def ensure_output_written() -> None:

@@ -1,0 +1,114 @@
+"""Derive the command of an operation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+import click
+
+from peer.interfaces.cli.arguments import TextCommand, file_option, resolve_text
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.options import allow_secret_option
+from peer.interfaces.formatting import output
+from peer.interfaces.operation import Note, Operation, Parameter, Result
+
+
+def build_command(operation: Operation[Any, ..., Any]) -> click.Command:
+    """Return the command that runs an operation and prints its result."""
+
+    def run(invocation: Invocation, /, **arguments: Any) -> None:
+        subject: object
+        if operation.signs:
+            from peer.interfaces.cli.signing import open_signing
+
+            subject = open_signing(invocation, arguments.pop("passphrase_file"))
+        else:
+            subject = invocation.open_outbox(defer_key=operation.is_query).local
+        print_operation_result(
+            invocation, operation.run(subject, arguments), is_query=operation.is_query
+        )
+
+    for decorate in reversed(list(_list_decorators(operation))):
+        run = decorate(run)
+    return click.command(
+        operation.words.split()[-1],
+        cls=TextCommand,
+        help=operation.description,
+        examples=operation.examples,
+        callers=operation.callers,
+    )(run)
+
+
+def _list_decorators(operation: Operation[Any, ..., Any]) -> Iterator[Callable[[Any], Any]]:
+    for parameter in operation.parameters:
+        yield _declare_parameter(parameter)
+        if parameter.details.is_text:
+            yield file_option(parameter.name)
+    if operation.publishes:
+        yield allow_secret_option
+    if operation.signs:
+        from peer.interfaces.cli.signing import passphrase_option
+
+        yield passphrase_option
+
+
+def _declare_parameter(parameter: Parameter) -> Callable[[Any], Any]:
+    """Return the decorator of an argument or option, whose value is None if it is not given."""
+    details = parameter.details
+    callback = resolve_text if details.is_text else _omit_empty
+    is_required = parameter.is_required and not details.is_text  # `--file` may supply a text.
+    if not parameter.is_option:
+        metavar = details.metavar or parameter.name.upper()
+        metavar = metavar if is_required else f"[{metavar}]"
+        return click.argument(
+            parameter.name,
+            type=parameter.click_type,
+            nargs=-1 if parameter.is_multiple else 1,
+            required=is_required,
+            metavar=metavar + "..." * parameter.is_multiple,
+            callback=callback,
+        )
+    help = parameter.help.removesuffix(".") + "; repeatable" * parameter.is_multiple
+    if parameter.default and not parameter.is_required:
+        help += f"  [default: {parameter.default}]"
+    name = details.option or f"--{parameter.name.replace('_', '-')}"
+    option = partial(click.option, name, parameter.name, help=help)
+    if parameter.kind is bool:
+        return option(is_flag=True, default=None)
+    return option(
+        type=parameter.click_type,
+        multiple=parameter.is_multiple,
+        required=is_required,
+        metavar=details.metavar or ("N" if parameter.kind is int else None),
+        callback=callback,
+    )
+
+
+def _omit_empty(ctx: click.Context, param: click.Parameter, value: object) -> object:
+    return None if value == () else value
+
+
+def print_operation_result(
+    invocation: Invocation, result: Result[Any], *, is_query: bool = False
+) -> None:
+    """Print a result as JSON or as text, with its notes and warnings on stderr.
+
+    Raises:
+        SomaError: The result's `error`.
+    """
+
+    def select_output() -> Iterator[str]:
+        for line in result.lines:
+            if isinstance(line, Note):
+                output.print_note(line)
+            else:
+                yield line
+
+    print_value = output.print_result if is_query else output.print_committed
+    print_value(invocation, result.value if result.json is None else result.json, select_output)
+    for warning in result.warnings:
+        output.print_warning(warning)
+    if result.error is not None:
+        raise result.error

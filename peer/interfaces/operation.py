@@ -1,0 +1,335 @@
+'''Declare an action once, and let every interface present it.
+
+    @operation("knowledge mute", callers=("form",), examples=["peer knowledge mute payroll"])
+    def mute(peer: LocalPeer, subject: str, *, remove: bool = False) -> Result[list[str]]:
+        """Hide knowledge from a topic, a peer or a cluster.
+
+Args:
+            remove: Unmute it.
+        """
+
+The function is the Python API: `mute(peer, "payroll")` checks the caller, and returns the value of
+the result. The command line, MCP, the dashboard and a chat derive their arguments from its
+signature, and their help from its docstring. Keyword-only parameters become options.
+
+An operation is found by its place. Its module is `operations/NOUN.py`, or any module of the package
+`operations/NOUN/`, in `peer.interfaces` or in an extension. NOUN is its first word.
+'''
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import os
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property, partial, update_wrapper
+from types import NoneType, UnionType
+from typing import (
+    TYPE_CHECKING,
+    Annotated,
+    Any,
+    Concatenate,
+    Generic,
+    Literal,
+    NamedTuple,
+    ParamSpec,
+    Protocol,
+    Self,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    overload,
+)
+
+import click
+
+from peer.kernel.base.caller import Caller, get_agent_name
+from peer.kernel.extension_points import list_manifests
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+
+if TYPE_CHECKING:
+    from peer.kernel.base.local_peer import LocalPeer
+
+P = ParamSpec("P")
+S = TypeVar("S")
+T = TypeVar("T")
+# The user may always call an operation, as a command or from Python. `agent` allows the same to
+# agents. The others add it to the dashboard, the chat, or the tools of one kind of MCP server.
+CallerKind = Literal["agent", "form", "chat", "turn", "session", "task"]
+_AGENT_CALLERS = frozenset(("agent", "turn", "session", "task"))
+_operations: dict[str, Operation[Any, ..., Any]] = {}
+
+
+class Note(str):
+    """A line that explains a result. A command prints it on stderr."""
+
+    __slots__ = ()
+
+
+class Result(NamedTuple, Generic[T]):
+    """The outcome of an operation, for programs and for people.
+
+    Attributes:
+        value: The return value in Python, and the JSON document.
+        lines: The text. A generator runs only if the text is shown.
+        warnings: Sentences that are shown with both the text and the JSON document.
+        json: The JSON document, if it differs from `value`.
+        error: An error that is reported after the result, such as that it awaits an approval.
+            In Python, `value` states the same.
+    """
+
+    value: T
+    lines: Iterable[str]
+    warnings: Iterable[str | None] = ()
+    json: object = None
+    error: SomaError | None = None
+
+
+class Param(NamedTuple):
+    """The details of a parameter that its type and name do not give, for use in `Annotated`.
+
+    Attributes:
+        option: The name of the option, such as `--from`.
+        metavar: The placeholder for its value in the help.
+        parse: Validates and normalizes each given value, for every interface.
+        bounds: The lowest and the highest number allowed.
+        is_text: Whether it is free text, which a command can also read from a file.
+        is_user_only: Whether agents, tools and chats must leave it at its default.
+    """
+
+    option: str = ""
+    metavar: str | None = None
+    parse: Callable[[Any], Any] | None = None
+    bounds: tuple[float, float] | None = None
+    is_text: bool = False
+    is_user_only: bool = False
+
+
+class Parameter(NamedTuple):
+    """One parameter of an operation, as the interfaces need it.
+
+    Attributes:
+        kind: The type of one value: `str`, `int`, `float`, `bool` or a `Literal`.
+        is_multiple: Whether it takes a sequence of such values.
+        is_option: Whether it is keyword-only.
+        default: Its default, or `inspect.Parameter.empty`.
+    """
+
+    name: str
+    kind: Any
+    is_multiple: bool
+    is_option: bool
+    default: Any
+    help: str
+    details: Param
+
+    @property
+    def is_required(self) -> bool:
+        """Whether it has no default."""
+        return self.default is inspect.Parameter.empty
+
+    @property
+    def click_type(self) -> click.ParamType[Any]:
+        """The converter from text to one value."""
+        if get_origin(self.kind) is Literal:
+            return click.Choice(get_args(self.kind))
+        converter: click.ParamType[Any] = click.types.convert_type(self.kind)
+        return converter
+
+    def validate(self, value: Any) -> Any:
+        """Return a given value in its normal form, or raise `UsageError`."""
+        if self.is_multiple:
+            values = (value,) if isinstance(value, str) else value
+            return tuple(map(self._validate_one, values))
+        return self._validate_one(value)
+
+    def _validate_one(self, value: Any) -> Any:
+        try:
+            value = self.click_type(value) if isinstance(value, str) else value
+        except click.BadParameter as error:
+            raise UsageError(f"invalid {self.name}: {error.message}") from error
+        if (bounds := self.details.bounds) and not bounds[0] <= value <= bounds[1]:
+            raise UsageError(f"{self.name} must be from {bounds[0]} to {bounds[1]}, not {value}")
+        return self.details.parse(value) if self.details.parse else value
+
+
+class _HasLocalPeer(Protocol):
+    @property
+    def local(self) -> LocalPeer: ...
+
+
+class Operation(Generic[S, P, T]):
+    """A typed function with its permitted callers. Assigned in the class `Peer`, it is a method.
+
+    Its first parameter, the subject, is a `LocalPeer`, or a `SigningSession` if it `signs`. See
+    `operation` for the attributes.
+    """
+
+    def __init__(
+        self,
+        function: Callable[Concatenate[S, P], Result[T]],
+        words: str,
+        *,
+        callers: Sequence[CallerKind],
+        examples: Sequence[str],
+        is_query: bool,
+        publishes: bool,
+        signs: bool,
+    ) -> None:
+        update_wrapper(self, function)
+        self.function = function
+        self.words = words
+        self.callers = frozenset(callers)
+        self.examples = examples
+        self.is_query = is_query
+        self.publishes = publishes
+        self.signs = signs
+
+    def __call__(self, subject: S, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Run the operation from Python, and return its value."""
+        arguments = inspect.signature(self.function).bind(subject, *args, **kwargs).arguments
+        return self.run(subject, dict(list(arguments.items())[1:])).value
+
+    @overload
+    def __get__(self, peer: None, owner: type) -> Self: ...
+    @overload
+    def __get__(self, peer: _HasLocalPeer, owner: type) -> Callable[P, T]: ...
+    def __get__(self, peer: Any, owner: type) -> Any:
+        return self if peer is None else update_wrapper(partial(self, peer.local), self.function)
+
+    def run(
+        self, subject: S, arguments: Mapping[str, Any], via: CallerKind | None = None
+    ) -> Result[T]:
+        """Check the caller and the arguments, and call the function.
+
+        Args:
+            subject: The peer or the signing session.
+            arguments: The values by name, which may be texts from a form or a chat. None selects
+                the default.
+            via: The form, chat or kind of MCP server that calls, or None for a command or Python.
+
+        Raises:
+            HumanNeededError: The caller may not run the operation, or may not give an argument.
+            UsageError: An argument is missing, unknown or invalid.
+        """
+        is_agent = bool(get_agent_name(getattr(subject, "caller", Caller())))
+        if (via and via not in self.callers) or (is_agent and not self.callers & _AGENT_CALLERS):
+            raise HumanNeededError(f"only the user can run `peer {self.words}`; ask your user")
+        if unknown := arguments.keys() - {parameter.name for parameter in self.parameters}:
+            raise UsageError(f"`peer {self.words}` has no argument {min(unknown)[:40]!r}")
+        values = {}
+        for parameter in self.parameters:
+            value = arguments.get(parameter.name)
+            if value is None and parameter.is_required:
+                raise UsageError(f"no {parameter.name} given; see `peer {self.words} --help`")
+            if value is None or value == parameter.default:
+                continue
+            if parameter.details.is_user_only and (is_agent or via not in (None, "form")):
+                raise HumanNeededError(f"only the user can set {parameter.name}; ask your user")
+            values[parameter.name] = parameter.validate(value)
+        function: Callable[..., Result[T]] = self.function
+        return function(subject, **values)
+
+    @property
+    def description(self) -> str:
+        """The docstring without its sections."""
+        text = inspect.getdoc(self.function) or ""
+        return re.split(r"\n\n(?:Args|Returns|Raises):\n", text)[0]
+
+    @cached_property
+    def parameters(self) -> list[Parameter]:
+        """The parameters after the subject."""
+        section = (inspect.getdoc(self.function) or "").partition("\nArgs:\n")[2].split("\n\n")[0]
+        helps = dict(re.findall(r"^    (\w+): (.*(?:\n {8}.*)*)", section, re.MULTILINE))
+        _, *declared = inspect.signature(self.function).parameters.values()
+        return [
+            _describe_parameter(each, self.function.__globals__, helps.get(each.name, ""))
+            for each in declared
+        ]
+
+
+def _describe_parameter(declared: inspect.Parameter, names: dict[str, Any], help: str) -> Parameter:
+    # Unlike `get_type_hints`, this lets the subject and the result use names that are not imported.
+    kind = declared.annotation
+    kind = eval(kind, names) if isinstance(kind, str) else kind  # noqa: S307 - Our own source.
+    details, is_multiple = Param(), False
+    while (origin := get_origin(kind)) not in (None, Literal):
+        if origin is Annotated:
+            details = kind.__metadata__[-1]
+        is_multiple |= origin not in (Annotated, Union, UnionType)
+        kind = next(each for each in get_args(kind) if each is not NoneType)
+    is_option = declared.kind is declared.KEYWORD_ONLY
+    help = " ".join(help.split())
+    return Parameter(declared.name, kind, is_multiple, is_option, declared.default, help, details)
+
+
+def operation(
+    words: str,
+    *,
+    examples: Sequence[str],
+    callers: Sequence[CallerKind] = (),
+    is_query: bool = False,
+    publishes: bool = False,
+    signs: bool = False,
+) -> Callable[[Callable[Concatenate[S, P], Result[T]]], Operation[S, P, T]]:
+    """Return a decorator that declares a function as an operation.
+
+    Args:
+        words: Its command, such as `task tell`.
+        examples: The command lines that end its help.
+        callers: The callers that it has besides the user; see `CallerKind`.
+        is_query: Whether it changes nothing, so that its command fails if the output is lost.
+        publishes: Whether its text leaves the home, so that its command has `--allow-secret`.
+        signs: Whether it signs as a steward, so that its command has the passphrase options.
+    """
+
+    def declare(function: Callable[Concatenate[S, P], Result[T]]) -> Operation[S, P, T]:
+        declared = Operation(
+            function,
+            words,
+            callers=callers,
+            examples=examples,
+            is_query=is_query,
+            publishes=publishes,
+            signs=signs,
+        )
+        _operations.setdefault(words, declared)  # A later extension cannot displace an operation.
+        return declared
+
+    return declare
+
+
+def find_operation(words: str) -> Operation[Any, ..., Any] | None:
+    """Return the operation of a command, or None. A module named after its verb is tried first."""
+    noun, _, verb = words.partition(" ")
+    for module in _list_modules(noun, first=verb.partition(" ")[0]):
+        if words not in _operations:
+            importlib.import_module(module)
+    return _operations.get(words)
+
+
+def list_operations(noun: str = "") -> list[Operation[Any, ..., Any]]:
+    """Import and return the operations of one noun, or of all, sorted by their words."""
+    for module in _list_modules(noun):
+        importlib.import_module(module)
+    return [each for words, each in sorted(_operations.items()) if noun in ("", words.split()[0])]
+
+
+def _list_modules(noun: str, first: str = "") -> Iterator[str]:
+    """Yield the modules with the operations of a noun, or of all, beginning with the core's."""
+    places = [("peer.interfaces", os.path.dirname(__file__))]
+    places += [(each.package, each.get_path("")) for each in list_manifests()]
+    for package, directory in places:
+        directory = os.path.join(directory, "operations")  # noqa: PLW2901
+        for name in (name for name in _list_names(directory) if noun in ("", name)):
+            verbs = sorted(_list_names(os.path.join(directory, name)), key=first.__ne__)
+            for suffix in [f".{verb}" for verb in verbs] or [""]:
+                yield f"{package}.operations.{name}{suffix}"
+
+
+def _list_names(directory: str) -> list[str]:
+    files = sorted(os.listdir(directory)) if os.path.isdir(directory) else []
+    names = (file.removesuffix(".py") for file in files)
+    return [name for name in names if name.isidentifier() and name[0].isalpha()]
