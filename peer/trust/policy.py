@@ -1,0 +1,411 @@
+"""Decide what the text of each party may cause. No other module decides whom to trust.
+
+A decision has three steps:
+
+1. `Classifier.classify` maps an author to a `Party`, from the roster and the mute list.
+2. The parties of some content are the union of the parties of everyone who influenced it: a
+   message's author and asker, an insight's author and contributors, a task's submitter, workers and
+   forge, and a problem's author.
+3. `decide` looks up the `Action` in `TABLE`, and returns the strictest verdict of those parties.
+
+Content stores its authors and not their parties. It is classified whenever it is read, so muting a
+peer, revoking a key or leaving a squad also applies to everything that has already arrived.
+
+Nothing removes a party, except that a person accepts the exact content. That settles the verdict
+`ASK`, and never `DENY`. `ALLOW` is an upper bound: charters, settings and limits can still refuse.
+The policy fails closed: an action without a row is denied, and so is content without a party.
+
+The user may read everything, so a terminal and the dashboard are not exits. Hooks and ticks import
+this module, so it must stay light.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from enum import Enum, IntEnum
+from functools import cache, cached_property
+from typing import TYPE_CHECKING, Final, Literal, Protocol
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import Home
+from peer.kernel.storage.mail.messages import INTERNAL
+from peer.kernel.storage.paths import read_identity
+from peer.trust.governance.authorization import get_authorization, get_policy_for
+from peer.trust.governance.home_peers import find_home_peers
+from peer.trust.governance.muting import list_muted
+from soma_protocol import canonical
+from soma_protocol.errors import HomeError, NotFoundError, UsageError
+from soma_protocol.governance.documents import Member, Roster
+from soma_protocol.governance.pools import derive_worker_prefix
+from soma_protocol.names import get_worker_pool
+
+if TYPE_CHECKING:
+    from peer.kernel.storage.knowledge.graph import KnowledgeNode
+    from peer.kernel.storage.mail.messages import StoredMessage
+
+WITHHELD_TEXT = "(from an untrusted peer; only the user can read it)"
+CURRENT_KEY: Final = "current"  # Stands for an author's key if the content has no signature.
+_VALID_KEY_STATES = ("active", "retired")
+
+
+class Party(Enum):
+    """The relation of an author or a reader to the local peer. The order is that of `TABLE`."""
+
+    OWNER = "owner"  # The user of this peer, or of the peer that hosts this agent.
+    OWN_MACHINE = "own machine"  # Another peer of that user: in this home or on another machine.
+    OWN_AGENT = "own agent"  # An agent, a session or a task of that user.
+    TEAMMATE = "teammate"  # A member that shares a squad with this machine, or its agent.
+    POOL_WORKER = "pool worker"  # A present or former worker of a pool of such a squad.
+    GUEST = "guest"  # Any other member, even a steward.
+    LINKED = "linked cluster"  # A peer of another cluster.
+    NON_MEMBER = "non-member"  # A name in this cluster without an active key, as after a removal.
+    FORGE = "forge"  # An account that may write to a watched repository, or that the user listed.
+    STRANGER = "stranger"  # Any other account on a forge.
+    UNKNOWN = "unknown"  # A muted peer, or a key that is compromised, unlisted or missing.
+
+
+class Exit(Enum):
+    """A way in which content takes effect outside the home."""
+
+    MODEL = "text to a model"
+    PUBLICATION = "publication"
+    PROCESS = "start of a process"
+    FILES = "writing the user's files"
+
+
+class Action(Enum):
+    """An effect of content. For those named `RECEIVE`, the party is the reader instead.
+
+    Attributes:
+        exit: The exit at which it is enforced.
+        description: Its row's title in the specification.
+    """
+
+    SHOW_TEXT = Exit.MODEL, "show its messages, questions, status and problems"
+    SHOW_REPLY = Exit.MODEL, "show its first reply to an agent that asked it by name"
+    SHOW_TASK = Exit.MODEL, "show a task or a result that it influenced"
+    SHOW_INSIGHT = Exit.MODEL, "put its insight in a prompt"
+    SHOW_REPUTABLE_INSIGHT = Exit.MODEL, "put its insight in a turn, if its reputation suffices"
+    DECLARE_RULE = Exit.MODEL, "present its insight as a convention"
+    COUNT_OPINION = Exit.MODEL, "count its ratings, corrections and the team's votes"
+    PUBLISH_LESSON = Exit.PUBLICATION, "publish the lesson of its task"
+    PUBLISH_RATING = Exit.PUBLICATION, "publish the ratings of its task's agent"
+    ACT_AS_PEER = Exit.PUBLICATION, "let its task send messages and add tasks as this peer"
+    RECEIVE_PROGRESS = Exit.PUBLICATION, "tell it which session read its message"
+    RECEIVE_LOCAL = Exit.PUBLICATION, "give it items that must stay in the cluster"
+    WAKE = Exit.PROCESS, "start a turn or wake a session"
+    RUN_BUILTIN = Exit.PROCESS, "run a built-in or registered method"
+    RUN_TASK = Exit.PROCESS, "run an agent, a setup or a check in the sandbox"
+    RUN_SHELL = Exit.PROCESS, "run a shell task"
+    RUN_UNCONFINED = Exit.PROCESS, "run its task outside the sandbox"
+    MERGE = Exit.FILES, "merge or push its checked result"
+    EXPORT_INSIGHT = Exit.FILES, "export its insight to a file"
+
+    def __init__(self, exit_: Exit, description: str) -> None:
+        self.exit = exit_
+        self.description = description
+
+
+class Verdict(IntEnum):
+    """The outcome of a decision. A greater one is stricter."""
+
+    ALLOW = 0
+    ASK = 1  # A person has to agree first.
+    DENY = 2
+
+
+YES, ASK, NO = Verdict.ALLOW, Verdict.ASK, Verdict.DENY
+
+# fmt: off
+TABLE: Final[dict[Action, tuple[Verdict, ...]]] = {
+    #                                    own   own   team  pool        link  non-        stran un-
+    #                              owner mach. agent mate  work. guest -ed   memb. forge -ger  known
+    Action.SHOW_TEXT:              (YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   NO,   NO,   NO),
+    Action.SHOW_REPLY:             (YES,  YES,  YES,  YES,  NO,   YES,  YES,  NO,   NO,   NO,   NO),
+    Action.SHOW_TASK:              (YES,  YES,  YES,  YES,  YES,  ASK,  ASK,  ASK,  YES,  ASK,  NO),
+    Action.SHOW_INSIGHT:           (YES,  YES,  YES,  YES,  ASK,  ASK,  ASK,  ASK,  NO,   NO,   NO),
+    Action.SHOW_REPUTABLE_INSIGHT: (NO,   NO,   NO,   NO,   NO,   NO,   YES,  NO,   NO,   NO,   NO),
+    Action.DECLARE_RULE:           (YES,  YES,  ASK,  YES,  ASK,  ASK,  ASK,  ASK,  NO,   NO,   NO),
+    Action.COUNT_OPINION:          (YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   NO,   NO,   NO),
+
+    Action.PUBLISH_LESSON:         (YES,  YES,  YES,  YES,  ASK,  YES,  YES,  YES,  ASK,  ASK,  NO),
+    Action.PUBLISH_RATING:         (YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   YES,  NO,   NO),
+    Action.ACT_AS_PEER:            (YES,  ASK,  YES,  ASK,  NO,   NO,   NO,   NO,   NO,   NO,   NO),
+    Action.RECEIVE_PROGRESS:       (YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   NO,   NO,   NO),
+    Action.RECEIVE_LOCAL:          (YES,  YES,  YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   NO),
+
+    Action.WAKE:                   (YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   NO,   NO,   NO),
+    Action.RUN_BUILTIN:            (YES,  YES,  YES,  YES,  YES,  YES,  ASK,  ASK,  NO,   NO,   NO),
+    Action.RUN_TASK:               (YES,  YES,  YES,  YES,  YES,  ASK,  ASK,  ASK,  YES,  ASK,  NO),
+    Action.RUN_SHELL:              (YES,  ASK,  ASK,  ASK,  ASK,  ASK,  ASK,  ASK,  NO,   NO,   NO),
+    Action.RUN_UNCONFINED:         (YES,  ASK,  NO,   ASK,  ASK,  ASK,  ASK,  ASK,  NO,   NO,   NO),
+
+    Action.MERGE:                  (YES,  YES,  YES,  YES,  YES,  YES,  YES,  ASK,  YES,  ASK, ASK),
+    Action.EXPORT_INSIGHT:         (YES,  YES,  YES,  YES,  ASK,  ASK,  NO,   ASK,  NO,   NO,   NO),
+}
+# fmt: on
+_VERDICTS = {action: dict(zip(Party, row, strict=True)) for action, row in TABLE.items()}
+
+
+def decide(action: Action, parties: Iterable[Party]) -> Verdict:
+    """Return the strictest verdict on an action of the parties that influenced some content."""
+    row = _VERDICTS.get(action, {})
+    return max((row.get(party, Verdict.DENY) for party in parties), default=Verdict.DENY)
+
+
+def is_allowed(action: Action, parties: Iterable[Party], *, is_accepted: bool = False) -> bool:
+    """Return whether content may cause an action.
+
+    Args:
+        action: The action.
+        parties: The parties that influenced the content.
+        is_accepted: Whether a person has agreed to it, which settles the verdict `ASK`.
+    """
+    return decide(action, parties) <= (Verdict.ASK if is_accepted else Verdict.ALLOW)
+
+
+class Classifier:
+    """Classifies authors by one state of the roster and the mute list. Do not keep it for long."""
+
+    def __init__(self, home: Home, address: str, roster: Roster | None) -> None:
+        """Prepare to classify.
+
+        Args:
+            home: The home, which stores the muted peers.
+            address: The full address of the home's peer.
+            roster: The effective roster of its cluster. Without one, no other member is known.
+        """
+        self.roster = roster
+        self._home = home
+        self._name, _, self._cluster = address.partition("@")
+
+    def classify(self, author: str, key: str | None = CURRENT_KEY) -> Party:
+        """Return the party of an author or a reader (SESS-6).
+
+        Args:
+            author: A short name, a full address, or "" for the local peer.
+            key: The key that signed the content, or None if its author is unverified.
+        """
+        name, _, cluster = (author or self._name).partition("@")
+        cluster = cluster or self._cluster
+        is_local_peer = (name, cluster) == (self._name, self._cluster)
+        is_muted = not is_local_peer and bool(self._muted & {f"{name}@{cluster}", f"@{cluster}"})
+        if key is None or is_muted:
+            return Party.UNKNOWN
+        if cluster != self._cluster:
+            return Party.LINKED
+        member = self._find_member(name)
+        if key != CURRENT_KEY and not (member and member.get_key_state(key) in _VALID_KEY_STATES):
+            return Party.UNKNOWN
+        if is_local_peer and key == CURRENT_KEY:
+            return Party.OWN_AGENT if member and member.host else Party.OWNER
+        return self.get_relation(name)
+
+    def get_relation(self, name: str) -> Party:
+        """Return the party of a name in this cluster by the roster alone, even if it is muted."""
+        roster, member = self.roster, self._find_member(name)
+        if roster is None or not (member.active if member else get_worker_pool(name)):
+            return Party.NON_MEMBER
+        local = self._find_member(self._name)
+        # An agent trusts and is trusted as its host, for as long as that is a member (HOSTED-1).
+        local_machine = roster.find_machine(local) if local else None
+        local_squads = {*local_machine.squads} if local_machine else set()
+        if member is None:  # A former worker counts until its pool is cancelled (POOL-26).
+            pool = roster.get_pool(get_worker_pool(name))
+            if pool is None or not name.startswith(derive_worker_prefix(pool.name, pool.key)):
+                return Party.NON_MEMBER
+            return Party.POOL_WORKER if pool.squad in local_squads else Party.GUEST
+        if name == self._name:
+            return Party.OWN_AGENT if member.host else Party.OWNER
+        machine = roster.find_machine(member)
+        if machine is None or local_machine is None:
+            return Party.GUEST
+        shares_squad = not local_squads.isdisjoint(machine.squads)
+        if member.pool:
+            return Party.POOL_WORKER if shares_squad else Party.GUEST
+        if name == local_machine.name:
+            return Party.OWNER
+        if roster.have_same_user(local_machine.name, machine.name) or self._is_in_home(member):
+            return Party.OWN_AGENT if member.host else Party.OWN_MACHINE
+        return Party.TEAMMATE if shares_squad else Party.GUEST
+
+    def allows(self, action: Action, *authors: str) -> bool:
+        """Return whether the content of some authors may cause an action, without asking anyone."""
+        return is_allowed(action, map(self.classify, authors))
+
+    def list_allowed(self, action: Action) -> list[str]:
+        """Return the full addresses of the other members that `allows` accepts, in order."""
+        return [
+            f"{member.name}@{self._cluster}"
+            for member in (self.roster.members if self.roster else ())
+            if member.name != self._name and self.allows(action, member.name)
+        ]
+
+    def is_agent(self, author: str) -> bool:
+        """Return whether an author is a hosted agent of this cluster, whoever its owner is."""
+        member = self._find_member(author)
+        return bool(member and member.host)
+
+    def is_valid_signer(self, author: str, key: str | None) -> bool:
+        """Return whether an item that may be years old can be attributed to a member.
+
+        Args:
+            author: The author's full address.
+            key: The key that signed the item. None if the home no longer knows it; then none of the
+                author's keys may be compromised.
+        """
+        member = self._find_member(author)
+        is_local_peer = author == f"{self._name}@{self._cluster}"
+        if is_local_peer or member is None:
+            return is_local_peer
+        if key is not None:
+            return member.get_key_state(key) in _VALID_KEY_STATES
+        return not any(entry.state == "compromised" for entry in member.keys)
+
+    def _find_member(self, author: str) -> Member | None:
+        name = author.removesuffix(f"@{self._cluster}")
+        return self.roster.get_member(name) if self.roster else None
+
+    def _is_in_home(self, member: Member) -> bool:
+        """Return whether a member's key is in this `PEER_HOME`, which only its user can write."""
+        if folder := self._home_peers.get(member.name):
+            with suppress(HomeError):  # The name may have passed to a peer on another machine.
+                return member.get_key_state(read_identity(folder).key) == "active"
+        return False
+
+    @cached_property
+    def _muted(self) -> set[str]:
+        return set(list_muted(self._home))
+
+    @cached_property
+    def _home_peers(self) -> dict[str, str]:
+        return find_home_peers(self._home)
+
+
+def build_classifier(peer: LocalPeer) -> Classifier:
+    """Return a classifier for the present. A peer that is not admitted knows no other member."""
+    authorization = get_authorization(peer)
+    roster = authorization.roster if authorization.member else None
+    return Classifier(peer.home, peer.address, roster)
+
+
+def classify(peer: LocalPeer, author: str, key: str | None = CURRENT_KEY) -> Party:
+    """Return the party of one author. See `Classifier.classify`."""
+    return build_classifier(peer).classify(author, key)
+
+
+def allows(peer: LocalPeer, action: Action, *authors: str) -> bool:
+    """Return whether the content of some authors may cause an action, without asking anyone.
+
+    Args:
+        peer: The local peer.
+        action: The action.
+        *authors: Short names, full addresses, or "" for the local peer.
+    """
+    return build_classifier(peer).allows(action, *authors)
+
+
+def is_hidden_from_caller(peer: LocalPeer, *authors: str) -> bool:
+    """Return whether a model is calling, and may not be shown these authors' text (SESS-7)."""
+    return peer.caller.is_agent and not allows(peer, Action.SHOW_TEXT, *authors)
+
+
+class ReceivedMessage(Protocol):
+    """The fields of a stored message from which its parties are derived."""
+
+    @property
+    def id(self) -> str:
+        """The item's id."""
+
+    @property
+    def row_id(self) -> int:
+        """Its row id."""
+
+    @property
+    def author(self) -> str:
+        """The author's full address."""
+
+    @property
+    def key(self) -> str | None:
+        """The key that signed it, or None if it did not arrive in a page."""
+
+    @property
+    def audience(self) -> str:
+        """The local peer's address, or `all`."""
+
+    @property
+    def kind(self) -> str:
+        """Its kind."""
+
+    @property
+    def state(self) -> str:
+        """Its state, which is `internal` if it was sent within this home."""
+
+
+def find_allowed_ids(
+    peer: LocalPeer, action: Action, messages: Collection[ReceivedMessage]
+) -> set[str]:
+    """Return the ids of the received messages that may cause an action.
+
+    A message that the charter lets pass only because it goes to a steward causes none (BOX-8).
+    """
+    if not messages:
+        return set()
+    classify_signer = cache(build_classifier(peer).classify)
+
+    def list_parties(message: ReceivedMessage) -> list[Party]:
+        signer = ("", CURRENT_KEY) if message.state == INTERNAL else (message.author, message.key)
+        askers = list_askers(peer, message.id) if message.kind == "question" else []
+        return [classify_signer(*signer), *map(classify_signer, askers)]
+
+    return {
+        message.id
+        for message in messages
+        if is_allowed(action, list_parties(message))
+        and not is_for_steward_only(peer, message.author, message.audience, message.kind)
+    }
+
+
+def explain_refusal(peer: LocalPeer, message: ReceivedMessage) -> Literal["charter", "untrusted"]:
+    """Return the reason why a message may not wake an agent, as receipts report it."""
+    may_wake = is_allowed(Action.WAKE, [classify(peer, message.author, message.key)])
+    is_restricted = is_for_steward_only(peer, message.author, message.audience, message.kind)
+    return "charter" if may_wake and is_restricted else "untrusted"
+
+
+def list_askers(peer: LocalPeer, item_id: str) -> list[str]:
+    """Return the peer for which an item's author has forwarded it, if it is such a question."""
+    # A question enters the knowledge only when a tick processes it, and then outlives its message.
+    item: KnowledgeNode | StoredMessage | None = peer.home.knowledge.get(item_id)
+    if item is None and item_id:
+        with suppress(NotFoundError, UsageError):
+            item = peer.home.messages.get(item_id)
+    if item is None or item.kind != "question":
+        return []
+    asker = canonical.decode(item.data).get("body", {}).get("asker")
+    return [asker] if asker else []
+
+
+def list_writers(node: KnowledgeNode) -> list[str]:
+    """Return a published item's author, and the peers that could have dictated it to its agent."""
+    if node.kind not in ("insight", "question"):
+        return [node.author]
+    body = canonical.decode(node.data).get("body", {})
+    return [node.author, *filter(None, [body.get("asker")]), *(body.get("contributors") or ())]
+
+
+def is_for_steward_only(peer: LocalPeer, author: str, audience: str, kind: str) -> bool:
+    """Return whether the charter lets a message pass only because it goes to a steward (BOX-8).
+
+    Args:
+        peer: The local peer, which is the author or the recipient.
+        author: The author's full address.
+        audience: The recipient's full address, or `all`.
+        kind: The message's kind.
+    """
+    auth = get_authorization(peer)
+    stewards = {*auth.mailboxes, *([peer.name] if auth.is_mailbox else [])}
+    if author == audience or peer.short_name(audience) not in stewards:
+        return False
+    return get_policy_for(peer, author).evaluate("send", kind).verdict in ("approve", "forbidden")
