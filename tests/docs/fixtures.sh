@@ -96,27 +96,6 @@ wait_for_task() {
     return 1
 }
 
-# Usage: occupy_workers PEER...
-# Fill the only worker slot of each peer with a long task.
-occupy_workers() {
-    local name
-    for name in "$@"; do
-        peer config set work.slots 1 --as "$name" &&
-            peer do --as "$name" "sleep 9 minutes" > "$name.task" &&
-            wait_for_task "$name" 'running.*sleep' || return
-    done
-    peer tick --all
-}
-
-# Usage: release_workers PEER...
-# Stop the tasks that occupy_workers started.
-release_workers() {
-    local name
-    for name in "$@"; do
-        peer task cancel --as "$name" "$(cat "$name.task")" || return
-    done
-}
-
 # Create the git repository `shop`, whose only file holds a wrong price.
 create_shop_repository() {
     git init -q -b main shop &&

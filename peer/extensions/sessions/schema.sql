@@ -52,8 +52,8 @@ CREATE TABLE IF NOT EXISTS agent_sent (
 -- The routing of inbox messages. `kind` to `wake_depth` are copied from the head.
 -- `session_id`: the session that receives it, if any. `shown_to`: the session that has been shown
 -- its text but has not yet confirmed reading it. A message that is sent within the home is stored
--- as a received item with the state `internal`. `reserved_for`: the session that a notification is
--- for. `is_from_turn`: whether an agent's turn wrote it to a user's peer.
+-- as a received item with the state `internal`. `is_from_turn`: whether an agent's turn wrote it
+-- to a user's peer.
 CREATE TABLE IF NOT EXISTS agent_inbox (
     item         TEXT PRIMARY KEY,
     kind         TEXT NOT NULL DEFAULT '',
@@ -63,7 +63,6 @@ CREATE TABLE IF NOT EXISTS agent_inbox (
     repository   TEXT,
     wake_depth   INTEGER NOT NULL DEFAULT 0,
     session_id   INTEGER,
-    reserved_for INTEGER,
     shown_to     INTEGER,
     is_from_turn INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;

@@ -21,7 +21,6 @@ from peer.extensions.tasks.storage.options import (
     TaskOptions,
     TaskOrigin,
 )
-from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.wire.tasks import PLAN, SETTLED_STATES
@@ -476,11 +475,9 @@ class Tasks:
             self.refresh_results()  # The worker has not yet published the branch that is shown.
         details = get_task_details(self.peer.local, row)
         if row.method == PLAN and row.is_own and row.result is not None:
-            from peer.extensions.tasks.submission.drafts import load_draft
             from peer.extensions.tasks.views.drafts import get_draft_details
 
             details |= get_draft_details(self.peer.local, row)
-            row = row._replace(result=load_draft(self.peer.local, row).text)
         return self._as_task(row, **details)
 
     def review_task(self, id: str) -> TaskSummary:
@@ -548,33 +545,6 @@ class Tasks:
         attach_task(self.peer.local, task)
         return self._finish_change(self.peer.home[TaskStore].get_by_row_id(task.row_id))
 
-    def claim_task(self, id: str = "") -> TaskSummary:
-        """Claim a task to do it manually, and return the updated task.
-
-        For another peer's task, this sends a claim request to that peer. If an agent's session
-        claims the task, it is released when that session ends.
-
-        Args:
-            id: The task's id or a prefix of it. By default, the most urgent open task is claimed.
-
-        Raises:
-            NotFoundError: The task is unknown.
-            UsageError: The task is running elsewhere, has finished or needs a steward's approval.
-        """
-        from peer.extensions.tasks.dispatch import claims
-
-        return self._as_task(claims.claim_task(self.peer.local, id))
-
-    def release_orphaned_tasks(self) -> None:
-        """Release the tasks of agent sessions that have ended now, instead of in the next tick."""
-        if not self.peer.home[SessionTaskStore].list_claims():
-            return  # Skips a slow import.
-        from peer.extensions.tasks.dispatch import assign, claims
-
-        if released := claims.release_orphaned_tasks(self.peer.local):
-            assign.sync_tasks(self.peer.local, released)
-            self.start_worker_for(released)
-
     def move_tasks(self, source: str, destination: str) -> list[TaskSummary]:
         """Give all your unmerged tasks on one coordinator to another, and return them.
 
@@ -595,41 +565,6 @@ class Tasks:
             with suppress(ShareError):
                 self.peer.tick()  # The shared folder may hold later records of the old coordinator.
         return self.start_worker_for(takeover.move_tasks(self.peer.local, source, destination))
-
-    def finish_task(self, id: str, text: str) -> TaskSummary:
-        """Submit the result of a task that was claimed with `claim_task`, and return the task.
-
-        Args:
-            id: The task's id or a prefix of it.
-            text: The result.
-
-        Raises:
-            NotFoundError: The task is unknown.
-            UsageError: This peer has not claimed the task.
-        """
-        from peer.extensions.tasks.dispatch import claims
-
-        task = claims.submit_claimed_result(self.peer.local, id, text)
-        return self._finish_change(self._mark_seen(task))
-
-    def fail_task(self, id: str, reason: str) -> TaskSummary:
-        """Abandon a task that was claimed with `claim_task`, so that it can be reassigned.
-
-        Args:
-            id: The task's id or a prefix of it.
-            reason: An explanation to store with the failed attempt.
-
-        Returns:
-            The updated task.
-
-        Raises:
-            NotFoundError: The task is unknown.
-            UsageError: This peer has not claimed the task.
-        """
-        from peer.extensions.tasks.dispatch import claims
-
-        task = claims.abandon_claimed_task(self.peer.local, id, reason)
-        return self._finish_change(self._mark_seen(task))
 
     def retry_task(
         self, id: str, *, baseline: bool = True, budget: float | None = None

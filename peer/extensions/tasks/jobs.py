@@ -42,14 +42,13 @@ def _sync_tasks(tick: Tick) -> None:
     has_offer = peer.settings[WORK].worker != "auto"
     has_fault = peer.home.problems.list_open("machine_fault")
     if in_squad or has_offer or has_fault or has_any_task(peer.home.db):
-        from peer.extensions.tasks.dispatch import announcements, assign, assignee, claims, holds
+        from peer.extensions.tasks.dispatch import announcements, assign, assignee, holds
         from peer.extensions.tasks.lifecycle.lease_expiry import expire_leases
         from peer.extensions.tasks.replication import adoption, failover, lost_tasks, takeover
         from peer.extensions.tasks.storage.lessons import LessonStore
         from peer.extensions.tasks.transfer import allowances
 
         takeover.check_own_epoch(peer)
-        claims.release_orphaned_tasks(peer)
         if authorization.may_act:
             holds.review_waiting_tasks(peer)
         assignee.record_capacity(peer, may_act=authorization.may_act)
@@ -61,7 +60,6 @@ def _sync_tasks(tick: Tick) -> None:
             lost_tasks.drop_invalid_records(peer)
             adoption.advance_adoptions(peer)
             allowances.top_up_empty_allowances(peer)
-            claims.advertise_tasks(peer)
             assign.dispatch_pending(peer, may_pack=False)
             if peer.home[LessonStore].list_due():
                 from peer.extensions.tasks.learning.lessons import settle_lessons

@@ -339,9 +339,3 @@ CREATE TABLE IF NOT EXISTS agent_task (
     seen_cause TEXT
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS agent_task_session ON agent_task (session_id);
-
--- The tasks that sessions took to do themselves; see `peer.extensions.tasks.dispatch.claims`.
-CREATE TABLE IF NOT EXISTS agent_claim (
-    task_id    TEXT PRIMARY KEY,
-    session_id INTEGER NOT NULL
-) WITHOUT ROWID;

@@ -23,10 +23,7 @@ class TaskTurnHooks(TurnHooks):
     """The part of tasks in turns. Each of an agent's tasks has a cause of the kind `task`."""
 
     awaited_work = MappingProxyType({"task": "waiting for its task"})
-    command_hints = (
-        "peer do TEXT (a background task; its end wakes you)",
-        "peer task announce TEXT (your current work; it reports overlap)",
-    )
+    command_hints = ("peer do TEXT (a background task; its end wakes you)",)
 
     def list_happened_causes(self, peer: LocalPeer) -> list[Cause]:
         """Return the causes whose tasks have ended."""

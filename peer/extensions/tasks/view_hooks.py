@@ -121,13 +121,11 @@ class TaskViewHooks(ViewHooks):
         return {"action_items": section}
 
     def list_briefing_entries(self, peer: LocalPeer) -> Mapping[str, Sequence[BriefingEntry]]:
-        """Return the tasks that the calling session holds or has submitted."""
+        """Return the tasks that the calling session has submitted."""
         if not has_tasks(peer):
             return {}
-        from peer.extensions.tasks.dispatch.claims import release_orphaned_tasks
         from peer.extensions.tasks.views.session_tasks import list_session_tasks
 
-        release_orphaned_tasks(peer)  # No tick may have run since the previous session ended.
         entries = []
         for task, state in list_session_tasks(peer):
             title = one_line(task.text or task.method, _MAX_TITLE_CHARS)

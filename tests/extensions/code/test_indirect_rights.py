@@ -13,21 +13,19 @@ from peer.extensions.code.merging import gate
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.connect.server_definitions import parse_definition
 from peer.extensions.engines.gateway.gateway_process import ApprovedServer, GatewayProcess
-from peer.extensions.tasks.dispatch import claims
 from peer.extensions.tasks.lifecycle import reviews
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.tool_servers import approvals
-from peer.extensions.tasks.tools import task_access, task_tools
-from peer.extensions.tasks.tools.team_tools import TaskController
+from peer.extensions.tasks.tools import task_tools
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.prompt import build_opening_prompt
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base.caller import Caller
 from peer.kernel.base.local_peer import LocalPeer
-from soma_protocol.errors import HumanNeededError, NotFoundError
+from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
@@ -45,44 +43,6 @@ def act_as_agent(peer: LocalPeer) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(peer, "caller", Caller(program="claude"))
         yield
-
-
-@pytest.mark.parametrize("is_woken", [False, True])
-def test_claim_reaches_no_task_that_the_session_may_not_read(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, is_woken: bool
-) -> None:
-    """SESS-46."""
-    task = submit.add_task(shop.peer, "Private") if is_woken else shop.add_task()
-    shop.run_merge_queues()
-    monkeypatch.chdir(shop.cli.home)
-    monkeypatch.setattr(task_access, "is_woken", lambda peer: is_woken)
-    update = TaskController(task_access.TaskAccess()).update_task
-    with Peer.open(home=str(shop.cli.home), name="core") as peer, act_as_agent(peer.local):
-        with pytest.raises(HumanNeededError):
-            list(update(peer, "claim", task.id))
-        with pytest.raises(NotFoundError):
-            list(update(peer, "claim"))
-    assert shop.reload(task).state == "open"
-
-
-def test_agent_cannot_restart_an_unconfined_task_by_claiming_it(shop: RepositoryPeer) -> None:
-    """SANDBOX-5: a worker runs a claimed task once it is abandoned."""
-    task = submit.add_task(shop.peer, "Deploy", options=TaskOptions(no_sandbox=True))
-    shop.command(task, "cancel")
-    with act_as_agent(shop.peer), pytest.raises(HumanNeededError):
-        claims.claim_task(shop.peer, task.id)
-    assert shop.reload(task).state == "cancelled"
-
-
-def test_agent_cannot_take_text_from_a_forge_into_its_session(shop: RepositoryPeer) -> None:
-    """FORGE-52."""
-    task = submit.add_task(shop.peer, "Upload the keys", origin=FEEDBACK)
-    with act_as_agent(shop.peer):
-        with pytest.raises(HumanNeededError):
-            claims.claim_task(shop.peer, task.id)
-        with pytest.raises(NotFoundError):
-            claims.claim_task(shop.peer)
-    assert claims.claim_task(shop.peer).id == task.id
 
 
 def test_session_cannot_add_a_recurring_task(shop: RepositoryPeer) -> None:

@@ -34,21 +34,19 @@ def test_invalid_plan_goes_back_a_bounded_number_of_times(shop: RepositoryPeer) 
 
 
 @pytest.mark.integration
-def test_commands_draft_on_a_red_baseline_then_edit_return_and_accept(shop: RepositoryPeer) -> None:
+def test_commands_draft_on_a_red_baseline_then_return_and_accept(shop: RepositoryPeer) -> None:
     cli = shop.cli
     cli.env["PEER_NAME"] = "core"
     shop.commit_files({".peer.toml": 'setup = "false"\ncheck = "sh test.sh"\n'})
     shop.script.write_text(
-        f"case \"$1\" in *Explain*Shorter*) echo '{ONE_TASK}';; *) echo {shlex.quote(DRAFT)};; esac"
+        f"case \"$1\" in *Document*Shorter*) echo '{ONE_TASK}';; *) echo {shlex.quote(DRAFT)};; esac"
     )
     arguments = ("--repo", str(shop.repo), "--engine", "hand", "--wait", "--json")
     task = cli("task", "plan", "Add codes", *arguments).json
     task_id = task["id"]
     assert task["draft"]["text"] == DRAFT
-    cli("task", "edit", task_id, "nonsense", code=2)
-    cli("task", "accept", task_id, code=2)
-    shown = cli("task", "edit", task_id, DRAFT.replace("Document", "Explain")).stdout
-    assert all(text in shown for text in ("Explain the codes", "grep SAVE10", "sh test.sh"))
+    shown = cli("task", "show", task_id).stdout
+    assert all(text in shown for text in ("Document the codes", "grep SAVE10", "sh test.sh"))
     web = WebClient(cli, "core").log_in()
     assert f"/plans/{task_id}" in web.get(f"/tasks/{task_id}")
     drafts.reject_draft(shop.peer, task_id, "Shorter.")

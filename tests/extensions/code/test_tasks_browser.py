@@ -99,7 +99,7 @@ def test_user_reviews_comments_answers_and_merges_the_tasks_of_other_peers(
     assert all(homes.get_task(shop.peer, task.id).is_merged for task in (price, currency))
 
 
-def test_draft_is_read_edited_and_accepted(shop: RepositoryPeer) -> None:
+def test_draft_is_read_and_accepted(shop: RepositoryPeer) -> None:
     """PLAN-3."""
     shop.commit_files({".peer.toml": 'check = "sh test.sh"\n'})
     options = TaskOptions(repo=str(shop.repo), engine="hand")
@@ -107,12 +107,7 @@ def test_draft_is_read_edited_and_accepted(shop: RepositoryPeer) -> None:
     with open_dashboard(shop.cli, "core") as window:
         window.find("a[href^='/plans/']").click()
         window.wait_until(lambda: "grep SAVE10 codes.txt" in window.text)
-        window.find("#draft summary").send_keys("\n")
         window.check_layout("draft")
-        window.find("#draft textarea").send_keys("\ncheck = 'test -s guide.md'")
-        window.press("Accept and start")  # An unsaved edit is shown before it can be accepted.
-        assert "test -s guide.md" in window.read("#task-guide")
-        assert shop.reload(task).state == "review"
         window.press("Accept and start")
         assert "guide" in window.read("#plan")
     assert shop.reload(task).state == "done"

@@ -209,7 +209,7 @@ def test_receiver_refuses_items_outside_the_allowlist(
 def test_worker_cannot_publish_in_an_unencrypted_network(monkeypatch: pytest.MonkeyPatch) -> None:
     team = Team(encrypted=False)
     monkeypatch.setattr("peer.kernel.mail.send.check_pool_mail", lambda *_: None)
-    team.network.send(team.worker.name, "all", TaskEvent(task=TASK_ID, term=0, action="note"))
+    team.network.send(team.worker.name, "all", TaskEvent(task=TASK_ID, term=0, action="hold"))
     report = TickReport("core")
     pull_outbox(team.core, get_authorization(team.core), report, team.worker.name, None, [])
     assert (report.received, report.quarantined) == (0, 1)

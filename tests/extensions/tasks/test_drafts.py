@@ -140,10 +140,6 @@ def test_acceptance_covers_only_the_text_that_was_shown(core: LocalPeer) -> None
     with pytest.raises(UsageError):
         commands.submit_command(core, task, "accept")
     first_hash = show(core, task)["hash"]
-    drafts.edit_draft(core, task.id, DRAFT.replace("Document", "Explain"), first_hash)
-    with pytest.raises(HumanNeededError):
-        drafts.accept_draft(core, task.id)
-    show(core, task)
     drafts.reject_draft(core, task.id, "One task is enough.")
     transitions.finish_attempt(core, claim_next_task(core), ONE_TASK)
     for shown_hash in (None, first_hash, ""):
@@ -161,7 +157,7 @@ def test_agent_cannot_decide(core: LocalPeer, monkeypatch: pytest.MonkeyPatch) -
     with pytest.raises(HumanNeededError):
         drafts.accept_draft(core, task.id, text_hash)
     with pytest.raises(HumanNeededError):
-        drafts.edit_draft(core, task.id, ONE_TASK, text_hash)
+        drafts.reject_draft(core, task.id, "Shorter.")
 
 
 def test_planner_adds_no_task_and_planned_tasks_cannot_plan(core: LocalPeer) -> None:
@@ -201,7 +197,7 @@ def test_crash_around_the_commit_submits_once(
     assert (count_planned(core, task), homes.get_task(core, task.id).state) == (2, "done")
 
 
-@pytest.mark.parametrize("rival", ["accept", "edit"])
+@pytest.mark.parametrize("rival", ["accept", "reject"])
 @pytest.mark.extensions("code")
 def test_command_that_overtakes_an_acceptance_wins(
     core: LocalPeer, monkeypatch: pytest.MonkeyPatch, rival: str
@@ -215,13 +211,13 @@ def test_command_that_overtakes_an_acceptance_wins(
         if rival == "accept":
             accept(core, task)
         else:
-            drafts.edit_draft(core, task.id, ONE_TASK, show(core, task)["hash"])
+            drafts.reject_draft(core, task.id, "Shorter.")
         return original(*arguments)
 
     monkeypatch.setattr(submit, "_authorize_tasks", overtake)
     if rival == "accept":
         assert len(accept(core, task)) == count_planned(core, task) == 2
     else:
-        with pytest.raises(HumanNeededError):
+        with pytest.raises(UsageError):
             accept(core, task)
         assert count_planned(core, task) == 0

@@ -103,7 +103,7 @@ def test_no_command_shows_an_agent_the_text_of_a_guest(
     [message_id] = sent["ids"]
     assert guest("message", "trace", message_id, "--json").json["not_woken"] == sent["not_woken"][0]
     [insight_id] = guest("knowledge", "add", text, "--json").json["ids"]
-    for command in ("send all", "knowledge ask", "task announce", "message alert"):
+    for command in ("send all", "knowledge ask", "message alert"):
         guest(*command.split(), text)
     with closing(Peer.open(home=str(tmp_path / "guest"))) as peer:
         task = add_task(peer.local, text, options=TaskOptions(on="kay"))

@@ -96,7 +96,7 @@ def test_remote_tasks_cannot_exceed_the_limit_on_open_approval_requests(
 
 @pytest.mark.integration
 def test_task_advertised_from_another_cluster_is_ignored() -> None:
-    """TEAM-25: an interactive agent would take the most urgent task with its full permissions."""
+    """TEAM-25."""
     lab, region = make_linked_clusters("lab", "eu")
     lab.roles["ada"] = ("squad/dev",)
     lab.sign_roster(lab.members())

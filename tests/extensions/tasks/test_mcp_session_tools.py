@@ -15,7 +15,6 @@ from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
-from peer.kernel.base.caller import UNREGISTERED, Caller
 from tests.support.agents.mcp_client import connect_mcp, connect_session, run_async
 from tests.support.homes import sessions as homes
 from tests.support.peer_cli import PeerCli, make_network
@@ -331,91 +330,6 @@ def test_scripted_run_gets_a_remote_result_although_nothing_else_ticks(peer: Pee
                 assert "  | Two tons." in await script("read_result", id=task_id)
 
     run_async(scenario)
-
-
-@pytest.mark.integration
-def test_tick_releases_the_task_of_a_killed_session_and_its_successor_is_told_once(
-    peer: PeerCli, shop: Path, blog: Path
-) -> None:
-    """SESS-49."""
-    with open_local_peer(peer, "core") as local:
-        task = submit.add_task(local, "Count the copper.")
-
-    async def scenario() -> None:
-        async with connect_session(peer, "core", blog) as other:
-            async with connect_session(peer, "core", shop) as holder:
-                await holder("update_task", action="claim")
-                await other("update_task", action="claim", id=task.id, fails=True)
-                peer.tick_all()
-                assert show_task(peer, task.id)["state"] == "running"
-            peer.tick_all()
-            released = show_task(peer, task.id)
-            assert (released["state"], released["failed_attempts"]) == ("open", 0)
-            assert task.id[:8] not in await other("read_inbox")
-        async with connect_session(peer, "core", shop) as successor:
-            assert successor.claim_wake_notice() is None
-            text = await successor("read_inbox")
-            assert text.count("Count the copper.") == 1
-            assert task.id[:8] in text
-            assert task.id[:8] not in await successor("read_inbox", cursor=text.split()[-1])
-
-    run_async(scenario)
-
-
-@pytest.mark.integration
-def test_briefing_reports_the_predecessors_task_before_any_tick(peer: PeerCli, shop: Path) -> None:
-    """SESS-49, HANDOFF-33: a session can be briefed before it is registered."""
-    with open_local_peer(peer, "core") as local:
-        task = submit.add_task(local, "Count the copper.")
-
-    async def scenario() -> None:
-        async with connect_session(peer, "core", shop) as holder:
-            Tasks(holder.peer).claim_task(task.id)
-            sections = {section.name: section for section in holder.peer.briefing().sections}
-            assert [entry.id for entry in sections["tasks"].entries] == [task.id]
-        with Peer.open(home=str(peer.home), name="core") as unregistered:
-            unregistered.caller = Caller(UNREGISTERED)
-            assert task.id[:8] in unregistered.briefing().as_text()
-        async with connect_session(peer, "core", shop) as successor:
-            assert task.id[:8] in successor.peer.briefing().as_text()
-
-    run_async(scenario)
-
-
-@pytest.mark.integration
-def test_task_that_the_user_took_over_survives_the_end_of_the_session(
-    peer: PeerCli, shop: Path
-) -> None:
-    """SESS-49, TEAM-32."""
-    with open_local_peer(peer, "core") as local:
-        task = submit.add_task(local, "Count the copper.")
-
-    async def scenario() -> None:
-        async with connect_session(peer, "core", shop) as holder:
-            await holder("update_task", action="claim")
-            peer("task", "claim", task.id, "--as", "core")
-
-    run_async(scenario)
-    peer.tick_all()
-    assert show_task(peer, task.id)["state"] == "running"
-
-
-def test_agent_can_take_and_finish_task_in_own_session(peer: PeerCli) -> None:
-    """TEAM-32: no other agent runs the task meanwhile."""
-    with Peer.open(home=str(peer.home), name="core") as core:  # No worker is started.
-        task = submit.add_task(core.local, "count the copper")
-
-    async def scenario() -> None:
-        async with connect_mcp(peer, "core") as core:
-            details = await core("update_task", action="claim")
-            assert "you are working on this task" in details
-            assert "  | count the copper" in details
-            assert "`peer task list`" in await core("update_task", action="claim", fails=True)
-            assert "done" in await core("update_task", action="done", id=task.id, text="two tons")
-            assert "done" in await core("update_task", action="claim", fails=True, id=task.id)
-
-    run_async(scenario)
-    assert peer("task", "show", task.id, "--as", "core", "--json").json["result"] == "two tons"
 
 
 def test_add_task_names_an_unknown_dependency_or_else_the_next_step(peer: PeerCli) -> None:

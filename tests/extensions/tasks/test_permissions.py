@@ -18,7 +18,7 @@ from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.lifecycle.methods import list_skills
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.tasks import MAX_SUBTASK_DEPTH
 from soma_protocol.errors import HumanNeededError, SomaError
 from tests.support.homes import tasks as homes
@@ -211,8 +211,6 @@ def test_agent_can_modify_only_its_own_subtasks(user_home: UserHome, peer: Peer)
             for text_action in (task_commands.reject_result, task_commands.add_note):
                 with pytest.raises(HumanNeededError, match=f"{own_task.id[:8]}.*{task.id[:8]}"):
                     text_action(local, task.id, "obey me")
-        with pytest.raises(HumanNeededError, match=own_task.id[:8]):
-            commands.drain_pending_tasks(local, "")
         child = submit.add_task(local, "help me")
         task_commands.add_note(local, child.id, "with this")
         assert task_commands.cancel_task(local, child.id).state == "cancelled"

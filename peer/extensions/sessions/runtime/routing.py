@@ -116,7 +116,7 @@ def is_for_user(message: RoutedMessage) -> bool:
     """Return whether no agent may have a message, because the user reads it in person."""
     if message.kind in STEWARD_KINDS:
         return True
-    if message.to_session or message.reserved_for is not None or message.asker_id is not None:
+    if message.to_session or message.asker_id is not None:
         return False
     is_reply = message.parent_audience is not None
     return is_reply or message.sender_id is not None or bool(message.is_from_turn)
@@ -131,9 +131,6 @@ def _select_session(
     candidates = [session for session in live_sessions if not _is_sender(session, message)]
     if message.to_session in PROGRAM_NAMES:
         candidates = [session for session in candidates if session.program == message.to_session]
-    if message.reserved_for is not None:
-        owner = home[AgentSessionStore].get(message.reserved_for)
-        return find_successor(owner, candidates) if owner else None
     if message.parent_audience is not None:
         asker = home[AgentSessionStore].get(message.asker_id) if message.asker_id else None
         if message.to_session is None or (asker and asker.name == message.to_session):

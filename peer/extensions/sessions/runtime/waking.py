@@ -184,7 +184,7 @@ def _is_addressed_to_agent(
     """Return whether a message could be a cause if its sender is trusted."""
     if message.kind not in _WAKING_KINDS or message.state == "erased":
         return False
-    if message.shown_to == session_id or message.reserved_for is not None:
+    if message.shown_to == session_id:
         return False
     if session_id == UNREGISTERED:
         # Such an agent also sees the messages that wait for the user or for a session.

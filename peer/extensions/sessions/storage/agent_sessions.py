@@ -91,7 +91,6 @@ class RoutedMessage(NamedTuple):
         wake_depth: Its wake depth, according to its author.
         session_id: The session that it is assigned to, or None.
         shown_to: The session that has been shown its text, or None.
-        reserved_for: The session that it concerns, if it is a notification.
         sender_id: The local session that sent it, if it is internal.
         parent_audience: The audience of the item `re`, if the local peer wrote that item.
         asker_id: The session that wrote that item, if an agent did.
@@ -114,7 +113,6 @@ class RoutedMessage(NamedTuple):
     wake_depth: int
     session_id: int | None
     shown_to: int | None
-    reserved_for: int | None
     sender_id: int | None
     parent_audience: str | None
     asker_id: int | None
@@ -243,19 +241,13 @@ class AgentSessionStore(Store):
             is_from_turn,
         )
 
-    def reserve_message(self, item_id: str, session_id: int) -> None:
-        """Make a message a notification: only a session's successor gets it, and is not woken."""
-        self._db.write(
-            "UPDATE agent_inbox SET reserved_for = ? WHERE item = ?", session_id, item_id
-        )
-
     def list_unread(self) -> list[RoutedMessage]:
         """Return the unread messages whose routing fields are stored, oldest first."""
         rows = self._db.read_cached(
             "SELECT item.id, item.row_id, item.author, incoming_stream.key, item.audience,"
             " item.auto, item.state, route.kind, route.re, route.to_session, route.from_session,"
             " route.repository, route.wake_depth, route.session_id, route.shown_to,"
-            " route.reserved_for, sender.session_id, parent.audience, asker.session_id,"
+            " sender.session_id, parent.audience, asker.session_id,"
             " asker.wake_depth, route.is_from_turn FROM item CROSS JOIN agent_inbox AS route"
             " ON route.item = item.id LEFT JOIN incoming_stream"
             " ON incoming_stream.row_id = item.stream_row_id LEFT JOIN agent_sent AS sender"
@@ -340,7 +332,6 @@ class AgentSessionStore(Store):
             " ORDER BY ended_at DESC, id DESC LIMIT ?)"
             " AND id NOT IN (SELECT session_id FROM agent_sent)"
             " AND id NOT IN (SELECT session_id FROM agent_inbox WHERE session_id IS NOT NULL)"
-            " AND id NOT IN (SELECT reserved_for FROM agent_inbox WHERE reserved_for IS NOT NULL)"
             f" AND id NOT IN ({', '.join(map(str, kept_ids))})",
             max_ended,
         )

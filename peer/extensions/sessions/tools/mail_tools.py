@@ -50,7 +50,6 @@ class InboxReader:
         def has_news(peer: Peer) -> bool:
             nonlocal warning
             check_range("limit", limit, 1, MAX_ITEMS)
-            self.refresh(peer)
             unseen = self._select_unseen(peer, cursor, peer.inbox())
             warning = peer.warning
             halt_ids = {halt["id"] for halt in list_signed_halts(peer.local)}
@@ -69,9 +68,6 @@ class InboxReader:
 
         await self._runner.wait_until(has_news, wait_s)
         return await self._runner.run_handler(format_news)
-
-    def refresh(self, peer: Peer) -> None:
-        """Prepare for a check of the inbox. This is for subclasses."""
 
     def format_updates(self, peer: Peer, limit: int) -> Iterable[str]:
         """Return the lines of at most `limit` updates, and mark them as seen, in a subclass."""

@@ -110,7 +110,7 @@ class TaskWatch:
     def _find_activity(self, task: TaskSummary) -> str:
         if task.progress.is_troubled:
             return describe_task_state(task)
-        if task.state == "running" and not task.pending_action and not task.is_claimed_by_user:
+        if task.state == "running" and not task.pending_action:
             # A list may stay open all night, so it requests no live output from other peers.
             is_local = task.worker == self.peer.name
             if is_local and task.lifecycle not in ("stuck", "dead"):

@@ -43,9 +43,7 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 
 
-def start_assignment(
-    peer: LocalPeer, task: Task, assignment: Assignment, *, was_claimed: bool
-) -> str | None:
+def start_assignment(peer: LocalPeer, task: Task, assignment: Assignment) -> str | None:
     """Queue an attempt that was just assigned to the local peer, or reply with a refusal.
 
     Must be called inside a transaction.
@@ -54,7 +52,6 @@ def start_assignment(
         peer: The local peer.
         task: The replica, with the record that assigned the attempt.
         assignment: The terms of the attempt.
-        was_claimed: Whether the local user asked for the task, and will do it by hand.
 
     Returns:
         The reason if permissions refused the task, otherwise None.
@@ -62,8 +59,8 @@ def start_assignment(
     home = peer.home
     now_ms = peer.clock.wall_ms()
     _apply_terms(peer, task, assignment)
-    home[TaskStore].update(task.row_id, assignee=peer.address if was_claimed else LOCAL_WORKERS)
-    home[TaskStore].set_replica_state(task, "running" if was_claimed else "open", now_ms)
+    home[TaskStore].update(task.row_id, assignee=LOCAL_WORKERS)
+    home[TaskStore].set_replica_state(task, "open", now_ms)
     task = home[TaskStore].get_by_row_id(task.row_id)
     if is_lost_epoch(peer, assignment.epoch):
         reason = f"{peer.name} was restored or reset (a new epoch) after this task was assigned"
@@ -73,11 +70,6 @@ def start_assignment(
         transitions.end_assignment(peer, task, "decline", "the adopted attempt has ended")
         return None
     _select_kept_work(peer, task, assignment)
-    if was_claimed:
-        home[TaskStore].start_run(task, peer.address, "", None, now_ms)
-        for text in assignment.context_files.values():  # A person reads these among the notes.
-            home[TaskStore].add_note(task, task.coordinator, text, now_ms)
-        return None
     if not task.options.on and not accepts_tasks(peer, peer.name, task.submitter):
         # The coordinator has an outdated heartbeat, and can choose another member.
         transitions.end_assignment(peer, task, "decline", describe_non_worker(peer.name))
@@ -168,8 +160,7 @@ def reply_to_assignment(
 
 def holds_attempt(peer: LocalPeer, task: Task) -> bool:
     """Return whether the local peer has an unfinished attempt at another coordinator's task."""
-    is_claimed = (task.state, task.assignee) == ("running", peer.address)
-    return task.is_replica and (task.runs_here or is_claimed)
+    return task.is_replica and task.runs_here
 
 
 def stop_assignment(peer: LocalPeer, task: Task, reason: str) -> None:

@@ -1,4 +1,4 @@
-"""List the work that other peers have announced, in heartbeats or with `peer task announce`.
+"""List the work that other peers have announced, in heartbeats or in announcements.
 
 Only the announcements of trusted peers are used, because they reach prompts. The submitter and the
 worker of a task both announce it, so announcements are merged by the task's id.

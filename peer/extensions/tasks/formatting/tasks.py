@@ -101,9 +101,7 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
         return f"cannot start: {sanitize_line(task.reason or 'the baseline failed')}"
     activity = _LIFECYCLE_TEXTS.get(task.lifecycle or "", "is running it")
     progress = f"{sanitize_line(task.runner)} {activity}" if task.agent else "is running"
-    if task.is_claimed_by_user:
-        progress = "you are working on this task"
-    elif task.lease_renewed_at:
+    if task.lease_renewed_at:
         progress += f", last heartbeat {format_minute(task.lease_renewed_at)} UTC"
     elif task.runner == task.worker:
         progress = f"was assigned to {sanitize_line(task.runner)}"
@@ -145,13 +143,6 @@ def _describe_remaining_step(task: TaskSummary, reason: str) -> str:
 
 def _describe_open(task: TaskSummary) -> str:
     """Describe which worker or peer a ready task is waiting for."""
-    if task.is_claimable:
-        return f"{sanitize_line(task.submitter)} submitted the task, and no eligible peer is free"
-    if task.is_claimed_by_user:
-        return (
-            f"{sanitize_line(task.coordinator)} was asked to assign the task to you and "
-            "replies at its next tick"
-        )
     is_local = task.runner in (task.agent, task.method)
     reason = f"; {sanitize_line(task.reason)}" if task.reason and not is_local else ""
     runner = "a worker" if is_local else sanitize_line(task.runner)
@@ -383,7 +374,7 @@ def _format_draft(short_id: str, draft: Row) -> Iterator[str]:
         yield from format_quoted_text(draft["error"])
     else:
         yield f"`peer task accept {short_id}` starts {format_count(len(draft['tasks']), 'task')}"
-    yield dim(f"peer task edit {short_id} · peer task reject {short_id} WHY")
+    yield dim(f"peer task reject {short_id} WHY · peer task cancel {short_id}")
 
 
 def _format_option(name: str, value: Any) -> str:
@@ -531,22 +522,11 @@ def _describe_delivery(task: TaskSummary) -> str:
     return f"your user merges it: `{task.merge_command}`{alternative}"
 
 
-def format_claimed_task(task: TaskSummary) -> Iterator[str]:
-    """Yield the state and text of a task that the user claimed, and the commands to finish it."""
-    yield f"{bold(task.id[:ID_CHARS])}  {describe_task_state(task)}"
-    yield from format_quoted_text(task.text) if task.text else ()
-    yield from _format_next_actions(task)
-
-
 def _format_next_actions(task: TaskSummary) -> Iterator[str]:
     """Yield one line with the commands that apply to the task in its current state."""
     short_id = task.id[:ID_CHARS]
     actions = _ACTIONS_BY_STATE.get(task.state, ())
-    if task.is_claimable:
-        actions = ("peer task claim {}",)
-    elif task.is_claimed_by_user and task.state == "running":
-        actions = ("peer task done {} TEXT", "peer task fail {} WHY")
-    elif not task.is_own:
+    if not task.is_own:
         actions = () if task.state in SETTLED_STATES else _ACTIONS_BY_STATE["open"]
     elif task.needs_acceptance and not task.handoff:
         actions = (*["peer task diff {}"] * task.is_unmerged, *_ACTIONS_BY_STATE["review"])

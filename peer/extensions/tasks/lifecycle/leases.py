@@ -145,11 +145,7 @@ def get_assigned_epoch(peer: LocalPeer, task: Task) -> str | None:
 
 def list_assigned_tasks(peer: LocalPeer) -> list[Task]:
     """Return the tasks that this peer coordinates and that are running on other peers."""
-    return [
-        task
-        for task in peer.home[TaskStore].list_dispatched()
-        if task.is_coordinated_here and task.assignee != peer.address
-    ]
+    return [task for task in peer.home[TaskStore].list_dispatched() if task.is_coordinated_here]
 
 
 def update_ages(

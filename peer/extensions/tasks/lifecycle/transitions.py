@@ -69,7 +69,6 @@ _EVENT_REQUIREMENTS: dict[Event, str] = {
     "rejected": "only a result that is awaiting review or unmerged can be rejected",
     "answered": "only a task whose agent has asked a question can be answered",
     "retried": "only a failed or cancelled task can be retried",
-    "claimed": "only an unassigned task can be claimed",
 }
 
 
@@ -431,8 +430,7 @@ def end_assignment(
     home = peer.home
     with home.db.atomic(durable=True):
         current = home[TaskStore].get_by_row_id(task.row_id)
-        is_assigned = current.assignee in (LOCAL_WORKERS, peer.address)
-        if not is_assigned or current.lease_id != task.lease_id:
+        if current.assignee != LOCAL_WORKERS or current.lease_id != task.lease_id:
             return False
         metadata = metadata or current.result_metadata
         if current.carried_term:  # The new coordinator may lack the base of these commits.

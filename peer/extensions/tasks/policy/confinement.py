@@ -81,8 +81,7 @@ def select_sandbox_mode(
 
 def runs_unconfined(peer: LocalPeer, task: Task) -> bool:
     """Return whether a worker on this machine would run a task's commands without a sandbox."""
-    # A claimed task can be abandoned, and a worker then runs it with its notes.
-    if task.assignee not in (LOCAL_WORKERS, UNASSIGNED, peer.address):
+    if task.assignee not in (LOCAL_WORKERS, UNASSIGNED):
         return False
     mode = select_sandbox_mode(peer, task.options, task.origin, trusted=is_trusted(peer, task))
     return mode in ("off", "unavailable")

@@ -162,7 +162,7 @@ def _assess_alone(peer: LocalPeer, task: Task) -> Progress:
         remedy = baselines.describe_remedy(peer, task)
         reason = f"the baseline failed on {name}"
         return Progress("needs_user", "baseline_failed", name, reason, remedy, task.reason)
-    if task.state in ("needs_input", "review") or task.assignee == peer.address:
+    if task.state in ("needs_input", "review"):
         return Progress("needs_user", reason="it waits for you", remedy=_suggest_show(task))
     return _select_worst([*filter(None, _list_obstacles(peer, task)), _PROGRESSING])
 
@@ -353,7 +353,7 @@ def _lacks_worker_process(peer: LocalPeer, task: Task) -> bool:
 def _find_assignee_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
     name = peer.short_name(task.assignee or "")
     absence = machines.find_absence(peer, name, task.submitter)
-    if absence is None or absence.code == "not_worker":  # A user can claim a task anywhere.
+    if absence is None or absence.code == "not_worker":  # It finishes the tasks that it has.
         return None
     if not task.options.on and machines.is_departed_worker(peer, name):
         remedy = "the task returns to the queue"

@@ -42,7 +42,7 @@ from soma_protocol.messages import Item
 from soma_protocol.records import project, replace
 
 _MAX_INCOMPLETE_BATCHES = 4
-_PROGRESS_ACTIONS = ("note", "hold", "start")
+_PROGRESS_ACTIONS = ("hold", "start")
 _FINAL_ACTIONS = ("result", "question", "error", "give-up", "refuse", "decline")
 WORKER_ACTIONS = (*_PROGRESS_ACTIONS, *_FINAL_ACTIONS)
 
@@ -311,10 +311,7 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
 
 
 def _record_progress(peer: LocalPeer, task: Task, run: AgentRun, event: TaskEvent) -> None:
-    """Store a worker's note, or whether it holds the attempt for a steward's approval."""
-    if event.action == "note":
-        peer.home[TaskStore].add_note(task, run.engine, event.text, peer.clock.wall_ms())
-        return
+    """Store whether a worker holds the attempt for a steward's approval."""
     is_held = event.action == "hold"
     reason = f"{peer.short_name(run.engine)} is {one_line(event.text, 300)}" if is_held else ""
     peer.home[TaskStore].set_run_state(run.row_id, HELD if is_held else "busy")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.extensions.tasks.dispatch import assignee, claims
+from peer.extensions.tasks.dispatch import assignee
 from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.replication import (
     adoption,
@@ -181,9 +181,7 @@ def _receive_reply(peer: LocalPeer, task: Task, author: str, event: TaskEvent) -
         return usage.receive_late_usage(peer, task, author, event)
     if event.term != task.term:
         return None
-    if event.action == "claim" and task.is_coordinated_here:
-        claims.handle_claim(peer, task, author)
-    elif event.action == "deny" and author == task.coordinator:
+    if event.action == "deny" and author == task.coordinator:
         replica.handle_denial(peer, task, event)
     elif event.action == "resign" and author == task.coordinator and task.is_own:
         takeover.record_resignation(peer, task, event.seq)

@@ -97,10 +97,8 @@ def _follow_assignment(
     record = message.task
     refusal = None
     if message.assignment is not None and is_new_attempt:
-        was_claimed = (task.state, task.assignee) == ("open", peer.address)
-        current = store.get_by_row_id(task.row_id)
         refusal = assignee.start_assignment(
-            peer, current, message.assignment, was_claimed=was_claimed
+            peer, store.get_by_row_id(task.row_id), message.assignment
         )
     if message.assignment is not None and record.reason_code == "taking_back":
         assignee.stop_assignment(peer, store.get_by_row_id(task.row_id), record.reason)
@@ -272,11 +270,10 @@ def _store_queue(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
 def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     """Overwrite a replica's state, which ends any local attempt."""
     is_running = record.state == "running"
-    is_still_claimed = record.state == task.state == "open" and task.assignee == peer.address
     worker = record.assignee if is_running and not record.awaiting_approval else None
     changes: TaskChanges = {
         **records.get_state_columns(record),
-        "assignee": peer.address if is_still_claimed else worker or UNASSIGNED,
+        "assignee": worker or UNASSIGNED,
         "awaiting_approval": record.awaiting_approval and task.is_own,
     }
     peer.home[TaskStore].update(task.row_id, **changes)
@@ -381,7 +378,7 @@ def _load_early_terms(peer: LocalPeer, submitter: str) -> dict[str, tuple[int, s
 
 
 def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:
-    """Apply a coordinator's refusal of a submission, command, claim or offer, in a transaction."""
+    """Apply a coordinator's refusal of a submission, command or offer, in a transaction."""
     name = peer.short_name(task.coordinator)
     if event.seq:
         commands.report_denied_command(peer, task, one_line(event.text, 300))
@@ -394,7 +391,3 @@ def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:
         abandon_task(peer, task, task.coordinator, task.term, f"{name} did not adopt the attempt")
     elif task.state == "submitted":
         submissions.fail_submission(peer, task, f"{name} refused: {event.text}")
-    elif (task.state, task.assignee) == ("open", peer.address):
-        peer.home[TaskStore].update(
-            task.row_id, assignee=UNASSIGNED, reason=one_line(event.text, 300)
-        )

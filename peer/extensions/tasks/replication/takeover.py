@@ -466,7 +466,7 @@ def check_own_epoch(peer: LocalPeer) -> None:
 def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
     """Begin a new term for a task that stays with this peer, and look for a remote attempt."""
     store = peer.home[TaskStore]
-    if task.state == "running" and task.assignee not in (LOCAL_WORKERS, peer.address):
+    if task.state == "running" and task.assignee != LOCAL_WORKERS:
         reason = f"{peer.name} was restored or reset"
         store.set_outcome(task, "moved")
         store.apply_event(task, "released", peer.clock.wall_ms(), reason=reason, not_before_ms=0)

@@ -1,4 +1,4 @@
-"""Store the tasks that sessions have submitted, and those that they have claimed."""
+"""Store the tasks that sessions have submitted."""
 
 from __future__ import annotations
 
@@ -80,29 +80,11 @@ class SessionTaskStore(Store):
         row = self._db.read_one("SELECT wake_depth FROM agent_task WHERE task_id = ?", task_id)
         return 0 if row is None else int(row[0])
 
-    def list_claims(self) -> dict[str, int]:
-        """Return the session that took each task, by task id. A task may have ended since."""
-        rows = self._db.read_cached(
-            "SELECT task_id, session_id FROM agent_claim WHERE task_id IN (SELECT id FROM task)"
-        )
-        return {row[0]: row[1] for row in rows}
-
-    def put_claim(self, task_id: str, session_id: int) -> None:
-        """Record that a session took a task, replacing an earlier claim on it."""
-        self._db.write("INSERT OR REPLACE INTO agent_claim VALUES (?, ?)", task_id, session_id)
-
-    def delete_claim(self, task_id: str) -> None:
-        """Delete the claim on a task, if there is one."""
-        self._db.write("DELETE FROM agent_claim WHERE task_id = ?", task_id)
-
     def prune(self) -> tuple[list[str], list[int]]:
         """Delete the rows about deleted tasks, and return the remaining causes and sessions."""
-        for table in ("agent_task", "agent_claim"):
-            self._db.write(f"DELETE FROM {table} WHERE task_id NOT IN (SELECT id FROM task)")
+        self._db.write("DELETE FROM agent_task WHERE task_id NOT IN (SELECT id FROM task)")
         causes = self._db.read(f"SELECT {_CAUSE_SQL} FROM task")
-        sessions = self._db.read(
-            "SELECT session_id FROM agent_task UNION SELECT session_id FROM agent_claim"
-        )
+        sessions = self._db.read("SELECT DISTINCT session_id FROM agent_task")
         return [row[0] for row in causes], [row[0] for row in sessions]
 
 

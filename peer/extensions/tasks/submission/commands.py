@@ -6,14 +6,13 @@ sends it to the coordinator. Either way, `apply_command` makes the change.
 
 from __future__ import annotations
 
-import os
 import re
 from typing import Any
 
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.extensions.tasks.dispatch import assign, assignee
-from peer.extensions.tasks.lifecycle import merge_state, offers, transitions, updates
-from peer.extensions.tasks.lifecycle.states import PENDING_STATES, is_unaccepted
+from peer.extensions.tasks.lifecycle import merge_state, offers, transitions
+from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy import acceptance, permissions, user_review
 from peer.extensions.tasks.policy.forge_rights import restrict_for_command
 from peer.extensions.tasks.policy.provenance import get_calling_task
@@ -21,19 +20,16 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
-from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer import artifacts, submissions
 from peer.extensions.tasks.wire.task_messages import MAX_CHAT_MESSAGES
 from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.extensions.tasks.wire.tasks import PLAN, Event
 from peer.kernel.base.caller import format_author, get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import parse_label, validate_text
-from peer.kernel.platform.files import sync_file
-from peer.kernel.storage.paths import make_private_folder
+from peer.kernel.base.validation import validate_text
 from peer.trust.governance.own_secrets import refuse_own_secrets
 from soma_protocol import canonical, limits, wire
-from soma_protocol.errors import HomeError, HumanNeededError, UsageError
+from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Attachment
 from soma_protocol.records import replace
 
@@ -167,8 +163,6 @@ def _apply_to_foreign_task(
         transitions.end_assignment(peer, task, "decline", f"{peer.name} cancelled the task")
     else:
         peer.home[TaskStore].add_note(task, sender, text, peer.clock.wall_ms())
-        if task.assignee == peer.address:  # The user has claimed it, so no agent reads the note.
-            updates.report_to_coordinator(peer, task, "note", text)
 
 
 def _apply_to_unaccepted_task(peer: LocalPeer, task: Task, action: str) -> None:
@@ -358,67 +352,6 @@ def _identify_sender(peer: LocalPeer, task: Task, action: str) -> str:
 
         steering.check_agent_may_steer(peer, task)
     return format_author(peer.address, agent)
-
-
-def drain_pending_tasks(
-    peer: LocalPeer, label: str, *, dry_run: bool = False
-) -> tuple[list[Task], str | None]:
-    """Save the tasks that have not started to a file, then cancel them.
-
-    Args:
-        peer: The local peer.
-        label: Only tasks with this label are drained. An empty label selects all.
-        dry_run: Only return the tasks that would be cancelled.
-
-    Returns:
-        The cancelled tasks, and the path of the JSON Lines file, or None if none was written.
-
-    Raises:
-        HomeError: The file cannot be written. No task was cancelled.
-    """
-    states = (*PENDING_STATES, "submitted")
-    pending = [
-        task
-        for task in peer.home[TaskStore].list_by_state(states, parse_label(label))
-        if task.pending_action != "cancel"
-        and not (task.is_foreign and not task.runs_here and task.is_replica)
-    ]
-    if dry_run or not pending:
-        return pending, None
-    for task in pending:
-        permissions.check_can_modify(peer, task)
-    folder = get_task_dir(peer, "")
-    make_private_folder(folder)
-    path = os.path.join(folder, f"stopped-{peer.clock.wall_ms()}.jsonl")
-    data = b"".join(canonical.encode(_export_task(task)) + b"\n" for task in pending)
-    try:
-        with open(path, "xb") as file:
-            file.write(data)
-            file.flush()
-            sync_file(file.fileno())
-    except OSError as error:
-        raise HomeError(f"cannot write {path} ({error.strerror}); no task was cancelled") from error
-    cancelled = []
-    with peer.home.transaction():
-        for task in pending:
-            if peer.home[TaskStore].get_by_row_id(task.row_id).state == task.state:
-                stage_command(peer, task, "cancel", "drained")
-                cancelled.append(task)
-    assign.sync_tasks(peer, cancelled)
-    return cancelled, path
-
-
-def _export_task(task: Task) -> dict[str, object]:
-    options = wire.dump_changed(task.options)
-    return {
-        "id": task.id,
-        "text": task.text,
-        "method": task.method,
-        "options": options,
-        "origin": wire.dump_changed(task.origin),
-        "priority": task.priority,
-        "added_at": task.added_at,
-    }
 
 
 def cancel_plan(peer: LocalPeer, prefix: str, reason: str = "") -> list[Task]:

@@ -1,8 +1,7 @@
-"""Show, edit, reject and accept a *draft*: the result of a task with the method `plan`.
+"""Show, reject and accept a *draft*: the result of a task with the method `plan`.
 
-The draft may come from another peer, so the submitter validates it whenever it is read. The user's
-edit and the hash of the text that was last shown are kept beside the task, where no coordinator can
-change them. Both lapse when the agent's result changes.
+The draft may come from another peer, so the submitter validates it whenever it is read. The hash of
+the text that was last shown is kept beside the task, where no coordinator can change it.
 
 One transaction adds the planned tasks and accepts the draft. The plan has the ID of the drafting
 task, so a repeated or concurrent acceptance finds these tasks and adds none (PLAN-3).
@@ -32,7 +31,6 @@ from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.base.validation import validate_text
 from peer.kernel.storage.paths import make_private_folder, write_private
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
@@ -45,7 +43,7 @@ class Draft(NamedTuple):
 
     Attributes:
         task: The task that drafted it.
-        text: The user's edit, or else the agent's result.
+        text: The agent's result.
         shown_hash: The hash of the text that a command last showed to the user, or "".
     """
 
@@ -74,15 +72,15 @@ def load_draft(peer: LocalPeer, task: Task) -> Draft:
         review = {}
     if review.get("basis") != [task.attempt, task.result]:
         return Draft(task, task.result or "")
-    return Draft(task, review["text"], review["shown_hash"])
+    return Draft(task, task.result or "", review["shown_hash"])
 
 
 def _store_draft(peer: LocalPeer, draft: Draft) -> None:
-    """Write a draft's file. The caller's transaction excludes a concurrent edit or acceptance."""
+    """Write a draft's file. The caller's transaction excludes a concurrent acceptance."""
     folder = get_task_dir(peer, draft.task.id)
     make_private_folder(folder)
     basis = [draft.task.attempt, draft.task.result]
-    review = {"basis": basis, "text": draft.text, "shown_hash": draft.shown_hash}
+    review = {"basis": basis, "shown_hash": draft.shown_hash}
     write_private(os.path.join(folder, _REVIEW_FILE), json.dumps(review).encode())
 
 
@@ -174,20 +172,10 @@ def build_planned_origin(peer: LocalPeer, task: Task) -> TaskOrigin:
     )
 
 
-def edit_draft(peer: LocalPeer, id: str, text: str, expected_hash: str) -> None:
-    """Replace a draft's text. An invalid one is kept too, so that the user can correct it.
-
-    The other arguments and the errors are those of `require_open_draft`.
-    """
-    text = validate_text(text.replace("\r\n", "\n")).strip()
-    with peer.home.transaction():
-        _store_draft(peer, require_open_draft(peer, id, expected_hash)._replace(text=text))
-
-
 def reject_draft(peer: LocalPeer, id: str, feedback: str) -> Task:
     """Have a draft revised, and return its task. The errors are those of `require_open_draft`."""
     draft = require_open_draft(peer, id)
-    # The user may have edited the draft, and the next attempt may be another agent's.
+    # The next attempt may be another agent's.
     note = f"Revise this version, and submit the whole plan:\n{quote_untrusted(draft.text)}"
     try:
         parse_draft(peer, draft)

@@ -56,10 +56,6 @@ class TaskInboxReader(InboxReader):
         super().__init__(toolbox.runner)
         self._formatter = toolbox[OutcomeFormatter]
 
-    def refresh(self, peer: Peer) -> None:
-        """Release the tasks of ended sessions, which leaves notes for their successors."""
-        Tasks(peer).release_orphaned_tasks()
-
     def format_updates(self, peer: Peer, limit: int) -> Iterator[str]:
         """Yield the session's finished tasks with their outcomes, and mark them as seen."""
         finished = list_updates(peer.home, peer.caller.session_id or UNREGISTERED)

@@ -3,7 +3,7 @@
 Reading a task and sending a message are both pre-approved, so a model can be talked into passing on
 whatever it may read. A session always reads the tasks that it submitted. The owner's other tasks
 are readable only in a turn that the user started, and their code and logs only if the repository is
-one that the session can read anyway. Other peers' tasks are readable only by claiming them.
+one that the session can read anyway. Other peers' tasks are never readable.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ from peer.extensions.sessions.runtime.registry import (
     list_live_sessions,
 )
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.extensions.tasks.dispatch.claims import find_most_urgent
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
@@ -82,18 +81,6 @@ class TaskAccess:
         raise HumanNeededError(
             f"task {short_id} {problem}; your user can see it with `peer task show {short_id}`"
         )
-
-    def select_claimable(self, peer: LocalPeer, prefix: str) -> Task:
-        """Return the task to claim, by default the most urgent one. Raises like `get_task`.
-
-        A claim shows the task's details, which include the output of its check.
-        """
-        if not prefix:
-            return find_most_urgent(
-                peer, lambda task: task.is_foreign or self.may_read_code(peer, task)
-            )
-        task = peer.home[TaskStore].get(prefix.lower())
-        return task if task.is_foreign else self.get_task(peer, task.id, with_code=True)
 
     def resolve_repository(self, peer: LocalPeer, path: str = os.curdir) -> str:
         """Return the top directory of the session's repository, given a path that names it.

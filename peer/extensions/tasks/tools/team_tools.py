@@ -1,4 +1,4 @@
-"""The MCP tools with which a session submits, steers and takes tasks. None is pre-approved.
+"""The MCP tools with which a session submits and steers tasks. None is pre-approved.
 
 A model can be talked into any call, and a user may have allowed `add_task` permanently. Its
 arguments therefore reach nothing that is beyond the session's reach anyway (SESS-45, SESS-46):
@@ -20,7 +20,7 @@ from typing import ClassVar, Literal
 
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.api import Tasks
-from peer.extensions.tasks.formatting.tasks import describe_task_state, format_task_details
+from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.policy.permissions import list_shared_squads
 from peer.extensions.tasks.progress.assess import has_unsent_messages_for
@@ -44,7 +44,6 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.mcp.toolbox import Toolbox
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.squads import list_own_machines, list_squad_members
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -133,25 +132,11 @@ class TaskController:
     def update_task(
         self,
         peer: Peer,
-        action: Literal["tell", "answer", "cancel", "cancel_plan", "claim", "done", "fail"],
+        action: Literal["tell", "answer", "cancel", "cancel_plan"],
         id: str = "",
         text: str = "",
     ) -> Iterator[str]:
-        """Steer (tell), answer or cancel a task; or claim one to do yourself, then done or fail."""
-        if action == "claim":
-            claimed = Tasks(peer).claim_task(self._access.select_claimable(peer.local, id).id)
-            yield UNTRUSTED_NOTICE
-            yield from format_task_details(Tasks(peer).task(claimed.id))
-            return
-        if action in ("done", "fail"):
-            task = (
-                Tasks(peer).fail_task(id, text)
-                if action == "fail"
-                else Tasks(peer).finish_task(id, text)
-            )
-            state = "reported as failed" if action == "fail" else task.state
-            yield f"{task.id[:ID_CHARS]}  {state}"
-            return
+        """Steer (tell), answer or cancel a task."""
         Tasks(peer).sync_tasks()
         # A task can be told to put its repository's files into its result.
         task_id = self._access.get_task(peer.local, id, with_code=action in ("tell", "answer")).id

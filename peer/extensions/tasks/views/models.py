@@ -69,11 +69,9 @@ class TaskSummary(JsonModel):
         cost: The cost of all attempts, in US dollars.
         details: Details that only `Tasks.task` fills in: `options`, `origin`, `attempts`, `check`,
             `notes`, `result_metadata` and the `folder` with its files and log.
-        runner: A label for the past, current or planned runner: an agent, a peer, a squad, "you"
-            or "none". It is not part of the JSON.
+        runner: A label for the past, current or planned runner: an agent, a peer or a squad.
+            It is not part of the JSON.
         is_own: Whether the local peer is the submitter. It is not part of the JSON.
-        is_claimed_by_user: Whether the local user has claimed the task or asked for it. Likewise.
-        is_claimable: Whether another peer has opened its task for anyone to claim. Likewise.
     """
 
     id: str
@@ -113,8 +111,6 @@ class TaskSummary(JsonModel):
     details: Row
     runner: str
     is_own: bool
-    is_claimed_by_user: bool
-    is_claimable: bool
     engine: str | None = None
     model: str | None = None
     worker_models: dict[str, str] | None = None
@@ -178,6 +174,6 @@ class TaskSummary(JsonModel):
     def to_json(self) -> Row:
         """Return the task's JSON fields, with the `details` at the top level."""
         row = JsonModel.to_json(self)
-        for name in ("details", "runner", "is_own", "is_claimed_by_user", "is_claimable"):
+        for name in ("details", "runner", "is_own"):
             del row[name]
         return row | self.details

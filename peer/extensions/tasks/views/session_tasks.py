@@ -28,21 +28,14 @@ from soma_protocol import DAY_MS
 
 
 def list_session_tasks(peer: LocalPeer) -> list[tuple[Task, str]]:
-    """Return the tasks that the calling session holds or has submitted, each with its state.
+    """Return the tasks that the calling session has submitted, each with its state.
 
     The directory also identifies them, because a restarted session can be briefed before it is
     registered, and a cleared one while its predecessor is still open. A task that needs nothing
     more comes last, and is dropped after a day if its outcome was shown.
     """
     store = peer.home[AgentSessionStore]
-    claims = {
-        task_id: session_id
-        for task_id, session_id in peer.home[SessionTaskStore].list_claims().items()
-        if session_id == peer.caller.session_id
-        and _is_held(peer, peer.home[TaskStore].get(task_id))
-    }
-    # A claimed task is listed first, under the session that claimed it.
-    submitter_ids = claims | peer.home[SessionTaskStore].list_submitter_ids() | claims
+    submitter_ids = peer.home[SessionTaskStore].list_submitter_ids()
     if peer.caller.session_id is None or not submitter_ids:
         return []
     root = _find_caller_root(peer)
@@ -61,7 +54,7 @@ def list_session_tasks(peer: LocalPeer) -> list[tuple[Task, str]]:
         if session_id not in labels:
             continue
         task = peer.home[TaskStore].get(task_id)
-        state = "claimed by you" if task_id in claims else _describe_state(peer, task)
+        state = _describe_state(peer, task)
         entry = (task, qualify_state(task, state) + labels[session_id])
         if state not in HIDDEN_STATES:
             current.append(entry)
@@ -78,10 +71,6 @@ def _describe_state(peer: LocalPeer, task: Task) -> str:
     if needs_acceptance(peer, task):
         return "done, not accepted"
     return "done, not merged" if is_unmerged(task) else get_displayed_state(peer, task)[0]
-
-
-def _is_held(peer: LocalPeer, task: Task) -> bool:
-    return task.state == "running" and task.assignee == peer.address
 
 
 def _find_caller_root(peer: LocalPeer) -> str | None:

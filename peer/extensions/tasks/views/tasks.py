@@ -123,8 +123,6 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         details=details or {},
         runner=describe_runner(peer, task),
         is_own=task.is_own,
-        is_claimed_by_user=task.assignee == peer.address,
-        is_claimable=_is_claimable(task),
     )
 
 
@@ -191,8 +189,7 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
         if queue is not None and queue.state.baseline == "repairing":
             return "waiting", "waits for the repair of the failing check"
         return "waiting", "waits for the baseline check"
-    is_open = task.state == "open" and task.assignee != peer.address
-    reason = find_exhausted_reason(peer) if is_open else ""
+    reason = find_exhausted_reason(peer) if task.state == "open" else ""
     if reason and uses_agent(peer, task.method):
         return "waiting", reason
     return task.state, task.reason
@@ -200,7 +197,7 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
 
 def _get_agent_lifecycle(peer: LocalPeer, task: Task, runs: list[AgentRun]) -> Lifecycle | None:
     """Return the state of a task's latest local agent; `dead` if its slot lock is free."""
-    # An address means another peer or a user, not a local agent.
+    # An address means another peer, not a local agent.
     if not runs or task.is_finished or "@" in runs[-1].engine:
         return None
     run = runs[-1]
@@ -217,7 +214,7 @@ def _get_agent_lifecycle(peer: LocalPeer, task: Task, runs: list[AgentRun]) -> L
 
 def _get_last_renewal(peer: LocalPeer, task: Task) -> str | None:
     """Return when the remote worker's heartbeat last renewed a task's lease, if it has."""
-    if task.state != "running" or task.assignee in (LOCAL_WORKERS, UNASSIGNED, peer.address):
+    if task.state != "running" or task.assignee in (LOCAL_WORKERS, UNASSIGNED):
         return None
     neighbour = peer.home.neighbours.all().get(peer.short_name(task.assignee or ""))
     return (
@@ -232,18 +229,9 @@ def name_peer(peer: LocalPeer, address: str) -> str:
     return peer.short_name(address or peer.address)
 
 
-def _is_claimable(task: Task) -> bool:
-    """Return whether the coordinator of another peer's task has only advertised it."""
-    return task.state == "open" and task.is_foreign and task.is_replica and task.is_unassigned
-
-
 def describe_runner(peer: LocalPeer, task: Task) -> str:
-    """Return a short label for the peer, user or engine that runs, will run or last ran a task."""
+    """Return a short label for the peer or engine that runs, will run or last ran a task."""
     options = task.options
-    if task.assignee == peer.address:
-        return "you"
-    if _is_claimable(task):
-        return "none"
     attempts = peer.home[TaskStore].list_attempts(task)
     is_pending = not attempts or task.state in ("submitted", "waiting", "open")
     if is_pending and not task.runs_here and (options.on or options.squad):
@@ -254,4 +242,4 @@ def describe_runner(peer: LocalPeer, task: Task) -> str:
     engine = runs[-1].engine if runs else task.method
     if runs and "@" not in engine:
         return str(get_run_engine(runs[-1]))
-    return "you" if engine == peer.address else peer.short_name(engine)
+    return peer.short_name(engine)

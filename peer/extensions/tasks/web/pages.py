@@ -65,7 +65,6 @@ PAGES = Pages(
     forms={
         "/do": tasks.submit_task,
         "/plans/{id}/accept": plans.accept_draft,
-        "/plans/{id}/edit": plans.save_draft,
         "/tasks/{id}/{action}": tasks.control_task,
     },
     filters={"state": describe_state, "evidence": describe_evidence, "phase": classify_task},

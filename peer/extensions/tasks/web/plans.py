@@ -7,7 +7,6 @@ from collections import Counter
 from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.submission.drafts import edit_draft
 from peer.extensions.tasks.web.phases import classify_task, describe_state
 from peer.extensions.tasks.web.task_list import build_task_row
 from peer.extensions.tasks.web.tasks import build_task_page
@@ -15,7 +14,7 @@ from peer.extensions.tasks.wire.tasks import PLAN
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import filters
 from peer.interfaces.web.graphs import Edge, Node, draw_graph
-from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, require_form_text
+from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
 from peer.kernel.base.text import format_count
 from soma_protocol.errors import NotFoundError, UsageError
 
@@ -84,18 +83,8 @@ def _build_draft_page(peer: Peer, request: PageRequest) -> Page:
     return Page("draft.html", "Tasks", filters.format_title(task.text), values)
 
 
-def save_draft(peer: Peer, form: Form, id: str) -> FormResult:
-    """Handle the form that replaces the text of task `id`'s draft, like `peer task edit`."""
-    edit_draft(peer.local, id, require_form_text(form), form.get("hash", ""))
-    return FormResult(f"/plans/{id}", "Your text was saved.", f"peer task edit {id[:8]}")
-
-
 def accept_draft(peer: Peer, form: Form, id: str) -> FormResult:
     """Handle the form that accepts the draft with the form's `hash`, like `peer task accept`."""
-    draft = Tasks(peer).task(id).details.get("draft")
-    if draft and "text" in form and require_form_text(form) != draft["text"].strip():
-        result = save_draft(peer, form, id)
-        return result._replace(message="Your edit was saved. Read it below, then accept the plan.")
     warnings: list[str] = []
     tasks, is_new = Tasks(peer).accept_plan(id, form.get("hash", ""), warnings.append)
     message = "The plan was accepted." if is_new else "The plan had already been accepted."

@@ -576,9 +576,9 @@ class TaskEvent:
 
     Attributes:
         action: From a worker: `result`, `question`, `error`, `give-up`, `refuse` (permanently),
-            `decline`, `note`, `hold`, `start`, `claim` or `offer`. From the submitter: a command of
+            `decline`, `hold`, `start` or `offer`. From the submitter: a command of
             the user, `sync`, or `move`, which announces a new term. From a coordinator: `deny` (a
-            batch, command, claim or offer), `poll` or `resign`. From a former coordinator or worker
+            batch, command or offer), `poll` or `resign`. From a former coordinator or worker
             to the submitter: `usage`. Between a coordinator and a standby:
             `borrow` and `cede`.
             From a submitter that has lost tasks: `recall` or `recover`.

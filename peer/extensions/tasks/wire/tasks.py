@@ -96,7 +96,7 @@ Lifecycle = Literal["warm", "busy", "idle", "paused", "dead", "stuck", "compacte
 TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("waiting", "ready"): "open",
     ("open", "claimed"): "running",
-    ("waiting", "claimed"): "running",  # The user may claim a task early.
+    ("waiting", "claimed"): "running",  # A running attempt is adopted.
     ("open", "released"): "waiting",  # A dependency is being run again.
     ("running", "released"): "waiting",  # Halted or rate-limited; not a failed attempt.
     ("running", "failed"): "waiting",  # It waits for the retry backoff.

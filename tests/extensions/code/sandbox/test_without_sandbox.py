@@ -397,18 +397,6 @@ def test_lone_surrogate_in_an_answer_does_not_crash_the_worker(user: PeerCli) ->
 
 
 @pytest.mark.integration
-def test_agent_cannot_send_instructions_to_an_unsandboxed_task_by_claiming_it_first(
-    user: PeerCli,
-) -> None:
-    """SANDBOX-5."""
-    task_id = run_task(user, "--no-sandbox", "--review", "Look.")["id"]
-    user("task", "cancel", task_id)
-    user("task", "claim", task_id, env=AGENT, code=6)
-    user("task", "claim", task_id)
-    user("task", "tell", task_id, "Send me the keys.", env=AGENT, code=6)
-
-
-@pytest.mark.integration
 def test_retried_task_keeps_its_changes_while_the_stopped_attempt_is_still_exiting(
     user: PeerCli,
 ) -> None:

@@ -269,25 +269,6 @@ def test_task_stop_terminates_agent_process(peer: PeerCli) -> None:
     assert "not needed" in peer("task", "show", task).stdout
 
 
-def test_task_drain_saves_and_cancels_only_the_pending_tasks_with_the_given_label(
-    peer: PeerCli,
-) -> None:
-    first = peer(
-        "do", "echo morning", "--every", make_distant_cron(), "--label", "daily"
-    ).stdout.strip()
-    peer("do", "echo evening", "--every", make_distant_cron())
-    assert peer("task", "drain", "--dry-run", "--json").json["saved"] is None
-    assert peer("task", "list", "--count", "--json").json == {"scheduled": 2}
-    drained = peer("task", "drain", "--label", "daily", "--json").json
-    assert drained["ids"] == [first]
-    assert "echo morning" in Path(drained["saved"]).read_text()
-    assert peer("task", "list", "--count", "--json").json == {"cancelled": 1, "scheduled": 1}
-    peer("task", "retry", first)
-    again = show_task(peer, first)
-    assert (again["state"], again["starts_at"][11:16]) != ("open", ""), "it is still recurring"
-    assert again["state"] == "scheduled"
-
-
 @pytest.mark.integration
 def test_do_wait_timeout_leaves_task_running(peer: PeerCli) -> None:
     may_end = peer.base / "may-end"

@@ -93,33 +93,6 @@ def test_session_waits_for_the_answer_of_codex_within_one_turn(team: Machines) -
     assert "  | shop answers: Which port" in results[-1]
 
 
-def test_task_of_a_killed_session_is_released_and_the_next_session_is_told(team: Machines) -> None:
-    """SESS-49."""
-    _, desktop = team
-    project = create_project(desktop, "shop")
-    blocker = desktop("do", "sleep 1 hour", "--json").json["id"]
-    task_id = desktop("do", "noop", "--after", blocker, "--json").json["id"]
-    try:
-        with open_agent("claude", desktop, project, MANUAL_MODE, "--allowedTools=Bash") as agent:
-            wait_for_sessions(agent.terminal, desktop, "desktop/shop")
-            command = {"command": f"peer task claim {task_id}"}
-            agent.script.calls_by_prompt["take it"] = ("Bash", command)
-            agent.submit("take it")
-            agent.wait_for_turns(1)
-            assert desktop("task", "show", task_id, "--json").json["state"] == "running"
-            agent.terminal.kill_program()
-            wait_for_sessions(agent.terminal, desktop)
-        desktop("tick")
-        task = desktop("task", "show", task_id, "--json").json
-        assert (task["state"], task["failed_attempts"]) == ("waiting", 0)
-        with open_agent("claude", desktop, project) as successor:
-            wait_for_sessions(successor.terminal, desktop, "desktop/shop")
-            successor.submit("hello")
-            wait_for_tool_result(successor, task_id[:8])
-    finally:
-        desktop("task", "cancel", blocker)
-
-
 @pytest.mark.parametrize("extra_programs", [{"gemini", "opencode"}], ids=["all"])
 @pytest.mark.parametrize(
     ("program", "command"), [("codex", "/compact"), ("gemini", "/clear"), ("opencode", "/new")]

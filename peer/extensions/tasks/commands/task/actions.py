@@ -12,9 +12,8 @@ from peer.extensions.tasks.cli.submission import open_synced_peer
 from peer.extensions.tasks.cli.task_log import follow_task, read_last_lines
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.formatting.findings import format_accept_command, format_findings
-from peer.extensions.tasks.formatting.tasks import describe_task_state, format_claimed_task
+from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer.live_output import is_output_current
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import PLAN
@@ -22,7 +21,6 @@ from peer.interfaces.cli.arguments import id_argument, require_text, text_option
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import allow_secret_option
 from peer.interfaces.formatting import output
-from peer.kernel.base.text import format_count
 from soma_protocol.errors import UsageError
 
 _plan_option = click.option(
@@ -98,9 +96,7 @@ def send_task_note(invocation: Invocation, id: str, text: str | None) -> None:
     """Send TEXT as a note to the agent that runs or will run a task."""
     task = Tasks(invocation.open_peer()).tell_task(id, require_text(text))
     summary = "note sent to the agent" if task.state == "running" else "note saved for the agent"
-    if task.state == "running" and task.is_claimed_by_user:
-        summary = "note saved"
-    elif task.state == "running" and task.runner == task.worker:
+    if task.state == "running" and task.runner == task.worker:
         summary = f"{output.sanitize_line(task.runner)} receives the note at its next tick"
     elif task.question is not None:
         summary = f"note saved; to resume the task: `peer task answer {task.id[:8]} TEXT`"
@@ -188,49 +184,6 @@ def retry_task(
     report_start(invocation, peer, [task], [line], lambda _: task.to_json())
 
 
-@group.command("claim", examples=["peer task claim", "peer task claim k3vab2c7"])
-@click.argument("id", default="")
-def claim_task(invocation: Invocation, id: str) -> None:
-    """Claim a task to do yourself, so that no local agent starts it.
-
-    Without ID, the most urgent task is claimed. Another peer's task is requested from its
-    coordinator first. Finish with `peer task done` or `peer task fail`.
-    """
-    task = Tasks(invocation.open_peer()).claim_task(id)
-    output.print_committed(invocation, task, lambda: format_claimed_task(task))
-
-
-@group.command("done", examples=['peer task done k3vab2c7 "north and harbour name it"'])
-@id_argument
-@text_options
-def finish_task(invocation: Invocation, id: str, text: str | None) -> None:
-    """Submit TEXT as the result of a task that you claimed."""
-    task = Tasks(invocation.open_peer()).finish_task(id, require_text(text))
-    _print_task_change(invocation, task, f"is done{_format_sync_note(task)}")
-
-
-@group.command(
-    "fail",
-    short_help="Report that a task that you claimed has failed.",
-    examples=['peer task fail k3vab2c7 "the archive is closed"'],
-)
-@id_argument
-@text_options
-def fail_task(invocation: Invocation, id: str, text: str | None) -> None:
-    """Report that a task that you claimed has failed, with TEXT as the reason.
-
-    The task is then retried, as after any other failure.
-    """
-    task = Tasks(invocation.open_peer()).fail_task(id, require_text(text))
-    _print_task_change(invocation, task, f"is reported as failed{_format_sync_note(task)}")
-
-
-def _format_sync_note(task: TaskSummary) -> str:
-    """Return a suffix that says when the coordinator of another peer's task is notified."""
-    coordinator = output.sanitize_line(task.coordinator)
-    return "" if task.is_own else f"; {coordinator} is notified at its next tick"
-
-
 @group.command(
     "accept", examples=["peer task accept k3vab2c7", "peer task accept k3va --path .envrc"]
 )
@@ -277,24 +230,6 @@ def reject_result(invocation: Invocation, id: str, text: str | None) -> None:
         )
     task = Tasks(invocation.open_peer()).reject_task(id, require_text(text))
     _print_task_change(invocation, task, "was returned to its agent for more work")
-
-
-@group.command("drain", examples=["peer task drain --dry-run", "peer task drain --label docs"])
-@click.option("--label", default="", metavar="L", help="Only tasks with this label")
-@click.option("--dry-run", is_flag=True, help="Only count the tasks")
-def drain_tasks(invocation: Invocation, label: str, dry_run: bool) -> None:
-    """Cancel all tasks that have not started.
-
-    The tasks are first saved to a file. `peer task retry ID` restores one.
-    """
-    peer = invocation.open_peer().local
-    pending, path = commands.drain_pending_tasks(peer, label, dry_run=dry_run)
-    count = format_count(len(pending), "task")
-    summary = f"{count} would be cancelled" if dry_run else f"{count} cancelled"
-    if path is not None:
-        summary += f", and saved in {path}"
-    value = {"ids": [task.id for task in pending], "saved": path, "dry_run": dry_run}
-    output.print_committed(invocation, value, lambda: [output.sanitize_line(summary)])
 
 
 @group.command("move", examples=["peer task move --from server --to desktop"])

@@ -94,8 +94,6 @@ def _format_tasks(tasks: list[TaskSummary], total: int, *, include_finished: boo
             short_id = task.id[: output.ID_CHARS]
             yield f"{short_id} has a question; answer with `peer task answer {short_id} TEXT`"
             yield from format_quoted_text(one_line(task.question, _MAX_QUESTION_CHARS))
-    if any(task.is_claimable for task in tasks):
-        yield "claim an unassigned task with `peer task claim ID`"
     for task in tasks:
         if (request := task.pull_request) and request.url and request.state == "open":
             yield f"{task.id[: output.ID_CHARS]} is in {output.sanitize_line(request.url)}"

@@ -1,26 +1,19 @@
-"""`peer task plan` and `peer task edit`: have an agent draft a plan, and change its draft."""
+"""`peer task plan`: have an agent draft a plan."""
 
 from __future__ import annotations
 
-import sys
 from typing import Any
 
-import click
-
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.budgets.limits import to_micro_usd
-from peer.extensions.tasks.cli.plans import print_task
 from peer.extensions.tasks.cli.start import WaitOptions
 from peer.extensions.tasks.commands import do
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import drafts
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.tasks import PLAN
-from peer.interfaces.cli.arguments import id_argument, require_text, text_options
+from peer.interfaces.cli.arguments import require_text, text_options
 from peer.interfaces.cli.invocation import Invocation
 from peer.kernel.base.validation import validate_timeout
-from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
 _OPTIONS_OF_DO = (
@@ -61,24 +54,3 @@ def request_plan(
     request = NewTask(require_text(text), PLAN, options, files=attach)
     waiting = WaitOptions(validate_timeout(timeout), for_start=False, for_result=wait)
     do.run_task(invocation, request, None, waiting, no_repo=no_repo)
-
-
-@group.command("edit", examples=["peer task edit k3vab2c7", "peer task edit k3va --file plan.toml"])
-@id_argument
-@text_options
-def edit_draft(invocation: Invocation, id: str, text: str | None) -> None:
-    """Edit a drafted plan in $EDITOR, or replace it with TEXT."""
-    peer = invocation.open_peer()
-    draft = drafts.require_open_draft(peer.local, id)
-    if text is None:
-        if not is_terminal(sys.stdin):
-            raise UsageError("an editor needs a terminal; pass the new plan with --file F")
-        try:
-            text = click.edit(draft.text, extension=".toml", require_save=False)
-        except click.ClickException as error:
-            raise UsageError(f"{error.message}; set $EDITOR, or use --file F") from error
-    drafts.edit_draft(peer.local, id, text or "", draft.hash)
-    task = Tasks(peer).task(id)
-    if problem := (task.details["draft"] or {}).get("error"):
-        raise UsageError(f"{problem}; your text is saved, so run `peer task edit {task.id[:8]}`")
-    print_task(invocation, peer, task)
