@@ -39,7 +39,7 @@ def test_commands_draft_on_a_red_baseline_then_return_and_accept(shop: Repositor
     cli.env["PEER_NAME"] = "core"
     shop.commit_files({".peer.toml": 'setup = "false"\ncheck = "sh test.sh"\n'})
     shop.script.write_text(
-        f"case \"$1\" in *Document*Shorter*) echo '{ONE_TASK}';; *) echo {shlex.quote(DRAFT)};; esac"
+        f"case \"$1\" in *Shorter*) echo '{ONE_TASK}';; *) echo {shlex.quote(DRAFT)};; esac"
     )
     arguments = ("--repo", str(shop.repo), "--engine", "hand", "--wait", "--json")
     task = cli("task", "plan", "Add codes", *arguments).json
