@@ -24,7 +24,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from enum import Enum, IntEnum
-from functools import cache, cached_property
+from functools import cached_property
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
 from peer.kernel.base.local_peer import LocalPeer
@@ -63,6 +63,9 @@ class Party(Enum):
     FORGE = "forge"  # An account that may write to a watched repository, or that the user listed.
     STRANGER = "stranger"  # Any other account on a forge.
     UNKNOWN = "unknown"  # A muted peer, or a key that is compromised, unlisted or missing.
+
+
+OWNERS: Final = (Party.OWNER, Party.OWN_MACHINE)  # The peers through which the user writes.
 
 
 class Exit(Enum):
@@ -179,6 +182,7 @@ class Classifier:
         self.roster = roster
         self._home = home
         self._name, _, self._cluster = address.partition("@")
+        self._relations: dict[str, Party] = {}
 
     def classify(self, author: str, key: str | None = CURRENT_KEY) -> Party:
         """Return the party of an author or a reader (SESS-6).
@@ -204,35 +208,19 @@ class Classifier:
 
     def get_relation(self, name: str) -> Party:
         """Return the party of a name in this cluster by the roster alone, even if it is muted."""
-        roster, member = self.roster, self._find_member(name)
-        if roster is None or not (member.active if member else get_worker_pool(name)):
-            return Party.NON_MEMBER
-        local = self._find_member(self._name)
-        # An agent trusts and is trusted as its host, for as long as that is a member (HOSTED-1).
-        local_machine = roster.find_machine(local) if local else None
-        local_squads = {*local_machine.squads} if local_machine else set()
-        if member is None:  # A former worker counts until its pool is cancelled (POOL-26).
-            pool = roster.get_pool(get_worker_pool(name))
-            if pool is None or not name.startswith(derive_worker_prefix(pool.name, pool.key)):
-                return Party.NON_MEMBER
-            return Party.POOL_WORKER if pool.squad in local_squads else Party.GUEST
-        if name == self._name:
-            return Party.OWN_AGENT if member.host else Party.OWNER
-        machine = roster.find_machine(member)
-        if machine is None or local_machine is None:
-            return Party.GUEST
-        shares_squad = not local_squads.isdisjoint(machine.squads)
-        if member.pool:
-            return Party.POOL_WORKER if shares_squad else Party.GUEST
-        if name == local_machine.name:
-            return Party.OWNER
-        if roster.have_same_user(local_machine.name, machine.name) or self._is_in_home(member):
-            return Party.OWN_AGENT if member.host else Party.OWN_MACHINE
-        return Party.TEAMMATE if shares_squad else Party.GUEST
+        if name not in self._relations:
+            member = self._find_member(name)
+            party = self._relate_member(member) if member else self._relate_former_worker(name)
+            self._relations[name] = party
+        return self._relations[name]
 
     def allows(self, action: Action, *authors: str) -> bool:
         """Return whether the content of some authors may cause an action, without asking anyone."""
         return is_allowed(action, map(self.classify, authors))
+
+    def allows_signer(self, action: Action, author: str, key: str | None) -> bool:
+        """Return the same as `allows`, for the content that one author has signed with a key."""
+        return is_allowed(action, [self.classify(author, key)])
 
     def list_allowed(self, action: Action) -> list[str]:
         """Return the full addresses of the other members that `allows` accepts, in order."""
@@ -262,6 +250,35 @@ class Classifier:
         if key is not None:
             return member.get_key_state(key) in _VALID_KEY_STATES
         return not any(entry.state == "compromised" for entry in member.keys)
+
+    def _relate_member(self, member: Member) -> Party:
+        if self.roster is None or not member.active:
+            return Party.NON_MEMBER
+        local_machine, machine = self._local_machine, self.roster.find_machine(member)
+        if member.name == self._name or (local_machine and member.name == local_machine.name):
+            return Party.OWN_AGENT if member.host else Party.OWNER
+        if machine is None or local_machine is None:
+            return Party.GUEST
+        shares_squad = not {*local_machine.squads}.isdisjoint(machine.squads)
+        if member.pool:
+            return Party.POOL_WORKER if shares_squad else Party.GUEST
+        if self.roster.have_same_user(local_machine.name, machine.name) or self._is_in_home(member):
+            return Party.OWN_AGENT if member.host else Party.OWN_MACHINE
+        return Party.TEAMMATE if shares_squad else Party.GUEST
+
+    def _relate_former_worker(self, name: str) -> Party:
+        """Return the party of an unlisted name. A worker counts until its pool is cancelled."""
+        pool = self.roster.get_pool(get_worker_pool(name)) if self.roster else None
+        if pool is None or not name.startswith(derive_worker_prefix(pool.name, pool.key)):
+            return Party.NON_MEMBER
+        squads = self._local_machine.squads if self._local_machine else ()
+        return Party.POOL_WORKER if pool.squad in squads else Party.GUEST
+
+    @cached_property
+    def _local_machine(self) -> Member | None:
+        """The local member, or its host: an agent trusts and is trusted as that (HOSTED-1)."""
+        member = self._find_member(self._name)
+        return self.roster.find_machine(member) if self.roster and member else None
 
     def _find_member(self, author: str) -> Member | None:
         name = author.removesuffix(f"@{self._cluster}")
@@ -348,28 +365,27 @@ def find_allowed_ids(
 ) -> set[str]:
     """Return the ids of the received messages that may cause an action.
 
-    A message that the charter lets pass only because it goes to a steward causes none (BOX-8).
+    A message that the charter lets pass only because it goes to a steward counts as a guest's
+    (BOX-8).
     """
     if not messages:
         return set()
-    classify_signer = cache(build_classifier(peer).classify)
+    classifier = build_classifier(peer)
 
     def list_parties(message: ReceivedMessage) -> list[Party]:
         signer = ("", CURRENT_KEY) if message.state == INTERNAL else (message.author, message.key)
         askers = list_askers(peer, message.id) if message.kind == "question" else []
-        return [classify_signer(*signer), *map(classify_signer, askers)]
+        parties = [classifier.classify(*signer), *map(classifier.classify, askers)]
+        if is_for_steward_only(peer, message.author, message.audience, message.kind):
+            parties.append(Party.GUEST)
+        return parties
 
-    return {
-        message.id
-        for message in messages
-        if is_allowed(action, list_parties(message))
-        and not is_for_steward_only(peer, message.author, message.audience, message.kind)
-    }
+    return {message.id for message in messages if is_allowed(action, list_parties(message))}
 
 
 def explain_refusal(peer: LocalPeer, message: ReceivedMessage) -> Literal["charter", "untrusted"]:
     """Return the reason why a message may not wake an agent, as receipts report it."""
-    may_wake = is_allowed(Action.WAKE, [classify(peer, message.author, message.key)])
+    may_wake = build_classifier(peer).allows_signer(Action.WAKE, message.author, message.key)
     is_restricted = is_for_steward_only(peer, message.author, message.audience, message.kind)
     return "charter" if may_wake and is_restricted else "untrusted"
 

@@ -13,7 +13,7 @@ from peer import Turn
 from peer.interfaces.api.turn import run_turn_in_process
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import select_identity
-from peer.trust.governance.trusted_peers import is_trusted_name
+from peer.trust.policy import Action, allows
 from tests.support.peer_cli import PeerCli
 
 ADD = ("agent", "add")
@@ -49,7 +49,7 @@ class Machine(PeerCli):
         """Return those candidates that a local peer trusts after a tick."""
         self.run(["tick", "--as", name])
         with self.open(name) as peer:
-            return [other for other in candidates if is_trusted_name(peer, other)]
+            return [other for other in candidates if allows(peer, Action.SHOW_TEXT, other)]
 
     def take_turn(self, name: str) -> list[str]:
         """Tick the machine, let an agent take a turn if one is due, and return its messages."""

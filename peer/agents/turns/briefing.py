@@ -21,8 +21,7 @@ from peer.kernel.base.text import JsonModel, Row, format_timestamp, one_line
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.turns import Cause, TurnRecord
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.message_trust import find_trusted_ids
-from peer.trust.governance.trusted_peers import is_owner
+from peer.trust.policy import OWNERS, Action, classify, find_allowed_ids
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, RuleError, ShareError, UsageError
 from soma_protocol.page import ALL
@@ -254,7 +253,9 @@ def _load_messages(
 
 
 def _keep_trusted(peer: LocalPeer, messages: Sequence[StoredMessage]) -> list[StoredMessage]:
-    trusted_ids = find_trusted_ids(peer, [entry for entry in messages if not entry.is_local])
+    trusted_ids = find_allowed_ids(
+        peer, Action.SHOW_TEXT, [entry for entry in messages if not entry.is_local]
+    )
     return [
         message
         for message in messages
@@ -273,7 +274,7 @@ def _summarize_message(peer: LocalPeer, message: StoredMessage, max_chars: int) 
 def _get_authority(peer: LocalPeer, message: StoredMessage) -> str:
     if message.auto:
         return "automatic"
-    is_from_owner = not message.agent and is_owner(peer, peer.short_name(message.author))
+    is_from_owner = not message.agent and classify(peer, message.author) in OWNERS
     return "owner" if is_from_owner else "teammate"
 
 

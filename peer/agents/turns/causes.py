@@ -22,8 +22,7 @@ from peer.kernel.storage import state_keys, statistics
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.turns import Cause
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.message_trust import find_trusted_ids
-from peer.trust.governance.trusted_peers import is_trusted_name
+from peer.trust.policy import Action, allows, find_allowed_ids
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import NotFoundError
 from soma_protocol.page import ALL
@@ -92,7 +91,7 @@ def accept_question(peer: LocalPeer, question_id: str) -> bool:
         question = find_message(peer, question_id)
         if cause is None and question is not None:
             head = load_readable_head(question)
-            if head is not None and find_trusted_ids(peer, [question]):
+            if head is not None and find_allowed_ids(peer, Action.WAKE, [question]):
                 depth = head.wake_depth or 0
                 cause = Cause("message", question_id, "pending", peer.clock.wall_ms(), depth=depth)
                 activate_cause(peer, cause)
@@ -151,7 +150,7 @@ def drop_stale_causes(peer: LocalPeer, causes: Iterable[Cause]) -> list[Cause]:
 
 
 def _is_stale(peer: LocalPeer, message: StoredMessage | None) -> bool:
-    if message is None or not find_trusted_ids(peer, [message]):
+    if message is None or not find_allowed_ids(peer, Action.WAKE, [message]):
         return True
     for hooks in list_hooks(TurnHooks):
         if message.kind in hooks.item_kinds:
@@ -174,7 +173,9 @@ def _collect_items(peer: LocalPeer) -> None:
     row_ids = home.turns.list_item_row_ids(cursor, [*MESSAGE_KINDS, *extra_kinds])
     for start in range(0, len(row_ids), _SCAN_BATCH):
         messages = home.messages.get_by_row_ids(row_ids[start : start + _SCAN_BATCH])
-        trusted_ids = find_trusted_ids(peer, [entry for entry in messages if not entry.is_local])
+        trusted_ids = find_allowed_ids(
+            peer, Action.WAKE, [entry for entry in messages if not entry.is_local]
+        )
         for message in messages:
             if message.is_local and message.kind == "question" and not message.auto:
                 _await_outcome(peer, "silence", message)
@@ -307,7 +308,7 @@ def _explain_silence(peer: LocalPeer, awaited: Cause) -> str:
         return f"Nobody has answered your question {question_id[:8]}." if is_overdue else ""
     name = peer.short_name(question.audience)
     neighbour = peer.home.neighbours.all().get(name)
-    if not is_trusted_name(peer, name):
+    if not allows(peer, Action.WAKE, name):
         state = "is not a trusted member"
     elif neighbour is None:
         return ""

@@ -19,11 +19,7 @@ from peer.knowledge.insights.team_work import AnnouncedWork, list_announced_item
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.trusted_peers import (
-    is_asked_for_untrusted_peer,
-    is_owner,
-    is_trusted_name,
-)
+from peer.trust.policy import OWNERS, Action, allows, classify, list_writers
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX
 from soma_protocol.knowledge import extract_topics
 from soma_protocol.relay import LOCAL_TOPIC
@@ -48,7 +44,7 @@ def list_team(peer: LocalPeer) -> tuple[list[Row], int]:
     names = [
         name
         for name in sorted(authorization.active_members - bridges - {peer.name})
-        if is_trusted_name(peer, name)
+        if allows(peer, Action.SHOW_TEXT, name)
     ]
     names.sort(key=lambda name: not (name in neighbours and neighbours[name].agent))
     beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
@@ -64,7 +60,7 @@ def list_team(peer: LocalPeer) -> tuple[list[Row], int]:
         work = [node.text for node in beliefs.list_active_announcements(address)[:1]]
         if is_alive:
             work += [titles.get(status.get("task", ""), ""), status.get("work", "")]
-        role = "your owner" if is_owner(peer, name) else ""
+        role = "your owner" if classify(peer, name) in OWNERS else ""
         rows.append(
             {
                 "name": name,
@@ -112,10 +108,6 @@ def _list_topics(peer: LocalPeer, node: KnowledgeNode) -> list[str]:
     """Return an insight's topics, or for an answer those of a teammate's question."""
     topics = extract_topics(node.item)
     question = peer.home.knowledge.get(node.item.head.re or "") if node.kind == "answer" else None
-    if (
-        question is not None
-        and is_trusted_name(peer, peer.short_name(question.author))
-        and not is_asked_for_untrusted_peer(peer, question.id)
-    ):
+    if question is not None and allows(peer, Action.SHOW_TEXT, *list_writers(question)):
         topics = extract_topics(question.item)
     return [topic for topic in topics if topic != LOCAL_TOPIC] or [NO_TOPIC]

@@ -15,8 +15,9 @@ from peer.knowledge.insights.relevance import (
     build_scope,
     list_best_supported_insights,
 )
-from peer.knowledge.insights.trust import has_linked_input, list_writers
+from peer.knowledge.insights.trust import has_linked_input
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.trust.policy import list_writers
 
 MAX_INSIGHTS = 8  # Further insights do not improve a teammate's rank, because publishing is cheap.
 MAX_DIGEST_BYTES = 1_600

@@ -13,7 +13,7 @@ from peer.kernel.base.text import (
     format_timestamp,
     truncate,
 )
-from peer.trust.governance.trusted_peers import is_hidden_from_caller
+from peer.trust.policy import is_hidden_from_caller
 from soma_protocol.records import record
 
 

@@ -22,8 +22,8 @@ from peer.kernel.base.repository import identify_repository
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.tick.receiving import fetch_presence
 from peer.knowledge.insights.team_work import AnnouncedWork
-from peer.knowledge.insights.visibility import is_external
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import Action, allows
 
 _STATE_PHRASES = {
     "queued": "has queued a similar task",
@@ -95,7 +95,7 @@ def _select_for_agent(
     """
     if not matches or task.origin.is_public:
         return []
-    if any(is_external(peer, reader) for reader in list_readers(peer, task)):
+    if not allows(peer, Action.RECEIVE_LOCAL, "", *list_readers(peer, task)):
         return []
     submitter = peer.home[TaskStore].list_ancestry(task)[-1].submitter
     return [work for work in matches if work.submitter != submitter]

@@ -33,7 +33,7 @@ from peer.kernel.storage.problems import OUTAGE_REMEDY, Problem
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import has_agents
 from peer.trust.governance.refresh import read_local_documents, verify_marker
-from peer.trust.governance.trusted_peers import WITHHELD_TEXT, is_hidden_from_caller
+from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller
 from peer.trust.stewards.requests import list_approval_requests
 from peer.trust.stewards.verify import list_signed_halts
 from soma_protocol.errors import ShareError
@@ -80,7 +80,7 @@ def summarize_action_items(items: Sequence[ActionItem]) -> str:
 
 def redact_untrusted(peer: LocalPeer, item: ActionItem, author: str) -> ActionItem:
     """Tell an agent only that an untrusted author needs the user, and not in that peer's words."""
-    if not (peer.caller.is_agent and is_hidden_from_caller(peer, author)):
+    if not is_hidden_from_caller(peer, author):
         return item
     text = f"{author}: {item.kind.replace('_', ' ')} {WITHHELD_TEXT}"
     return replace(item, subject="", text=text, remedy="the user can run `peer status attention`")

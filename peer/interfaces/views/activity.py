@@ -22,9 +22,7 @@ from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.message import Message
 from peer.kernel.storage.problems import Problem
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.trusted_peers import (
-    is_hidden_from_caller,
-)
+from peer.trust.policy import is_hidden_from_caller
 
 T = TypeVar("T")
 GroupKey = tuple[str, str]

@@ -24,7 +24,7 @@ from peer.kernel.storage.turns import TurnRecord
 from peer.kernel.storage.usage import UsageStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
-from peer.trust.governance.message_trust import find_trusted_ids
+from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.peer_documents import AgentStatus
@@ -110,7 +110,7 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
                 status = replace(status, state="idle")
             unread = agent.home.messages.list_inbox(include_read=False, limit=_MAX_SCANNED_MESSAGES)
             direct = [message for message in unread if message.audience == agent.address]
-            guest_count = len(direct) - len(find_trusted_ids(agent, direct))
+            guest_count = len(direct) - len(find_allowed_ids(agent, Action.SHOW_TEXT, direct))
     except SomaError as error:
         status, guest_count = AgentStatus(state="damaged", reason=str(error)), 0
     return replace(_summarize(name, host, status, is_local=True), guest_messages=guest_count)

@@ -38,7 +38,7 @@ from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.questions.history import find_closed_ids
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_own_machines
-from peer.trust.governance.trusted_peers import is_asked_for_untrusted_peer, is_trusted_name
+from peer.trust.policy import Action, allows, list_askers
 from peer.trust.stewards.requests import list_approval_requests
 from peer.trust.stewards.verify import list_signed_goals, list_signed_halts
 from soma_protocol import canonical
@@ -246,7 +246,7 @@ def _restrict_to_agent(
     def redact(section: str, entry: BriefingEntry) -> BriefingEntry:
         if section == "identity" or not entry.sender:
             return entry
-        if is_trusted_name(peer, entry.sender) and not is_asked_for_untrusted_peer(peer, entry.id):
+        if allows(peer, Action.SHOW_TEXT, entry.sender, *list_askers(peer, entry.id)):
             return entry
         text = entry.text if entry.id else f"{entry.text}, from {entry.sender}"
         return replace(entry, text=text, quote="")

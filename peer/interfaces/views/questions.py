@@ -15,7 +15,7 @@ from peer.kernel.mail.hooks import get_routing
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.trusted_peers import is_trusted_peer
+from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Question
 
@@ -93,7 +93,9 @@ def _is_for_user(peer: LocalPeer, message: StoredMessage) -> bool:
 
 
 def _is_from_trusted_turn(peer: LocalPeer, message: StoredMessage) -> bool:
-    return message.agent == TURN_PROGRAM and is_trusted_peer(peer, message.author, message.key)
+    return message.agent == TURN_PROGRAM and bool(
+        find_allowed_ids(peer, Action.SHOW_TEXT, [message])
+    )
 
 
 def describe_question(asker: str, question: str) -> str:

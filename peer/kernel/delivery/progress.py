@@ -7,16 +7,13 @@ cause another event or receipt.
 
 from __future__ import annotations
 
-from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.hooks import may_disclose
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.message_events import EVENT_TYPES, MessageEvent
-from peer.trust.governance.trusted_peers import (
-    is_trusted_name,
-)
+from peer.trust.policy import Action, allows
 from soma_protocol import limits
 from soma_protocol.peer_documents import MessageProgress, ProgressEvent
 
@@ -42,7 +39,7 @@ def build_progress(peer: LocalPeer, author: str) -> tuple[MessageProgress, ...] 
         return None
     store = peer.home.message_events
     entries = []
-    is_trusted = cache(partial(is_trusted_name, peer, peer.short_name(author)))
+    is_trusted = allows(peer, Action.RECEIVE_PROGRESS, author)
     for item_id in store.list_recent_messages(author, limits.progress_messages_max):
         events = tuple(
             ProgressEvent(
@@ -53,7 +50,7 @@ def build_progress(peer: LocalPeer, author: str) -> tuple[MessageProgress, ...] 
             )
             for event in store.list_events(item_id)[-limits.progress_events_max :]
             # A guest learns neither which session got a message nor when it was read.
-            if is_trusted() or (event.reason == "untrusted" and not event.session)
+            if is_trusted or (event.reason == "untrusted" and not event.session)
         )
         if events:
             entries.append(MessageProgress(item=item_id, events=events))

@@ -19,9 +19,7 @@ from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.hooks import MailHooks
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage.mail.messages import StoredMessage
-from peer.trust.governance.message_trust import ReceivedMessage, find_trusted_ids
-from peer.trust.governance.muting import is_muted
-from peer.trust.governance.trusted_peers import is_member_in_good_standing
+from peer.trust.policy import Action, ReceivedMessage, find_allowed_ids
 from soma_protocol.errors import NotFoundError
 from soma_protocol.page import ALL
 
@@ -30,22 +28,13 @@ STEWARD_KINDS = ("escalation", "request", "digest")  # A steward reads these in 
 
 def find_readable_ids(peer: LocalPeer, messages: Collection[ReceivedMessage]) -> set[str]:
     """Return the ids of the received messages that are trusted or that an agent asked for."""
-    trusted_ids = find_trusted_ids(peer, messages)
+    trusted_ids = find_allowed_ids(peer, Action.SHOW_TEXT, messages)
     others = [message for message in messages if message.id not in trusted_ids]
-    replies = set[int]()
+    reply_row_ids = set[int]()
     for hooks in list_hooks(MailHooks) if others else ():
-        replies |= hooks.list_requested_replies(peer.home)
-    return trusted_ids | {
-        message.id
-        for message in others
-        if message.row_id in replies and _is_in_good_standing(peer, message.author, message.key)
-    }
-
-
-def _is_in_good_standing(peer: LocalPeer, author: str, key: str | None) -> bool:
-    if "@" in peer.short_name(author):
-        return key is not None and not is_muted(peer.home, author)
-    return is_member_in_good_standing(peer, author, key)
+        reply_row_ids |= hooks.list_requested_replies(peer.home)
+    replies = [message for message in others if message.row_id in reply_row_ids]
+    return trusted_ids | find_allowed_ids(peer, Action.SHOW_REPLY, replies)
 
 
 def is_users_task(peer: LocalPeer) -> bool:
@@ -68,7 +57,7 @@ def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> 
         return True
     if is_agent_home(peer.home):  # All of its mail is for its turns, except that of guests.
         is_written_here = message.is_local and not message.auto  # A referral quotes its asker.
-        return is_written_here or bool(find_trusted_ids(peer, [message]))
+        return is_written_here or bool(find_allowed_ids(peer, Action.SHOW_TEXT, [message]))
     if message.kind in STEWARD_KINDS:
         return False
     for hooks in list_hooks(MailHooks):
@@ -82,7 +71,7 @@ def _is_for_calling_program(peer: LocalPeer, message: StoredMessage, parent_id: 
     if message.is_local or message.is_internal:
         return message.agent == agent
     head = load_readable_head(message)
-    if head is None or not find_trusted_ids(peer, [message]):
+    if head is None or not find_allowed_ids(peer, Action.SHOW_TEXT, [message]):
         return False
     if parent_id is not None:
         with suppress(NotFoundError):

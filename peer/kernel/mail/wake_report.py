@@ -20,7 +20,7 @@ from peer.kernel.mail.wake_reasons import DESCRIPTIONS
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
-from peer.trust.governance.trusted_peers import is_for_steward_only, is_trusted_by
+from peer.trust.policy import Action, build_classifier, is_allowed, is_for_steward_only
 from soma_protocol import canonical, limits
 from soma_protocol.encrypted_fields import (
     build_heartbeat_context,
@@ -134,7 +134,8 @@ def predict_reason(peer: LocalPeer, name: str, to_session: str) -> str | None:
     """
     if name == ALL or (name == peer.name and not to_session):  # The latter is for the user.
         return None
-    if not is_trusted_by(peer, name):
+    # Relations are symmetric. Whether the recipient has muted this peer is its secret.
+    if not is_allowed(Action.WAKE, [build_classifier(peer).get_relation(name)]):
         return "untrusted"
     address = peer.full_address(name)
     if all(is_for_steward_only(peer, peer.address, address, kind) for kind in ("note", "question")):

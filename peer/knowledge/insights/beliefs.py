@@ -100,7 +100,7 @@ class Beliefs:
     @cached_property
     def forwarded_authors(self) -> ForwardedAuthors:
         """The check for the authors of forwarded items."""
-        return ForwardedAuthors(self.home, self.evidence.circle.roster, self.now_ms)
+        return ForwardedAuthors(self.home, self.evidence.classifier.roster, self.now_ms)
 
     def compute_beliefs(
         self, nodes: Iterable[KnowledgeNode], *, credible_only: bool = False

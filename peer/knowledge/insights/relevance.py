@@ -16,6 +16,7 @@ The prompt hook imports this module, so it must not load pydantic, click or nump
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import partial
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -34,6 +35,7 @@ from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.muting import filter_unmuted, list_muted
 from peer.trust.governance.squads import list_own_squads
+from peer.trust.policy import Action, allows, build_classifier
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace
@@ -415,10 +417,9 @@ def _map_earlier_texts(
 
 def _is_outdated_copy(peer: LocalPeer, insight: RelevantInsight, revision: RelevantInsight) -> bool:
     """Return whether a revision of the same text is newer than an insight, and shares its scope."""
-    if is_declared_rule(insight.node):
-        circle = ReputationScorer(peer.home, peer.address).circle
-        if not (revision.body.source and circle.trusts(revision.node.author)):
-            return False
+    is_import = revision.body.source and allows(peer, Action.DECLARE_RULE, revision.node.author)
+    if is_declared_rule(insight.node) and not is_import:
+        return False
     is_newer = revision.node.at > insight.node.at
     return is_newer and (revision.repository, revision.squad) == (insight.repository, insight.squad)
 
@@ -433,7 +434,7 @@ def _find_correction(
     """
     is_rule = is_declared_rule(insight.node)
     knowledge = peer.home.knowledge
-    circle = ReputationScorer(peer.home, peer.address).circle
+    may_correct = partial(build_classifier(peer).allows, Action.COUNT_OPINION)
     ids = set(insight.ids)
     if is_rule:
         ids = list_approved_ids(peer, [*knowledge.get_many(ids).values()])
@@ -441,14 +442,14 @@ def _find_correction(
         edges_by_id = knowledge.get_incoming_links(ids, ("supersedes",))
         ids = {edge.id for edges in edges_by_id.values() for edge in edges}
         nodes = knowledge.get_many(ids).values()
-        replacements = [node for node in nodes if not is_rule or circle.trusts(node.author)]
+        replacements = [node for node in nodes if not is_rule or may_correct(node.author)]
         usable = _select_usable(peer, replacements, scope, readers) if ids else []
         for correction in sorted(usable, key=lambda entry: not entry.is_approved):
             is_new_text = normalise_text(correction.text) != normalise_text(insight.text)
             if is_new_text and not correction.belief.contested:
                 return correction
         # An outsider could otherwise tie the correction of its own insight to any other one.
-        ids = {node.id for node in replacements if circle.trusts(node.author)}
+        ids = {node.id for node in replacements if may_correct(node.author)}
         ids |= {node.id for node in filter_trustworthy(peer, replacements)}
         if is_rule:
             ids &= list_approved_ids(peer, replacements)

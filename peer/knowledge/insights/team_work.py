@@ -10,7 +10,7 @@ from peer.kernel.base.text import one_line
 from peer.knowledge.insights.beliefs import ANNOUNCEMENT_ACTIVE_DAYS
 from peer.knowledge.insights.overlap import MAX_OVERLAPS, measure_overlap
 from peer.knowledge.insights.visibility import filter_visible
-from peer.trust.governance.trusted_peers import is_trusted_name
+from peer.trust.policy import Action, allows
 from soma_protocol.messages import Announcement
 from soma_protocol.records import record
 
@@ -53,7 +53,11 @@ def list_announced_items(peer: LocalPeer) -> Iterator[AnnouncedWork]:
         name = peer.short_name(node.author)
         body = node.item.body
         assert isinstance(body, Announcement)
-        if node.received_day >= first_day and name != peer.name and is_trusted_name(peer, name):
+        if (
+            node.received_day >= first_day
+            and name != peer.name
+            and allows(peer, Action.SHOW_TEXT, name)
+        ):
             title = extract_title(body.text)
             yield AnnouncedWork(
                 id=node.id,

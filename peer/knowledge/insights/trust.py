@@ -39,7 +39,7 @@ from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import is_muted
 from peer.trust.governance.remote_members import ForwardedAuthors
-from peer.trust.governance.trusted_peers import is_asked_for_untrusted_peer
+from peer.trust.policy import Action, build_classifier, list_writers
 from soma_protocol import canonical
 from soma_protocol.messages import Insight
 
@@ -83,7 +83,7 @@ class LinkedFilter:
         endorsers = [
             address
             for address in self._scorer.list_credible_others()
-            if not self._scorer.circle.is_agent(address)
+            if not self._scorer.classifier.is_agent(address)
         ]
         groups = ({*endorsers, *self.authors.established}, self.authors.on_probation)
         return [group for group in groups if group]
@@ -153,8 +153,8 @@ def _apply_rules(
         opinions_by_id[opinion.target][opinion.witness] = opinion
     keys = peer.home.knowledge.get_signing_keys(insight_ids)
     forwarded_keys = peer.home.knowledge.get_forwarded_keys(insight_ids)
-    circle = scorer.circle
-    remote_authors = ForwardedAuthors(peer.home, circle.roster, peer.clock.wall_ms())
+    classifier = scorer.classifier
+    remote_authors = ForwardedAuthors(peer.home, classifier.roster, peer.clock.wall_ms())
     rejected_authors = {
         author
         for author in {insight.author for insight in insights}
@@ -176,7 +176,7 @@ def _apply_rules(
         if insight.id in forwarded_keys:
             is_verified = not remote_authors.is_unverified(insight.id, insight.author)
         else:
-            is_verified = circle.is_valid_signer(insight.author, keys.get(insight.id))
+            is_verified = classifier.is_valid_signer(insight.author, keys.get(insight.id))
         return is_verified and insight.author not in rejected_authors
 
     return [insight for insight in insights if is_trustworthy(insight)]
@@ -220,20 +220,11 @@ def filter_for_agent(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[Kn
     if they are disputed.
     """
     items = list(nodes)
-    circle = ReputationScorer(peer.home, peer.address).circle
-    others = [node for node in items if not all(map(circle.trusts, list_writers(node)))]
+    classifier = build_classifier(peer)
+    others = [
+        node for node in items if not classifier.allows(Action.SHOW_TEXT, *list_writers(node))
+    ]
     linked = LinkedFilter(peer)
     admitted = [*filter_trustworthy(peer, others), *linked.limit_probation(linked.filter(others))]
     hidden = {node.id for node in others} - {node.id for node in admitted}
-    return [
-        node
-        for node in items
-        if node.id not in hidden
-        if node.kind != "question" or not is_asked_for_untrusted_peer(peer, node.id)
-    ]
-
-
-def list_writers(insight: KnowledgeNode) -> list[str]:
-    """Return an insight's author, and the peers that could have dictated it to its agent."""
-    body = canonical.decode(insight.data).get("body", {}) if insight.kind == "insight" else {}
-    return [insight.author, *(body.get("contributors") or ())]
+    return [node for node in items if node.id not in hidden]

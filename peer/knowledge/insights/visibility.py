@@ -40,7 +40,7 @@ from peer.knowledge.insights.trust import filter_for_agent
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import load_policy
 from peer.trust.governance.squads import list_common_squads, load_own_squads
-from soma_protocol import canonical
+from peer.trust.policy import Action, allows, list_writers
 from soma_protocol.messages import Announcement, Answer, Insight, Item, Question, Retraction
 from soma_protocol.relay import LOCAL_TOPIC, cluster_of
 
@@ -68,7 +68,7 @@ def filter_visible(
     hidden = {node.id for node in items if not node.is_public}
     hidden |= peer.home.messages.find_withheld({*cited_ids, *(node.id for node in candidates)})
     hidden |= _find_retracted(peer, items)
-    if any(is_external(peer, reader) for reader in readers):
+    if readers and not allows(peer, Action.RECEIVE_LOCAL, *readers):
         hidden |= knowledge.find_local_closure(LOCAL_TOPIC)
         hidden |= _find_unexported(peer, items)
         hidden |= _find_blocked_by_charter(peer, items)
@@ -141,13 +141,8 @@ def _find_unexported(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str
     return {
         node.id
         for node in (nodes if agents else ())
-        if node.kind in _STATEMENT_KINDS and not agents.isdisjoint(_list_writers(node))
+        if node.kind in _STATEMENT_KINDS and not agents.isdisjoint(list_writers(node))
     }
-
-
-def _list_writers(node: KnowledgeNode) -> list[str]:
-    body = canonical.decode(node.data).get("body", {})
-    return [node.author, *(body.get("contributors") or ())]
 
 
 def _list_citations(answer: KnowledgeNode) -> tuple[str, ...]:

@@ -16,7 +16,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from functools import cache, cached_property, lru_cache, partial
+from functools import cached_property, lru_cache, partial
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.item_kinds import load_stored_item
@@ -28,7 +28,7 @@ from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import ForwardedAuthors
 from peer.trust.governance.squads import list_own_squads
-from peer.trust.governance.trusted_peers import is_trusted_name
+from peer.trust.policy import Action, allows, build_classifier
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.messages import Answer, Insight, Item, Question, Research
 from soma_protocol.page import ALL
@@ -242,7 +242,7 @@ class QuestionHistory:
         author = answer.head.author
         return (
             not self.is_quotation(answer)
-            and (self._is_addressed_to(author) or is_trusted(self._peer, author))
+            and (self._is_addressed_to(author) or allows(self._peer, Action.SHOW_TEXT, author))
             and not is_discredited(self._peer, author)
             and not self._is_unverified(answer)
         )
@@ -287,7 +287,7 @@ class QuestionLog:
     def __init__(self, peer: LocalPeer) -> None:
         self._peer = peer
         self._threads: dict[str, _Thread] = {}
-        self._is_trusted = cache(partial(is_trusted, peer))
+        self._is_trusted = partial(build_classifier(peer).allows, Action.SHOW_TEXT)
         first_day = peer.home.state.age_days - REUSE_DAYS
         nodes = peer.home.knowledge.list_by_author(None, (Question.kind,), MAX_QUESTIONS)
         self.questions = [
@@ -454,11 +454,6 @@ def list_researchers(questions: Iterable[QuestionHistory], outcome: str) -> set[
         for assignment in question.assignments
         if assignment.outcome == outcome
     }
-
-
-def is_trusted(peer: LocalPeer, address: str) -> bool:
-    """Return whether the local peer trusts the peer with a full address."""
-    return is_trusted_name(peer, peer.short_name(address))
 
 
 def has_reliable_signer(peer: LocalPeer, item_id: str, author: str) -> bool:

@@ -22,12 +22,12 @@ from peer.knowledge.questions.history import (
     QuestionLog,
     is_discredited,
     is_silent,
-    is_trusted,
     list_researchers,
 )
 from peer.knowledge.questions.track_record import TrackRecord, rank_by_record
 from peer.trust.governance.authorization import get_authorization, list_live_members
 from peer.trust.governance.squads import list_squads_of
+from peer.trust.policy import Action, allows
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.expertise import select_experts
@@ -111,7 +111,7 @@ def select_researcher(
         for address, neighbour in _list_live_recipients(peer, question).items()
         if neighbour.agent
         if address not in excluded
-        and is_trusted(peer, address)
+        and allows(peer, Action.SHOW_TEXT, address)
         and not is_discredited(peer, address)
     ]
     if not candidates:

@@ -46,7 +46,7 @@ class LinkedAuthors:
     def __init__(self, scorer: ReputationScorer) -> None:
         self._scorer = scorer
         self._arrivals = scorer.home.knowledge.list_forwarded_authors()
-        roster = scorer.circle.roster
+        roster = scorer.classifier.roster
         self._links = self._find_open_links(roster) if roster and self._arrivals else {}
         readable = {author for author in self._links if not self._is_ignored(author)}
         self.established = {

@@ -39,7 +39,7 @@ from peer.knowledge.reputation.evidence import (
     weigh_reports,
 )
 from peer.trust.governance.muting import list_muted
-from peer.trust.governance.trusted_peers import TrustCircle
+from peer.trust.policy import Action, Classifier
 from soma_protocol.governance.documents import ROOT, Member, Roster
 from soma_protocol.messages import Answer
 from soma_protocol.records import replace
@@ -77,9 +77,9 @@ class ReputationScorer:
         self._cache: tuple[object, _Ledger] | None = None
 
     @property
-    def circle(self) -> TrustCircle:
-        """The peers whose opinions count."""
-        return self._get_ledger().circle
+    def classifier(self) -> Classifier:
+        """The classifier for the present state of the home."""
+        return self._get_ledger().classifier
 
     def get_reputation(self, author: str) -> Reputation:
         """Return the reputation of the peer with this full address, from all of the evidence."""
@@ -108,16 +108,18 @@ class ReputationScorer:
 
     def is_credible(self, address: str) -> bool:
         """Return whether a peer is trusted and not discredited."""
-        return self.circle.trusts(address) and not self.is_discredited(address)
+        return self.classifier.allows(Action.COUNT_OPINION, address) and not self.is_discredited(
+            address
+        )
 
     def is_credible_signer(self, address: str, key: str | None) -> bool:
         """Return whether a peer is credible, and an item signed with a key is really its own."""
-        return self.is_credible(address) and self.circle.is_valid_signer(address, key)
+        return self.is_credible(address) and self.classifier.is_valid_signer(address, key)
 
     def list_credible_others(self) -> list[str]:
         """Return the full addresses of the other peers that are trusted and not discredited."""
         ledger = self._get_ledger()
-        others = ledger.circle.others
+        others = set(ledger.classifier.list_allowed(Action.COUNT_OPINION))
         discredited = {other for other in others & ledger.suspects if self.is_discredited(other)}
         return sorted(others - discredited)
 
@@ -192,9 +194,9 @@ class _Ledger:
         self.author_scores = _ScoreCache(lambda author: self._authorship.get(author, ()))
 
     @cached_property
-    def circle(self) -> TrustCircle:
-        """The trusted peers."""
-        return TrustCircle(self.home, self.address, self._roster)
+    def classifier(self) -> Classifier:
+        """The classifier for this state of the home."""
+        return Classifier(self.home, self.address, self._roster)
 
     def list_overall(self, author: str) -> list[Evidence]:
         """Return all of the evidence about a peer."""
@@ -275,7 +277,7 @@ class _Ledger:
         """The opinions of trusted peers. Those of discredited peers are marked as ignored."""
         by_author: dict[str, list[Evidence]] = defaultdict(list)
         overruled_ids = {entry.subject for entry in self._user_evidence if entry.counts}
-        for witness in sorted(self.circle.others):
+        for witness in self.classifier.list_allowed(Action.COUNT_OPINION):
             recent = self.home.knowledge.list_recent_opinions_by(witness, MAX_REPORTS_PER_WITNESS)
             opinions = self.filter_trusted(recent)
             for opinion, entry in zip(opinions, self._weigh_opinions(opinions), strict=True):
@@ -322,7 +324,11 @@ class _Ledger:
 
     def filter_trusted(self, opinions: list[OpinionRecord]) -> list[OpinionRecord]:
         """Return the opinions that trusted peers signed with a valid key, in this cluster."""
-        trusted = [opinion for opinion in opinions if self.circle.trusts(opinion.witness)]
+        trusted = [
+            opinion
+            for opinion in opinions
+            if self.classifier.allows(Action.COUNT_OPINION, opinion.witness)
+        ]
         ids = [opinion.opinion for opinion in trusted]
         keys = self.home.knowledge.get_forwarded_keys(ids)
         keys |= {
@@ -332,7 +338,7 @@ class _Ledger:
             opinion
             for opinion in trusted
             if any(
-                self.circle.is_valid_signer(opinion.witness, key)
+                self.classifier.is_valid_signer(opinion.witness, key)
                 for key in keys.get(opinion.opinion, (None,))
             )
         ]

@@ -8,7 +8,7 @@ from peer.kernel.item_kinds import find_body_type, load_stored_item
 from peer.kernel.storage.governance.approvals import ApprovalRecord
 from peer.trust.governance.approval_requests import is_former_member
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.trusted_peers import is_hidden_from_caller
+from peer.trust.policy import is_hidden_from_caller
 from peer.trust.stewards.verify import describe_decision_signers
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError

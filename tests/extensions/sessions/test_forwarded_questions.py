@@ -7,7 +7,7 @@ import pytest
 from peer.extensions.sessions.runtime.inbox import list_unread_messages
 from peer.interfaces.views.briefing import build_briefing
 from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.trust.governance.message_trust import find_trusted_ids
+from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol.messages import Question
 from tests.support.insights import (
     PAYLOAD,
@@ -29,5 +29,5 @@ def test_forwarded_question_is_trusted_no_more_than_its_asker(network: Network, 
     ann.caller = Caller(UNREGISTERED)
     messages = list_unread_messages(ann, UNREGISTERED)
     assert len(messages) == (asker == "cy")
-    assert bool(find_trusted_ids(ann, messages)) == (asker == "cy")
+    assert bool(find_allowed_ids(ann, Action.SHOW_TEXT, messages)) == (asker == "cy")
     assert (PAYLOAD in build_briefing(ann).as_text()) == (asker == "cy")

@@ -20,7 +20,7 @@ from peer.kernel.base.config.settings import load_settings
 from peer.kernel.mail.replies import send_reply
 from peer.kernel.mail.send import build_message_body
 from peer.trust.governance.muting import set_muted
-from peer.trust.governance.trusted_peers import is_trusted_peer
+from peer.trust.policy import Action, build_classifier
 from peer.trust.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.messages import Note, Question
@@ -59,7 +59,9 @@ def list_trusted(network: Network, name: str) -> set[str]:
     return {
         other.name
         for other in network.peers.values()
-        if is_trusted_peer(network.peers[name], other.address, other.signer.key)
+        if build_classifier(network.peers[name]).allows_signer(
+            Action.WAKE, other.address, other.signer.key
+        )
     }
 
 
@@ -75,8 +77,10 @@ def test_peer_trusts_only_its_squads(network: Network) -> None:
     assert list_trusted(network, "warden") == set(network.peers)
     warden = network.peers["warden"]
     scout = network.peers["scout"]
-    assert not is_trusted_peer(warden, scout.address, None)
-    assert not is_trusted_peer(warden, "scout@other.eu", scout.signer.key)
+    assert not build_classifier(warden).allows_signer(Action.WAKE, scout.address, None)
+    assert not build_classifier(warden).allows_signer(
+        Action.WAKE, "scout@other.eu", scout.signer.key
+    )
     set_muted(warden.home, network.peers["smith"].address)
     revoke_key(network, scout.signer.key)
     network.tick("warden")

@@ -23,7 +23,7 @@ from peer.extensions.collective.wire.voting import (
 )
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp
-from peer.trust.governance.trusted_peers import is_trusted_name
+from peer.trust.policy import Action, allows
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import id_of_hash
@@ -121,7 +121,7 @@ def list_agreed_values(peer: LocalPeer) -> list[Row]:
 def is_shown_to_agents(peer: LocalPeer, proposal: ProposalStatus) -> bool:
     """Return whether the text of a proposal comes from the local peer's team (VOTE-24)."""
     if proposal.region is not None:
-        return is_trusted_name(peer, proposal.sender)
+        return allows(peer, Action.SHOW_TEXT, proposal.sender)
     return proposal.state != "untrusted"
 
 

@@ -9,8 +9,6 @@ voter. The newest decision on a key stands until a steward vetoes it.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
-from functools import cache, partial
 from typing import Literal
 
 from peer.extensions.collective.state_keys import TEAM_VOTES_STAMP
@@ -21,7 +19,7 @@ from peer.extensions.collective.wire.voting import Electorate, Slot, tally_ballo
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.trusted_peers import is_trusted_name, is_trusted_peer
+from peer.trust.policy import Action, Classifier, allows, build_classifier
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.records import record, replace
 
@@ -69,7 +67,9 @@ def select_voters(peer: LocalPeer) -> tuple[str, ...]:
     In a team without agents, its other live members vote instead, except the stewards' mailboxes.
     """
     authorization = get_authorization(peer)
-    team = [name for name in authorization.active_members if is_trusted_name(peer, name)]
+    team = [
+        name for name in authorization.active_members if allows(peer, Action.COUNT_OPINION, name)
+    ]
     agents = [name for name in team if (member := authorization.find_member(name)) and member.host]
     available = {
         name
@@ -84,7 +84,7 @@ def select_voters(peer: LocalPeer) -> tuple[str, ...]:
 
 def list_team_votes(peer: LocalPeer) -> list[TeamVote]:
     """Return the proposals that were published in the local cluster for a team, newest first."""
-    is_trusted = cache(partial(is_trusted_peer, peer))
+    classifier = build_classifier(peer)
     passed = {choice.proposal for _, choice in peer.home[VoteStore].list_results()}
     regional_keys = get_regional_keys(peer)
     proposals = peer.home[VoteStore].list_proposals()
@@ -94,7 +94,7 @@ def list_team_votes(peer: LocalPeer) -> list[TeamVote]:
         message = peer.home.messages.get(proposal.id)
         if proposal.key in regional_keys or not message.has_content:
             continue
-        vote = _count_vote(peer, proposal, message, is_trusted, has_passed=proposal.hash in passed)
+        vote = _count_vote(peer, proposal, message, classifier, has_passed=proposal.hash in passed)
         if vote.state == "agreed":
             if proposal.key in decided_keys:
                 vote = replace(vote, state="outdated")
@@ -107,7 +107,7 @@ def _count_vote(
     peer: LocalPeer,
     proposal: StoredProposal,
     message: StoredMessage,
-    is_trusted: Callable[[str, str | None], bool],
+    classifier: Classifier,
     *,
     has_passed: bool,
 ) -> TeamVote:
@@ -116,12 +116,14 @@ def _count_vote(
         entry.key: member.name
         for member in filter(None, map(get_authorization(peer).find_member, names))
         for entry in member.keys
-        if is_trusted(peer.full_address(member.name), entry.key)
+        if classifier.allows_signer(Action.COUNT_OPINION, member.name, entry.key)
     }
     electors = Electorate(proposal.roster, proposal.hash, tuple(names), name_by_key)
     slot = electors.make_slot(proposal.key, proposal.version)
     tally = tally_ballots(electors, slot, peer.home[VoteStore].list_ballots(slot))
-    is_author_trusted = message.is_local or is_trusted(proposal.author, message.key)
+    is_author_trusted = message.is_local or classifier.allows_signer(
+        Action.SHOW_TEXT, proposal.author, message.key
+    )
     yes = tally.yes.get(proposal.choice, frozenset())
     if is_author_trusted and peer.short_name(proposal.author) in names:
         yes |= {peer.short_name(proposal.author)}

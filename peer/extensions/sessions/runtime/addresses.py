@@ -12,7 +12,7 @@ from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.governance.trusted_peers import is_trusted_name
+from peer.trust.policy import Action, allows
 from soma_protocol.errors import NotFoundError, UsageError
 
 
@@ -54,7 +54,7 @@ def _is_local_program(peer: LocalPeer, name: str) -> bool:
 
 def refuse_guest_with_program_name(peer: LocalPeer, name: str) -> None:
     """Raise `UsageError` if the sender may mean a local agent, but would reach a guest."""
-    if name not in PROGRAM_NAMES or is_trusted_name(peer, name):
+    if name not in PROGRAM_NAMES or allows(peer, Action.SHOW_TEXT, name):
         return
     if peer.caller.is_agent or peer.home.state.get(CONNECTED_PROGRAMS):
         raise UsageError(

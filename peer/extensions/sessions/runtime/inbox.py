@@ -27,7 +27,7 @@ from peer.kernel.mail.access import find_readable_ids, is_users_task
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.messages import StoredMessage
-from peer.trust.governance.message_trust import find_trusted_ids
+from peer.trust.policy import Action, find_allowed_ids
 
 
 def list_assigned_messages(home: Home, session_id: int) -> list[RoutedMessage]:
@@ -55,14 +55,16 @@ def list_unread_messages(peer: LocalPeer, session_id: int) -> list[RoutedMessage
     route_messages(peer)
     messages = list_assigned_messages(peer.home, session_id)
     if is_agent_home(peer.home):
-        trusted_ids = find_trusted_ids(peer, messages)
+        trusted_ids = find_allowed_ids(peer, Action.SHOW_TEXT, messages)
         return [message for message in messages if message.id in trusted_ids]
     if session_id == UNREGISTERED and not is_users_task(peer):
         messages = [message for message in messages if is_for_calling_agent(peer, message)]
     readable_ids = find_readable_ids(peer, messages)
     if session_id == UNREGISTERED:  # Only registered sessions inherit each other's questions.
         inherited = [message for message in messages if message.asker_id]
-        readable_ids -= {message.id for message in inherited} - find_trusted_ids(peer, inherited)
+        readable_ids -= {message.id for message in inherited} - find_allowed_ids(
+            peer, Action.SHOW_TEXT, inherited
+        )
     return [message for message in messages if message.id in readable_ids]
 
 

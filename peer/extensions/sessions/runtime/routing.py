@@ -10,7 +10,7 @@ message goes to the first of these:
 
 A message that names a program goes only to a session of that program, and waits for one. An agent's
 message to its own peer is for the user, and so is a turn's message that answers no session.
-A message that no agent may see (`peer.trust.governance.message_trust`) stays with the user.
+A message that no agent may see (`peer.trust.policy`) stays with the user.
 
 Assignments are made in a transaction and last until the session ends. Its unread messages are then
 routed again, and its updates go to its successor.
@@ -41,7 +41,7 @@ from peer.kernel.mail.access import STEWARD_KINDS, find_readable_ids
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.message_events import WITHHELD
-from peer.trust.governance.message_trust import explain_distrust, find_trusted_ids
+from peer.trust.policy import Action, explain_refusal, find_allowed_ids
 
 _INDEX_BATCH = 500  # Messages per transaction, so that other processes can write in between.
 
@@ -69,9 +69,9 @@ def _index_new_messages(peer: LocalPeer) -> None:
     while messages := peer.home.messages.get_by_row_ids(store.list_unindexed(_INDEX_BATCH)):
         heads = {message.id: load_readable_head(message) for message in messages}
         direct = [message for message in messages if message.audience == peer.address]
-        trusted_ids = find_trusted_ids(peer, direct)
+        trusted_ids = find_allowed_ids(peer, Action.SHOW_TEXT, direct)
         reasons = {
-            message.id: explain_distrust(peer, message)
+            message.id: explain_refusal(peer, message)
             for message in direct
             if message.id not in trusted_ids
         }

@@ -42,7 +42,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
 from peer.kernel.mail.wake_reasons import Reason
 from peer.kernel.storage.mail.messages import INTERNAL
-from peer.trust.governance.message_trust import explain_distrust, find_trusted_ids
+from peer.trust.policy import Action, explain_refusal, find_allowed_ids
 from soma_protocol import limits
 from soma_protocol.page import ALL
 
@@ -166,10 +166,10 @@ def _list_causes(
         for message in list_assigned_messages(home, session_id)
         if _is_addressed_to_agent(peer, message, session_id, mechanism) and is_undecided(message.id)
     ]
-    trusted_ids = find_trusted_ids(peer, messages)
+    trusted_ids = find_allowed_ids(peer, Action.WAKE, messages)
     for message in messages:
         if message.id not in trusted_ids:
-            plan.withheld[message.id] = explain_distrust(peer, message)
+            plan.withheld[message.id] = explain_refusal(peer, message)
             continue
         # Only a session is relied on to count. Any other replier could loop at depth 0.
         counts_depth = message.from_session is not None

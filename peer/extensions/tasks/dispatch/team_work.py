@@ -16,7 +16,7 @@ from peer.knowledge.insights.team_work import (
     list_announced_items,
     select_overlapping_work,
 )
-from peer.trust.governance.trusted_peers import is_trusted_name
+from peer.trust.policy import Action, allows
 
 _STATE_ORDER = ("queued", "running", "done")
 
@@ -75,7 +75,7 @@ def _list_tasks(peer: LocalPeer) -> Iterator[AnnouncedWork]:
         if (
             neighbour is None
             or neighbour.state in ("dead", "halted")
-            or not is_trusted_name(peer, name)
+            or not allows(peer, Action.SHOW_TEXT, name)
         ):
             continue
         for task in announced_tasks.load_tasks(peer, name):

@@ -34,10 +34,11 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery import pushes
 from peer.kernel.mail.publication import flush_feed, queue_publication, withdraw_insight
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.knowledge.insights.trust import filter_trustworthy, has_linked_input, list_writers
+from peer.knowledge.insights.trust import filter_trustworthy, has_linked_input
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad, is_pool_worker, list_squads_of
+from peer.trust.policy import build_classifier, list_writers
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.messages import Insight
@@ -168,8 +169,7 @@ def _may_have_linked_input(
     peer: LocalPeer, contributors: tuple[str, ...], recalled: list[KnowledgeNode]
 ) -> bool:
     """Return whether a linked cluster's text can have reached a task, such as through its text."""
-    circle = ReputationScorer(peer.home, peer.address).circle
-    is_from_agent = any(map(circle.is_agent, contributors))
+    is_from_agent = any(map(build_classifier(peer).is_agent, contributors))
     has_linked_text = is_from_agent and peer.home.knowledge.has_forwarded_items()
     return has_linked_text or any(map(has_linked_input, recalled))
 

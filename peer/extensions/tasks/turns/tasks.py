@@ -43,10 +43,9 @@ from peer.knowledge.insights.overlap import measure_overlap
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_run_policy
 from peer.trust.governance.home_peers import open_host
-from peer.trust.governance.message_trust import find_trusted_ids
 from peer.trust.governance.own_secrets import refuse_own_secrets
 from peer.trust.governance.refresh import read_local_documents
-from peer.trust.governance.trusted_peers import is_trusted_name
+from peer.trust.policy import Action, allows, find_allowed_ids
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
@@ -207,7 +206,7 @@ def _explain_staleness(agent: LocalPeer, turn: TurnRecord, cause: Cause) -> str:
     """Return what has happened to a cause since its turn began, or "" if it still holds."""
     if is_item_cause(cause.kind):
         message = find_message(agent, cause.subject)
-        if message is None or not find_trusted_ids(agent, [message]):
+        if message is None or not find_allowed_ids(agent, Action.WAKE, [message]):
             return f"message {cause.subject[:8]} was erased, or its sender is no longer trusted"
         later = [
             other
@@ -215,7 +214,7 @@ def _explain_staleness(agent: LocalPeer, turn: TurnRecord, cause: Cause) -> str:
             if other.row_id > turn.after_row_id and not (other.is_local or other.auto)
             if other.kind in ("note", "question", "answer", "alert")
         ]
-        if find_trusted_ids(agent, later):
+        if find_allowed_ids(agent, Action.WAKE, later):
             return f"message {cause.subject[:8]} has been answered or amended"
     elif cause.kind in ("schedule", "charter"):
         checklist = read_checklist(load_agent_config(agent.home).directory)
@@ -376,10 +375,7 @@ def _describe_result(agent: LocalPeer, host: LocalPeer, task: Task) -> str:
     """Return a task's result, or the reason for its state, unless a stranger had a part in it."""
     if task.awaiting_approval:
         return "It needs a steward's approval."
-    if not all(
-        is_trusted_name(agent, agent.short_name(address))
-        for address in _list_contributors(host, task)
-    ):
+    if not allows(agent, Action.SHOW_TASK, "", *_list_contributors(host, task)):
         return "Not shown, because a peer that you do not trust has worked on it."
     if task.state != "done":
         return task.question or task.reason

@@ -14,9 +14,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.views.activity import MAX_SCANNED, GroupKey, group_by, make_entry
 from peer.interfaces.views.models import RankedEntry
 from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.governance.trusted_peers import (
-    is_hidden_from_caller,
-)
+from peer.trust.policy import is_hidden_from_caller
 
 
 def summarize_finished_tasks(peer: LocalPeer, since_ms: int) -> Iterator[RankedEntry]:

@@ -41,7 +41,7 @@ from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.base.validation import format_label, parse_label
 from peer.kernel.delivery.cluster_budgets import find_exhausted_reason
 from peer.trust.governance.squads import describe_squad
-from peer.trust.governance.trusted_peers import is_hidden_from_caller
+from peer.trust.policy import is_hidden_from_caller
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError
 
