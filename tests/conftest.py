@@ -22,7 +22,7 @@ from hypothesis import HealthCheck, is_hypothesis_test, settings
 
 from peer.kernel.base.caller import AGENT_MARKERS
 from peer.kernel.extension_points import list_manifests
-from peer.service.scheduling import environment as user_environment
+from peer.service import environment as user_environment
 from soma_protocol.cache import enable_cache
 from tests.support import fork_server, scheduler_tools
 

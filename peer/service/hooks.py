@@ -12,7 +12,7 @@ if TYPE_CHECKING:  # The supervisor must not load the peer's modules.
     from peer.kernel.base.local_peer import LocalPeer
 
 # A `path` is a part of the account that names a file. A `shell` variable shows that the terminal
-# belongs to an agent program. `peer.service.scheduling.environment` explains the other kinds.
+# belongs to an agent program. `peer.service.environment` explains the other kinds.
 VariableKind = Literal["general", "account", "path", "secret", "shell"]
 Identities = Sequence[tuple[str, Identity]]  # Each with its directory.
 

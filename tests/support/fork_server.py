@@ -498,8 +498,8 @@ def _update_process_table(command: Sequence[str]) -> None:
 
 def _fork_children(server_path: str) -> None:
     """Make the commands of this server start their workers, turns and daemons through it."""
+    from peer.service import environment
     from peer.service.daemon import supervisor
-    from peer.service.scheduling import environment
 
     get_environment()  # Record it before a request replaces it.
     vars(environment)["start_background_process"] = partial(start_detached, server_path=server_path)

@@ -23,7 +23,7 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.shared_folder import start_watchdog
 from peer.kernel.extension_points import ExtensionPoint, list_hooks
 from peer.kernel.storage.paths import read_identity
-from peer.service.scheduling.environment import use_user_environment
+from peer.service.environment import use_user_environment
 from peer.trust.governance.home_peers import open_host
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace

@@ -197,7 +197,7 @@ def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
 
 
 def _start_process(peer: LocalPeer, turn: TurnRecord) -> subprocess.Popen[bytes]:
-    from peer.service.scheduling.environment import start_user_process
+    from peer.service.environment import start_user_process
 
     assert peer.folder is not None
     command = [*python_command("peer.agents.runner"), peer.folder, str(turn.id)]

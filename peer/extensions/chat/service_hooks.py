@@ -23,7 +23,7 @@ class ChatServiceHooks(ServiceHooks):
         if not name.startswith(("notify.", "telegram.")):
             return
         from peer.extensions.chat.notifier_exchange import share_targets
-        from peer.service.scheduling.environment import record_user_environment
+        from peer.service.environment import record_user_environment
 
         peer = open_peer()
         # Ticks will now start tasks, and a scheduler does not give them the user's PATH.

@@ -10,8 +10,8 @@ from peer.extensions.engines.sandbox.probe import find_missing_programs
 from peer.extensions.engines.settings import WORK
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage.paths import Identity
+from peer.service.environment import use_user_environment
 from peer.service.findings import Finding, Findings
-from peer.service.scheduling.environment import use_user_environment
 from soma_protocol.errors import SomaError
 
 

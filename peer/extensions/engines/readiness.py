@@ -12,8 +12,8 @@ from peer.extensions.engines.selection.engines import get_engine, list_missing_s
 from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import Identity
+from peer.service.environment import load_account
 from peer.service.findings import Findings, finding_warn
-from peer.service.scheduling.environment import load_account
 from peer.service.scheduling.service import is_service_enabled
 from soma_protocol.errors import SomaError
 

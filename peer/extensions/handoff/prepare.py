@@ -39,7 +39,7 @@ from peer.extensions.tasks.wire.tasks import AGENT
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, one_line
-from peer.service.scheduling.environment import record_user_environment
+from peer.service.environment import record_user_environment
 from peer.trust.governance.squads import list_own_machines
 from soma_protocol import wire
 from soma_protocol.errors import UsageError

@@ -7,7 +7,7 @@ import click
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.kernel.storage.paths import Identity
-from peer.service.scheduling.environment import record_user_environment
+from peer.service.environment import record_user_environment
 from peer.service.scheduling.install import (
     DEFAULT_INTERVAL,
     allow_service,

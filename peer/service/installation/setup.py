@@ -18,13 +18,13 @@ from peer.kernel.platform.programs import find_program
 from peer.kernel.storage.location import diagnose_network_drive
 from peer.kernel.storage.paths import Identity, get_identity_dir, list_identities
 from peer.service.doctor.schedule import check_schedules
+from peer.service.environment import record_user_environment
 from peer.service.findings import finding_critical, finding_warn
 from peer.service.installation.network import NetworkChoice, is_local_share
 from peer.service.installation.setup_steps import SETUP_STEPS, SetupResult, SetupStep
 from peer.service.installation.uninstall import set_aside_local_network
 from peer.service.scheduling import install, service, systemd
 from peer.service.scheduling.crontab import is_cron_running
-from peer.service.scheduling.environment import record_user_environment
 from peer.service.scheduling.host import Host
 from peer.service.scheduling.select import find_installed_scheduler
 from peer.trust.governance.squads import list_own_machines

@@ -11,7 +11,7 @@ import pytest
 from peer import Peer
 from peer.extensions.engines.selection.ranking import list_offered_engines
 from peer.kernel.platform.programs import find_program
-from peer.service.scheduling.environment import get_search_path
+from peer.service.environment import get_search_path
 from peer.trust.governance.squads import find_squad_coordinator
 from soma_protocol.governance.documents import Member, MemberKey, Roster
 from tests.support.peer_cli import PeerCli, make_network

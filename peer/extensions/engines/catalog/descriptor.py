@@ -37,7 +37,7 @@ class AgentProgram:
     session_id_variable = ""  # Holds the session's id, if one process runs several sessions.
     session_variable_prefixes: Sequence[str] = ()  # A shared daemon must not inherit these.
 
-    # Its login. `peer.service.scheduling.environment` explains the three kinds of variables.
+    # Its login. `peer.service.environment` explains the three kinds of variables.
     general_variables: Sequence[str] = ()
     account_patterns: Sequence[str] = ()  # Regular expressions for the names of variables.
     secret_patterns: Sequence[str] = ()  # Likewise.

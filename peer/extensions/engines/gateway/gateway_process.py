@@ -22,7 +22,7 @@ from peer.kernel.base.version import python_command
 from peer.kernel.platform.programs import resolve_command, restrict_search_path
 from peer.kernel.platform.temporary import open_temporary_directory
 from peer.kernel.platform.unix_sockets import open_private_address
-from peer.service.scheduling.environment import PROXY_VARIABLES
+from peer.service.environment import PROXY_VARIABLES
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 
 from peer.kernel.base.config.settings import environment_name, list_secret_settings
-from peer.service.scheduling.environment import (
+from peer.service.environment import (
     CERTIFICATE_VARIABLES,
     PROXY_VARIABLES,
     TOOLCHAIN_VARIABLES,

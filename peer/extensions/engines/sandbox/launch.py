@@ -22,7 +22,7 @@ from peer.extensions.engines.sandbox.toolchains import program_paths, system_dir
 from peer.kernel.platform.programs import find_program, require_program
 from peer.kernel.platform.shell import join_posix, quote_posix
 from peer.kernel.storage.paths import get_default_home
-from peer.service.scheduling.environment import PROXY_VARIABLES
+from peer.service.environment import PROXY_VARIABLES
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 

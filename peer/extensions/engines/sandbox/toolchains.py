@@ -17,7 +17,7 @@ from peer.extensions.engines.sandbox.installations import Installations
 from peer.extensions.engines.sandbox.paths import match_paths, read_text
 from peer.extensions.engines.sandbox.projects import is_project_source, is_shared
 from peer.kernel.platform.programs import absolute_path_entries, find_program
-from peer.service.scheduling.environment import CERTIFICATE_VARIABLES
+from peer.service.environment import CERTIFICATE_VARIABLES
 from soma_protocol.records import record
 
 _UNIX_DIRECTORIES = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/etc", "/opt")

@@ -26,7 +26,7 @@ from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_files import remove_stored_tokens
 from peer.kernel.base.text import one_line
-from peer.service.scheduling.environment import PROXY_VARIABLES, override_environment
+from peer.service.environment import PROXY_VARIABLES, override_environment
 
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 

@@ -19,7 +19,7 @@ from peer.extensions.engines.state_keys import ENGINE_COOLDOWN
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.programs import find_program
 from peer.kernel.platform.shell import split_command
-from peer.service.scheduling.environment import get_search_path
+from peer.service.environment import get_search_path
 from soma_protocol import DAY_MS
 
 ALL_PAUSED_REASON: Final = "all engines (agent programs) are temporarily unavailable"

@@ -36,7 +36,7 @@ from peer.extensions.engines.turns.protection import (
     restore_directory,
 )
 from peer.kernel.base.text import one_line
-from peer.service.scheduling.environment import load_account, override_environment
+from peer.service.environment import load_account, override_environment
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

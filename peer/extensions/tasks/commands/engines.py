@@ -18,7 +18,7 @@ from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.kernel.base.text import format_minute
-from peer.service.scheduling.environment import load_account, record_user_environment
+from peer.service.environment import load_account, record_user_environment
 
 Json = dict[str, Any]
 

@@ -21,7 +21,7 @@ from peer.kernel.base.departure import begin_process_departure
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import format_count
 from peer.kernel.storage.paths import Identity, read_identity
-from peer.service.scheduling.environment import use_user_environment
+from peer.service.environment import use_user_environment
 
 
 @click.command(cls=PeerCommand, examples=["peer work", "peer work --as core"])

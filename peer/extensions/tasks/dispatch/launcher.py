@@ -45,8 +45,8 @@ from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.process_trees import CAN_LEAVE_PROCESS_TREE
 from peer.kernel.platform.sleep import SleepInhibitor, is_inhibitor_installed
 from peer.kernel.storage.paths import get_home_root, write_private
+from peer.service.environment import start_user_process
 from peer.service.scheduling.demand import update_service_demand
-from peer.service.scheduling.environment import start_user_process
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError
 

@@ -18,7 +18,7 @@ from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.state_keys import DEFAULT_MODEL
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.kernel.base.local_peer import LocalPeer
-from peer.service.scheduling.environment import load_account, use_user_environment
+from peer.service.environment import load_account, use_user_environment
 from soma_protocol.errors import UsageError
 
 

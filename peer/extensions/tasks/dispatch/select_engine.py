@@ -33,7 +33,7 @@ from peer.extensions.tasks.storage.rows import AgentRun, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.kernel.base.local_peer import LocalPeer
-from peer.service.scheduling.environment import load_account
+from peer.service.environment import load_account
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import record

@@ -17,7 +17,7 @@ from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.kernel.base import lock
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
-from peer.service.scheduling.environment import list_own_secrets, load_account
+from peer.service.environment import list_own_secrets, load_account
 
 _START_MS = 60_000  # A worker that has claimed a task starts or postpones it within this time.
 _POLL_INTERVAL_MS = 500

@@ -30,7 +30,7 @@ from peer.extensions.tasks.wire.task_messages import Lack
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SHELL
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.paths import make_private_folder, write_private
-from peer.service.scheduling.environment import load_account
+from peer.service.environment import load_account
 from peer.trust.governance.own_secrets import mask_own_secrets
 from peer.trust.governance.squads import list_own_machines
 

@@ -63,7 +63,7 @@ from peer.kernel.base.repository import find_repository
 from peer.kernel.base.validation import check_utf8
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.attachments import screen_agent_file
-from peer.service.scheduling.environment import record_user_environment
+from peer.service.environment import record_user_environment
 from peer.trust.governance.own_secrets import refuse_closed_path, refuse_own_secrets
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.squads import (

@@ -46,7 +46,7 @@ from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import validate_text, validate_topics
 from peer.kernel.storage.paths import make_private_folder
-from peer.service.scheduling.environment import encode_shell_account
+from peer.service.environment import encode_shell_account
 from peer.trust.governance.charter_rules import PolicyDecision
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError

@@ -29,7 +29,7 @@ from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
 from peer.kernel.base.text import one_line
-from peer.service.scheduling.environment import load_account
+from peer.service.environment import load_account
 from soma_protocol.records import field_names, record, replace
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from peer.extensions.tasks.repository.network_access import (
     list_access_requests,
 )
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
-from peer.service.scheduling.environment import record_user_environment
+from peer.service.environment import record_user_environment
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
 from tests.extensions.engines.sandbox.support import (

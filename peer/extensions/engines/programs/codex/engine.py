@@ -37,7 +37,7 @@ from peer.kernel.base.caller import RUN_VARIABLES
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.programs import require_program
 from peer.kernel.storage.paths import make_private_folder
-from peer.service.scheduling.environment import PROXY_VARIABLES
+from peer.service.environment import PROXY_VARIABLES
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

@@ -20,6 +20,7 @@ from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, format_exact_duration, format_usd
 from peer.kernel.storage.paths import list_identities
+from peer.service.environment import record_user_environment
 from peer.service.installation.agent_options import AgentOptions
 from peer.service.installation.hosted_agents import (
     AddedAgent,
@@ -29,7 +30,6 @@ from peer.service.installation.hosted_agents import (
     plan_removal,
     remove_agent,
 )
-from peer.service.scheduling.environment import record_user_environment
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.stewards.signing import SigningSession
 from soma_protocol.errors import NotFoundError

@@ -15,7 +15,7 @@ from peer.interfaces.formatting import output
 from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage.paths import Identity
-from peer.service.scheduling.environment import record_user_environment
+from peer.service.environment import record_user_environment
 from peer.service.scheduling.install import (
     inspect_schedule,
     install_schedule,
