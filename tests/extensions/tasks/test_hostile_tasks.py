@@ -20,7 +20,7 @@ from peer.kernel.base.config import settings
 from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.mail.attachments import AttachmentSource
 from peer.kernel.mail.send import send_items
-from peer.service.scheduling import environment as user_environment
+from peer.service import environment as user_environment
 from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace

@@ -37,7 +37,7 @@ from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import Home
 from peer.kernel.storage.database import Database
-from peer.service.scheduling import environment as user_environment
+from peer.service import environment as user_environment
 from peer.simulation.drive import Killed
 from peer.simulation.machine import VirtualClock
 from peer.simulation.rng import SeededRng

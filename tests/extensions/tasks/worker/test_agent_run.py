@@ -31,8 +31,8 @@ from peer.kernel.base import lock
 from peer.kernel.base.child_process import TaskProcess
 from peer.kernel.base.config import settings, settings_editor
 from peer.kernel.base.local_peer import LocalPeer
+from peer.service import environment as user_environment
 from peer.service.environment import record_user_environment
-from peer.service.scheduling import environment as user_environment
 from peer.service.ticks.runner import run_monitored_tick
 from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, FolderNetwork

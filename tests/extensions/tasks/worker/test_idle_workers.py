@@ -17,7 +17,7 @@ from peer.extensions.tasks.worker.methods import reload_settings
 from peer.kernel.base import lock
 from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.base.local_peer import LocalPeer
-from peer.service.scheduling import environment as user_environment
+from peer.service import environment as user_environment
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import open_local_peer
