@@ -23,7 +23,7 @@ import inspect
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import cached_property, partial, update_wrapper
+from functools import cached_property, update_wrapper
 from types import NoneType, UnionType
 from typing import (
     TYPE_CHECKING,
@@ -34,7 +34,6 @@ from typing import (
     Literal,
     NamedTuple,
     ParamSpec,
-    Protocol,
     Self,
     TypeVar,
     Union,
@@ -50,20 +49,27 @@ from peer.kernel.extension_points import list_manifests
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 if TYPE_CHECKING:
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.interfaces.handle import PeerHandle
 
 P = ParamSpec("P")
 S = TypeVar("S")
 T = TypeVar("T")
 # The user may always call an operation, as a command or from Python. `agent` allows the same to
 # agents. The others add it to the dashboard, the chat, or the tools of one kind of MCP server.
-CallerKind = Literal["agent", "form", "chat", "turn", "session", "task"]
+ServerKind = Literal["turn", "session", "task"]
+CallerKind = Literal["agent", "form", "chat", ServerKind]
 _AGENT_CALLERS = frozenset(("agent", "turn", "session", "task"))
 _operations: dict[str, Operation[Any, ..., Any]] = {}
 
 
 class Note(str):
     """A line that explains a result. A command prints it on stderr."""
+
+    __slots__ = ()
+
+
+class IdLine(str):
+    """A line with only the ID of a new item. A tool labels it, and a form can lead to its page."""
 
     __slots__ = ()
 
@@ -78,6 +84,7 @@ class Result(NamedTuple, Generic[T]):
         json: The JSON document, if it differs from `value`.
         error: An error that is reported after the result, such as that it awaits an approval.
             In Python, `value` states the same.
+        on_shown: Runs once the result has reached the caller, for example to mark it as read.
     """
 
     value: T
@@ -85,6 +92,29 @@ class Result(NamedTuple, Generic[T]):
     warnings: Iterable[str | None] = ()
     json: object = None
     error: SomaError | None = None
+    on_shown: Callable[[], None] = lambda: None
+
+    def list_problems(self) -> list[str]:
+        """Return the warnings and the error, for an interface that shows them with the text."""
+        return [str(problem) for problem in (*self.warnings, self.error) if problem]
+
+
+class Tool(NamedTuple):
+    """The MCP tool of an operation, if it differs from the command. Each request pays for its size.
+
+    Attributes:
+        servers: The kinds of server that have it. They need not be repeated in `callers`.
+        name: Its name, instead of the operation's words.
+        description: Its description, instead of the summary and the help of each parameter.
+        parameters: The names of the parameters that it has, separated by spaces, instead of all.
+        defaults: Other defaults, which also apply to the parameters that it lacks.
+    """
+
+    servers: Sequence[ServerKind]
+    name: str = ""
+    description: str = ""
+    parameters: str = ""
+    defaults: Mapping[str, object] = {}
 
 
 class Param(NamedTuple):
@@ -131,12 +161,24 @@ class Parameter(NamedTuple):
         return self.default is inspect.Parameter.empty
 
     @property
+    def is_flag(self) -> bool:
+        """Whether it is either on or off."""
+        return self.kind is bool
+
+    @property
+    def choices(self) -> tuple[str, ...]:
+        """The values of a `Literal`, or else none."""
+        return get_args(self.kind)
+
+    @property
+    def option(self) -> str:
+        """The name of its option on the command line."""
+        return self.details.option or f"--{self.name.replace('_', '-')}"
+
+    @property
     def click_type(self) -> click.ParamType[Any]:
         """The converter from text to one value."""
-        if get_origin(self.kind) is Literal:
-            return click.Choice(get_args(self.kind))
-        converter: click.ParamType[Any] = click.types.convert_type(self.kind)
-        return converter
+        return click.Choice(self.choices) if self.choices else click.types.convert_type(self.kind)
 
     def validate(self, value: Any) -> Any:
         """Return a given value in its normal form, or raise `UsageError`."""
@@ -155,16 +197,11 @@ class Parameter(NamedTuple):
         return self.details.parse(value) if self.details.parse else value
 
 
-class _HasLocalPeer(Protocol):
-    @property
-    def local(self) -> LocalPeer: ...
-
-
 class Operation(Generic[S, P, T]):
     """A typed function with its permitted callers. Assigned in the class `Peer`, it is a method.
 
-    Its first parameter, the subject, is a `LocalPeer`, or a `SigningSession` if it `signs`. See
-    `operation` for the attributes.
+    Its first parameter, the subject, is a `LocalPeer`, or a `SigningSession` if it `signs`. One
+    that must start quickly takes a `PeerHandle`. See `operation` for the attributes.
     """
 
     def __init__(
@@ -173,6 +210,7 @@ class Operation(Generic[S, P, T]):
         words: str,
         *,
         callers: Sequence[CallerKind],
+        tools: Sequence[Tool],
         examples: Sequence[str],
         is_query: bool,
         publishes: bool,
@@ -181,7 +219,8 @@ class Operation(Generic[S, P, T]):
         update_wrapper(self, function)
         self.function = function
         self.words = words
-        self.callers = frozenset(callers)
+        self.callers = frozenset(callers).union(*(tool.servers for tool in tools))
+        self.tools = tools
         self.examples = examples
         self.is_query = is_query
         self.publishes = publishes
@@ -189,15 +228,40 @@ class Operation(Generic[S, P, T]):
 
     def __call__(self, subject: S, /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Run the operation from Python, and return its value."""
-        arguments = inspect.signature(self.function).bind(subject, *args, **kwargs).arguments
-        return self.run(subject, dict(list(arguments.items())[1:])).value
+        return self._run_from_python(subject, *args, **kwargs).value
 
     @overload
     def __get__(self, peer: None, owner: type) -> Self: ...
     @overload
-    def __get__(self, peer: _HasLocalPeer, owner: type) -> Callable[P, T]: ...
+    def __get__(self, peer: PeerHandle, owner: type) -> Callable[P, T]: ...
     def __get__(self, peer: Any, owner: type) -> Any:
-        return self if peer is None else update_wrapper(partial(self, peer.local), self.function)
+        def method(*args: Any, **kwargs: Any) -> T:
+            result = self._run_from_python(self.get_subject(peer), *args, **kwargs)
+            if warnings := list(result.warnings):
+                peer.warning = next(filter(None, warnings), None)
+            return result.value
+
+        return self if peer is None else update_wrapper(method, self.function)
+
+    def _run_from_python(self, subject: S, /, *args: Any, **kwargs: Any) -> Result[T]:
+        arguments = inspect.signature(self.function).bind(subject, *args, **kwargs).arguments
+        result = self.run(subject, dict(list(arguments.items())[1:]))
+        result.on_shown()
+        return result
+
+    def get_subject(self, peer: PeerHandle) -> Any:
+        """Return a handle's `LocalPeer`, or the handle itself if the function takes that."""
+        annotation = next(iter(inspect.signature(self.function).parameters.values())).annotation
+        return peer if "PeerHandle" in str(annotation) else peer.local
+
+    def read_fields(self, fields: Mapping[str, Any]) -> dict[str, Any]:
+        """Convert the fields of a form or a tool to arguments: split lists, and drop empty ones."""
+        lists = {each.name for each in self.parameters if each.is_multiple}
+        return {
+            name: value.replace(",", " ").split() if name in lists else value
+            for name, value in fields.items()
+            if value not in (None, "")
+        }
 
     def run(
         self, subject: S, arguments: Mapping[str, Any], via: CallerKind | None = None
@@ -238,6 +302,11 @@ class Operation(Generic[S, P, T]):
         text = inspect.getdoc(self.function) or ""
         return re.split(r"\n\n(?:Args|Returns|Raises):\n", text)[0]
 
+    @property
+    def summary(self) -> str:
+        """The first paragraph of the docstring."""
+        return self.description.partition("\n\n")[0]
+
     @cached_property
     def parameters(self) -> list[Parameter]:
         """The parameters after the subject."""
@@ -270,6 +339,7 @@ def operation(
     *,
     examples: Sequence[str],
     callers: Sequence[CallerKind] = (),
+    tools: Sequence[Tool] = (),
     is_query: bool = False,
     publishes: bool = False,
     signs: bool = False,
@@ -280,6 +350,7 @@ def operation(
         words: Its command, such as `task tell`.
         examples: The command lines that end its help.
         callers: The callers that it has besides the user; see `CallerKind`.
+        tools: Its MCP tools, where they differ from the command.
         is_query: Whether it changes nothing, so that its command fails if the output is lost.
         publishes: Whether its text leaves the home, so that its command has `--allow-secret`.
         signs: Whether it signs as a steward, so that its command has the passphrase options.
@@ -290,6 +361,7 @@ def operation(
             function,
             words,
             callers=callers,
+            tools=tools,
             examples=examples,
             is_query=is_query,
             publishes=publishes,

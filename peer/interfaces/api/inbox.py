@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from peer.interfaces.api.base import PeerBase
+from peer.interfaces.handle import PeerHandle
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.hooks import MailHooks
 from peer.kernel.storage import state_keys
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 RECEIVE_TIMEOUT_MS = 2_000
 
 
-class InboxApi(PeerBase):
+class InboxApi(PeerHandle):
     """`Peer` methods that read received and sent items."""
 
     def inbox(

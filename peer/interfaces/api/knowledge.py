@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from peer.interfaces.api.base import PeerBase
+from peer.interfaces.handle import PeerHandle
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.extension_points import list_hooks
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _MAX_SUMMARIES = 10  # Of each agent, in one search.
 
 
-class KnowledgeApi(PeerBase):
+class KnowledgeApi(PeerHandle):
     """`Peer` methods that query the local knowledge graph."""
 
     def recall(

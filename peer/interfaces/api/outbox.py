@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING
 
-from peer.interfaces.api.base import PeerBase
+from peer.interfaces.handle import PeerHandle
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.extension_points import list_hooks
 from soma_protocol import canonical
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from soma_protocol.messages import Body, Severity
 
 
-class OutboxApi(PeerBase):
+class OutboxApi(PeerHandle):
     """`Peer` methods that send direct messages and publish items to all peers."""
 
     def send(

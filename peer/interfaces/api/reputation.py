@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from peer.interfaces.api.base import PeerBase
+from peer.interfaces.handle import PeerHandle
 
 if TYPE_CHECKING:
     from peer.interfaces.views.reputation import Expert, ReputationSummary
 
 
-class ReputationApi(PeerBase):
+class ReputationApi(PeerHandle):
     """`Peer` methods for reputation scores and expert lookup."""
 
     def reputation(self, name: str | None = None) -> list[ReputationSummary]:

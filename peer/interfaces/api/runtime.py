@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from peer.interfaces.api.base import PeerBase
+from peer.interfaces.handle import PeerHandle
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.caller import get_agent_name
 from soma_protocol import DAY_MS
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from peer.kernel.base.tick_report import TickReport
 
 
-class RuntimeApi(PeerBase):
+class RuntimeApi(PeerHandle):
     """`Peer` methods that run the peer and report its status and that of its neighbours."""
 
     def tick(self, progress: Callable[[int, int, str], None] | None = None) -> TickReport:

@@ -10,6 +10,7 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
+from peer.interfaces.handle import PeerHandle
 from peer.interfaces.locator import Locator
 from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_agent_name
 from peer.kernel.extension_points import list_hooks
@@ -18,7 +19,6 @@ from peer.kernel.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_mar
 from soma_protocol.errors import HomeError, SomaError
 
 if TYPE_CHECKING:
-    from peer.interfaces.api.base import PeerBase
     from peer.interfaces.api.inbox import InboxApi
     from peer.interfaces.api.outbox import OutboxApi
     from peer.interfaces.api.peer import Peer
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from peer.kernel.storage import Home
     from peer.kernel.storage.paths import Identity
 
-PeerT = TypeVar("PeerT", bound="PeerBase")
+PeerT = TypeVar("PeerT", bound="PeerHandle")
 
 
 class Invocation(Locator):
@@ -71,6 +71,12 @@ class Invocation(Locator):
 
         peer = Peer(*self.identity(), exit_on_hang=True, defer_key=defer_key)
         return self._bind_caller(peer)
+
+    def open_handle(self, *, defer_key: bool = False) -> PeerHandle:
+        """Like `open_peer`, but without the methods of the Python API."""
+        return self._bind_caller(
+            PeerHandle(*self.identity(), exit_on_hang=True, defer_key=defer_key)
+        )
 
     def open_outbox(self, *, defer_key: bool = False) -> OutboxApi:
         """Open only the sending API of the selected peer, which loads faster than `Peer`."""

@@ -25,7 +25,7 @@ def build_command(operation: Operation[Any, ..., Any]) -> click.Command:
 
             subject = open_signing(invocation, arguments.pop("passphrase_file"))
         else:
-            subject = invocation.open_outbox(defer_key=operation.is_query).local
+            subject = operation.get_subject(invocation.open_handle(defer_key=operation.is_query))
         print_operation_result(
             invocation, operation.run(subject, arguments), is_query=operation.is_query
         )
@@ -73,9 +73,8 @@ def _declare_parameter(parameter: Parameter) -> Callable[[Any], Any]:
     help = parameter.help.removesuffix(".") + "; repeatable" * parameter.is_multiple
     if parameter.default and not parameter.is_required:
         help += f"  [default: {parameter.default}]"
-    name = details.option or f"--{parameter.name.replace('_', '-')}"
-    option = partial(click.option, name, parameter.name, help=help)
-    if parameter.kind is bool:
+    option = partial(click.option, parameter.option, parameter.name, help=help)
+    if parameter.is_flag:
         return option(is_flag=True, default=None)
     return option(
         type=parameter.click_type,
@@ -110,5 +109,8 @@ def print_operation_result(
     print_value(invocation, result.value if result.json is None else result.json, select_output)
     for warning in result.warnings:
         output.print_warning(warning)
+    if is_query:
+        output.ensure_output_written()
+    result.on_shown()
     if result.error is not None:
         raise result.error

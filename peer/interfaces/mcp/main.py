@@ -18,8 +18,10 @@ from peer.interfaces.api.hooks import CommandHooks
 from peer.interfaces.formatting import output
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp import turn_tools
+from peer.interfaces.mcp.operation_tools import list_operation_handlers
 from peer.interfaces.mcp.runner import ToolRunner
 from peer.interfaces.mcp.toolbox import Toolbox
+from peer.interfaces.operation import ServerKind
 from peer.kernel.base.caller import (
     TASK_VARIABLE,
     TURN_VARIABLE,
@@ -81,12 +83,14 @@ def build_server(
     toolbox = Toolbox(locator, ToolRunner(locator, get_session_id))
     if kind == "turn":
         toolbox.add(*turn_tools.HANDLERS)
+    if kind != "task":  # The tools of a task depend on its rights, which its extension knows.
+        toolbox.add(*list_operation_handlers(kind))
     for add_tools in _TOOLS.load_all(kind):
         add_tools(toolbox)
     return toolbox.build_server()
 
 
-def _get_server_kind() -> str:
+def _get_server_kind() -> ServerKind:
     if os.environ.get(TURN_VARIABLE):
         return "turn"
     return "task" if os.environ.get(TASK_VARIABLE) else "session"

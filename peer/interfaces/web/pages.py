@@ -13,6 +13,7 @@ from functools import cache, partial
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.operation import find_operation
 from peer.interfaces.web import (
     actions,
     charts,
@@ -21,6 +22,7 @@ from peer.interfaces.web import (
     knowledge,
     messages,
     network,
+    operation_forms,
     spending,
     team,
 )
@@ -54,9 +56,10 @@ _CORE_PAGES = Pages(
         "/knowledge/{id}": knowledge.build_insight_page,
         "/network": network.build_network_page,
         "/spending": spending.build_usage_page,
+        "/run": operation_forms.build_commands_page,
     },
-    forms=actions.FORM_ROUTES,
-    text_fields=("text",),
+    forms={"/run/{path:path}": operation_forms.submit_form, **actions.FORM_ROUTES},
+    text_fields=("text", "reason"),
 )
 
 
@@ -148,6 +151,7 @@ def _load_templates() -> Environment:
     environment.globals.update(
         liveness_history=charts.draw_liveness_history,
         parts=_list_templates,
+        get_operation=find_operation,
         box_height=graphs.BOX_HEIGHT,
         identicon=charts.draw_identicon,
         progress_bar=charts.draw_progress_bar,
@@ -177,6 +181,7 @@ def _build_menu() -> list[tuple[str, str]]:
         ("/knowledge", "Knowledge"),
         ("/network", "Network"),
         ("/spending", "Spending"),
+        ("/run", "Commands"),
     ]
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+from collections.abc import Sequence
 
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.locator import Locator
@@ -64,11 +65,23 @@ def run_steward_command(
         TimedOutError: The command did not finish in time.
         SomaError: The command failed. The message is the command's own.
     """
+    options = [f"--reason={reason}"] if reason else []
+    return run_as_steward(peer, [*command.split(), *options, "--", target], passphrase)
+
+
+def run_as_steward(peer: Peer, words: Sequence[str], passphrase: str) -> str:
+    """Run a command line, which contains `--`, as the local steward, and return its output.
+
+    Raises:
+        HumanNeededError: This home has no steward key for the peer.
+        TimedOutError: The command did not finish in time.
+        SomaError: The command failed. The message is the command's own.
+    """
     steward = find_local_steward(peer)
     if steward is None:
         raise HumanNeededError(
-            f"the dashboard of {peer.name} cannot sign as a steward; run `peer {command} {target}`"
-            " on the machine that has the steward's key"
+            f"the dashboard of {peer.name} cannot sign as a steward",
+            "do this on the machine that has the steward's key",
         )
     environment = {
         name: value for name, value in os.environ.items() if not name.startswith("PEER_")
@@ -81,11 +94,12 @@ def run_steward_command(
         "--as",
         steward.name,
     ]
-    options += [f"--reason={reason}"] if reason else []
-    options += ["--passphrase-fd", "0"] if passphrase else []
+    if passphrase:
+        end = words.index("--")
+        words = [*words[:end], "--passphrase-fd", "0", *words[end:]]
     try:
         result = subprocess.run(
-            [*PEER_COMMAND, *command.split(), *options, "--", target],
+            [*PEER_COMMAND, *options, *words],
             input=passphrase.encode(),
             capture_output=True,
             env=environment,
@@ -99,7 +113,7 @@ def run_steward_command(
         ) from error
     if result.returncode:
         last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise SomaError(last_line.removeprefix("peer: ") or f"`peer {command}` failed")
+        raise SomaError(last_line.removeprefix("peer: ") or "the command failed")
     read_local_documents(peer.local)  # Make the result visible without waiting for a tick.
     return result.stdout.decode(errors="replace").strip()
 

@@ -57,6 +57,7 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import format_quoted_text, format_search_hit
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.locator import Locator
+from peer.interfaces.mcp.operation_tools import list_operation_handlers
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolHandler, ToolRunner, check_range
 from peer.interfaces.mcp.toolbox import Toolbox
 from peer.kernel.base.caller import TASK_VARIABLE, CallingTask
@@ -126,6 +127,7 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     if confinement.is_trusted(owner, tools.task):
         # Only the user's own words may lead an agent to withdraw an insight (TRUST-4).
         sending_handlers = [send_message, server.share_insight, rate_insight]
+        sending_handlers += list_operation_handlers("task")
     return [*map(make_tool, handlers + sending_handlers)]
 
 

@@ -1,4 +1,4 @@
-"""The base class of the `Peer` mixins, which opens an identity's database on first use."""
+"""A selected identity, whose database, settings and key are loaded only when they are needed."""
 
 from __future__ import annotations
 
@@ -18,8 +18,13 @@ if TYPE_CHECKING:
     from peer.kernel.storage.paths import Identity
 
 
-class PeerBase:
-    """Base class of `Peer`: one identity whose database and `LocalPeer` are opened on first use."""
+class PeerHandle:
+    """One identity, whose database and `LocalPeer` are opened on first use. `Peer` extends it.
+
+    Attributes:
+        warning: The warning of the last call that can give one, such as that `inbox` could not
+            receive new messages, or None.
+    """
 
     def __init__(
         self,

@@ -1,0 +1,84 @@
+"""An operation that one file declares is a command, a function, an MCP tool and a form."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from importlib import import_module
+from pathlib import Path
+
+import click
+import pytest
+
+from peer import Peer
+from peer.interfaces.cli import main
+from peer.interfaces.cli.commands.message import group
+from peer.interfaces.locator import Locator
+from peer.interfaces.mcp.main import build_server
+from peer.kernel.base.caller import TURN_VARIABLE
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.sample_operation import install_sample_operation
+from tests.support.web_client import WebClient
+
+GREETING = "hello hello ada from core"
+
+
+@pytest.fixture(scope="module")
+def cli(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
+    return make_network(tmp_path_factory.mktemp("network"))
+
+
+@pytest.fixture(autouse=True)
+def greeting(tmp_path: Path) -> Iterator[None]:
+    with install_sample_operation(tmp_path):
+        yield
+    group.commands.pop("greet", None)
+
+
+def test_operation_is_a_command_with_json(cli: PeerCli, capsys: pytest.CaptureFixture[str]) -> None:
+    words = ["message", "greet", "ada", "--times", "2", "--home", str(cli.home), "--as", "core"]
+    assert main(words) == 0
+    assert capsys.readouterr().out == f"{GREETING}\n"
+    assert main([*words, "--json"]) == 0
+    assert json.loads(capsys.readouterr().out) == {"text": GREETING}
+
+
+def test_operation_is_a_python_function(cli: PeerCli) -> None:
+    greet = import_module("peer_extensions.greeting.operations.message").greet
+    with Peer.open(home=str(cli.home), name="core") as peer:
+        assert greet(peer.local, "ada", times=2) == {"text": GREETING}
+
+
+def test_operation_is_a_tool(cli: PeerCli, monkeypatch: pytest.MonkeyPatch) -> None:
+    mcp = pytest.importorskip("mcp")
+    monkeypatch.setenv(TURN_VARIABLE, "turn.json")
+    with click.Context(click.Command("mcp")):
+        server = build_server(Locator(home=str(cli.home), name="core", environment={}))
+
+    async def call() -> None:
+        async with mcp.Client(server) as client:
+            tools = {tool.name: tool for tool in (await client.list_tools()).tools}
+            assert tools["message_greet"].description == "Greet NAME. times: Number of greetings."
+            assert tools["message_greet"].input_schema["required"] == ["name"]
+            answer = await client.call_tool("message_greet", {"name": "ada", "times": 2})
+            assert answer.content[0].text == GREETING
+
+    pytest.importorskip("anyio").run(call)
+
+
+def test_operation_has_a_form_on_the_dashboard(cli: PeerCli) -> None:
+    client = WebClient(cli, "core").log_in()
+    form_id = client.find_form_id(client.get("/run"), "/run/message/greet")
+    assert GREETING in client.post("/run/message/greet", form=form_id, name="ada", times="2")
+    assert GREETING in client.post("/run/message/greet", form=form_id, name="a second click")
+    client.post("/run/message/greet", 400, name="ada", times="many")
+
+
+def test_operation_that_allows_no_form_has_no_route(cli: PeerCli) -> None:
+    WebClient(cli, "core").log_in().post("/run/squad/coordinator", 404, squad="dev", name="core")
+
+
+@pytest.mark.parametrize("target", ["//evil.example", "/\\evil.example", "https://evil.example"])
+def test_form_leads_only_to_a_page_of_the_dashboard(cli: PeerCli, target: str) -> None:
+    client = WebClient(cli, "core").log_in()
+    assert "<h1>Commands</h1>" in client.post("/run/message/greet", name="ada", next=target)

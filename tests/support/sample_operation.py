@@ -1,0 +1,55 @@
+"""An extension whose only code is one operation, which every interface must present."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from peer.interfaces import operation
+from peer.kernel import extension_points
+
+MANIFEST = """\
+from peer.kernel.manifest import Manifest
+
+class Extension(Manifest):
+    pass
+"""
+OPERATION = '''\
+from peer.interfaces.operation import Result, operation
+
+@operation(
+    "message greet",
+    callers=("agent", "form", "chat", "turn", "session"),
+    examples=["peer message greet ada"],
+)
+def greet(peer, name: str, *, times: int = 1) -> Result[dict]:
+    """Greet NAME.
+
+    Args:
+        times: Number of greetings.
+    """
+    text = f"{'hello ' * times}{name} from {peer.name}"
+    return Result({"text": text}, [text])
+'''
+
+
+@contextmanager
+def install_sample_operation(directory: Path) -> Iterator[None]:
+    """Install the operation `message greet` in this process, within a `with` block."""
+    package = directory / "peer_extensions" / "greeting"
+    (package / "operations").mkdir(parents=True)
+    (package / "__init__.py").write_text(MANIFEST, encoding="utf-8")
+    (package / "operations" / "message.py").write_text(OPERATION, encoding="utf-8")
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.syspath_prepend(directory)
+            patch.setattr(extension_points, "_manifests", [])
+            yield
+    finally:
+        operation._operations.pop("message greet", None)
+        for name in [name for name in sys.modules if name.startswith("peer_extensions")]:
+            del sys.modules[name]
