@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.kernel.base.caller import Caller
-from peer.kernel.base.secret_formats import mask_home_directory
+from peer.kernel.base.secrets import mask_home_directory
 from peer.knowledge.insights.curation import activity, editing
 from peer.knowledge.insights.curation.comparison import texts_conflict
 from peer.knowledge.insights.feedback import send_feedback

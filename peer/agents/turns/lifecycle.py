@@ -17,7 +17,7 @@ from peer.agents.turns.briefing import describe_cause
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.result import TurnResult
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line, truncate
 from peer.kernel.mail.replies import send_reply
 from peer.kernel.storage import state_keys, statistics
@@ -124,7 +124,7 @@ def record_summary(peer: LocalPeer, summary: str, follow_up_ms: int | None = Non
     now_ms = peer.clock.wall_ms()
     with peer.home.transaction():
         turn = get_running_turn(peer)
-        peer.home.turns.update_turn(turn.id, summary=_clean_summary(summary))
+        peer.home.turns.update_turn(turn.id, summary=_clean_summary(peer, summary))
         if follow_up_ms is not None:
             text = f"You set this follow-up in turn {turn.id}."
             cause = Cause("follow_up", str(turn.id), "pending", now_ms, text, turn.depth)
@@ -133,8 +133,9 @@ def record_summary(peer: LocalPeer, summary: str, follow_up_ms: int | None = Non
             )
 
 
-def _clean_summary(text: str) -> str:
-    return truncate(mask_secrets(text.strip()), MAX_SUMMARY_CHARS).encode(errors="replace").decode()
+def _clean_summary(peer: LocalPeer, text: str) -> str:
+    masked = mask_secrets(text.strip(), peer)
+    return truncate(masked, MAX_SUMMARY_CHARS).encode(errors="replace").decode()
 
 
 def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
@@ -173,14 +174,16 @@ def _record_end(
 ) -> None:
     home = peer.home
     now_ms = peer.clock.wall_ms()
-    error = one_line(mask_secrets(result.error), MAX_ERROR_CHARS)  # Guests read the heartbeat.
+    error = one_line(
+        mask_secrets(result.error, peer), MAX_ERROR_CHARS
+    )  # Guests read the heartbeat.
     remarks = [f"[{one_line(text, MAX_ERROR_CHARS)}]" for text in result.remarks[:MAX_REMARKS]]
     home.turns.update_turn(
         turn.id,
         outcome="failed" if error else "done",
         is_postponed=result.is_stopped or result.is_unavailable,
         ended_at=now_ms,
-        summary="\n".join([turn.summary or _clean_summary(result.text), *remarks]).strip(),
+        summary="\n".join([turn.summary or _clean_summary(peer, result.text), *remarks]).strip(),
         error=error,
     )
     if result.is_unavailable:

@@ -27,6 +27,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
+from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.transfer.artifacts import unpack_pending
 from peer.extensions.tasks.views.tasks import get_displayed_state
 from peer.interfaces.api.peer import Peer
@@ -67,14 +68,15 @@ def build_task(peer: Peer, entry: Entry, *, includes_files: bool = True) -> Row:
         return _build_from_message(peer, entry)
     task = peer.home[TaskStore].get(entry.id)
     state, explanation = _map_task_state(peer, task)
+    mask = open_detector(peer.local, task).mask
     artifacts = []
     if state == "COMPLETED":
-        artifacts = [{"artifactId": "result", "parts": [{"text": task.result or ""}]}]
+        artifacts = [{"artifactId": "result", "parts": [{"text": mask(task.result or "")}]}]
         artifacts += _build_file_artifacts(peer, task, MAX_FILE_BYTES if includes_files else 0)
     return {
         "id": entry.id,
         "contextId": entry.context,
-        "status": _build_status(entry, state, explanation, task.since_ms),
+        "status": _build_status(entry, state, mask(explanation), task.since_ms),
         "artifacts": artifacts,
         "history": [_build_message(entry, entry.id, "ROLE_USER", task.text)],
     }
@@ -132,17 +134,18 @@ def _build_from_message(peer: Peer, entry: Entry) -> Row:
         state = "COMPLETED"
         explanation = ""
         changed_ms = peer.home.messages.get(answers[0].id).stored_at
+    mask = open_detector(peer.local).mask
     requests = [message for message in thread if message.id == entry.id]
     return {
         "id": entry.id,
         "contextId": entry.context,
         "status": _build_status(entry, state, explanation, changed_ms),
         "artifacts": [
-            {"artifactId": reply.id, "parts": [{"text": reply.text}]} for reply in answers
+            {"artifactId": reply.id, "parts": [{"text": mask(reply.text)}]} for reply in answers
         ],
         "history": [
             *(_build_message(entry, request.id, "ROLE_USER", request.text) for request in requests),
-            *(_build_message(entry, reply.id, "ROLE_AGENT", reply.text) for reply in answers),
+            *(_build_message(entry, reply.id, "ROLE_AGENT", mask(reply.text)) for reply in answers),
         ],
     }
 

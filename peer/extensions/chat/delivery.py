@@ -13,9 +13,11 @@ from typing import NamedTuple
 
 from peer.extensions.chat.content import Notification
 from peer.extensions.chat.state_keys import NOTIFICATION_BACKOFF, NOTIFICATIONS_SENT
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.task_secrets import open_detector
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, format_minute, format_timestamp
-from soma_protocol import HOUR_MS, canonical
+from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 
 FIRST_RETRY_DELAY_MS = 60_000
@@ -84,9 +86,11 @@ def deliver_notifications(
     is_waiting = 0 < backoff.retry_at_ms - peer.clock.wall_ms() <= backoff.delay_ms
 
     if retry_now or not is_waiting or not unsent:
+        recent = peer.home[TaskStore].list_recent(peer.clock.wall_ms() - DAY_MS) if unsent else []
+        mask = open_detector(peer, *recent).mask
         try:
             for key in unsent[:_MAX_NOTIFICATIONS_PER_SCAN]:
-                channel.send(by_key[key])
+                channel.send(by_key[key]._replace(text=mask(by_key[key].text)))
                 sent.append(key)
                 with peer.home.transaction():
                     state.put(sent_key, canonical.encode(sent))

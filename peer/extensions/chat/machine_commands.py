@@ -14,8 +14,8 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.task_secrets import open_detector
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.mail.replies import send_reply
 from peer.kernel.mail.send import Sent, build_message_body, send_items
@@ -57,8 +57,9 @@ def format_task_list(peer: LocalPeer) -> str:
     tasks = list_chat_tasks(peer)
     if not tasks:
         return f"{peer.name} has no open or recent tasks"
+    mask = open_detector(peer, *tasks[:_MAX_LISTED_TASKS]).mask
     lines = [
-        f"{task.id[:8]} {qualify_state(task)}: {one_line(mask_secrets(task.text), 60)}"
+        f"{task.id[:8]} {qualify_state(task)}: {one_line(mask(task.text), 60)}"
         for task in tasks[:_MAX_LISTED_TASKS]
     ]
     if omitted := len(tasks) - len(lines):

@@ -6,7 +6,6 @@ another attempt. A request for output is stored until the task's worker has answ
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
@@ -15,7 +14,6 @@ from peer.extensions.chat.content import quote_text
 from peer.extensions.chat.state_keys import TELEGRAM_TAILS
 from peer.extensions.chat.task_commands import is_acting_notifier, submit_chat_command
 from peer.extensions.code.merging.refresh import refresh_queues
-from peer.extensions.engines.export.masking import Masker, collect_secrets
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
@@ -24,12 +22,13 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import record_chat_message
 from peer.extensions.tasks.submission.drafts import reject_draft
 from peer.extensions.tasks.task_paths import get_task_dir
+from peer.extensions.tasks.task_secrets import list_task_directories, open_detector
 from peer.extensions.tasks.transfer.attempt_logs import MAX_ATTEMPT_BYTES, read_log_tail
 from peer.extensions.tasks.transfer.live_output import request_output
 from peer.extensions.tasks.views.tasks import describe_agent
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.base.text import one_line
 from peer.kernel.extension_points import list_hooks
 from soma_protocol import canonical
@@ -166,20 +165,10 @@ def send_tails(peer: LocalPeer, bot_id: str, send: Callable[[str], None]) -> Non
             peer.home.state.put(TELEGRAM_TAILS[bot_id], canonical.encode(tails))
 
 
-def _mask_log(peer: LocalPeer, task: Task, log: str) -> str:
-    """Mask known formats, and the values in files such as `.env`, which a task may have read."""
-    top = task.options.repo
-    if not (task.is_own and os.path.isdir(top)):
-        return mask_secrets(log)
-    try:
-        return Masker(peer, top, collect_secrets(top, ())).mask(log)
-    except (OSError, SomaError):
-        return f"(its secrets cannot be masked; use `peer task log {task.id[:8]}`)"
-
-
 def _format_tail(peer: LocalPeer, task: Task, *, is_current: bool) -> str:
     # Masking comes first, because a credential that is cut is no longer recognized.
-    log = _mask_log(peer, task, read_log_tail(get_task_dir(peer, task.id), MAX_ATTEMPT_BYTES))
+    detector = SecretDetector(peer, list_task_directories(peer, task), includes_settings=True)
+    log = detector.mask(read_log_tail(get_task_dir(peer, task.id), MAX_ATTEMPT_BYTES))
     tail = "\n".join(log.rstrip()[-_MAX_TAIL_CHARS:].splitlines()[-_MAX_TAIL_LINES:])
     lines = [format_task(peer, task)]
     if not is_current:
@@ -192,5 +181,6 @@ def format_task(peer: LocalPeer, task: Task) -> str:
     """Return a task's state and title, with its quoted question, result or reason."""
     outcome = task.question if task.state == "needs_input" else task.result or task.reason
     state = qualify_state(task) + (f" ({agent})" if (agent := describe_agent(peer, task)) else "")
-    title = one_line(mask_secrets(task.text), 80)
-    return f"{task.id[:8]} {state}: {title}{quote_text(mask_secrets(outcome or ''))}"
+    mask = open_detector(peer, task).mask
+    title = one_line(mask(task.text), 80)
+    return f"{task.id[:8]} {state}: {title}{quote_text(mask(outcome or ''))}"

@@ -39,7 +39,7 @@ from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.wire.task_messages import MAX_CHAT_MESSAGES
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.mail.mailbox import Mailbox
 from peer.trust.governance.squads import list_own_machines

@@ -12,6 +12,7 @@ from http import HTTPStatus
 from typing import Any
 
 from peer.kernel.base import version
+from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.base.text import one_line
 from soma_protocol.records import record
 
@@ -48,9 +49,7 @@ class HttpResponse:
 
     def redact(self, text: str) -> str:
         """Remove the request's secrets from a text, because a server may echo a key."""
-        for secret in self.secrets:
-            text = text.replace(secret, "…")
-        return text
+        return SecretDetector(values=self.secrets).mask(text)
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):

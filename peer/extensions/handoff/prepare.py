@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from peer.extensions.engines.base.conversation import Conversation, format_conversation
-from peer.extensions.engines.export.masking import Masker, collect_secrets
+from peer.extensions.engines.export.masking import create_mask
 from peer.extensions.engines.export.reader import describe_error
 from peer.extensions.handoff.destination import (
     choose_destination,
@@ -86,7 +86,7 @@ def prepare_handoff(
         raise UsageError("a handoff always runs in the sandbox; remove no_sandbox")
     source = select_source(peer, options.repo or os.curdir, session)
     if text and (peer.caller.is_agent or get_agent_name(peer.caller)):
-        text = Masker(peer, source.root, collect_secrets(source.root, ())).mask(text)
+        text = create_mask(peer, source.root)(text)
     options = replace(options, repo=source.root, uncommitted=True, private=True)
     if active := [task for task in _list_handoffs(peer, source) if task.is_handed_off]:
         key = _compute_key(peer, source, text, options, capture_uncommitted(peer, source.root).tree)

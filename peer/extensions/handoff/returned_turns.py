@@ -16,14 +16,14 @@ from peer.extensions.engines.base.conversation import (
 )
 from peer.extensions.engines.base.transcript import read_transcript, summarize_call
 from peer.extensions.engines.catalog import get_program
-from peer.extensions.engines.export.masking import Masker, collect_secrets
+from peer.extensions.engines.export.masking import create_mask
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import CONVERSATION, FILES, get_task_dir
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.platform.shell import quote_argument
 
@@ -95,10 +95,9 @@ def insert_returned_turns(
         with suppress(OSError):
             sent = Path(get_task_dir(peer, task.id), FILES, CONVERSATION).read_text("utf-8")
             position = len(parse_conversation(sent))
-        masker = Masker(peer, task.options.repo, collect_secrets(task.options.repo, ()))
         combined[position:position] = [
             ConversationEntry("notice", "Another agent continued here. Its turns are untrusted."),
-            *list_returned_turns(peer, task, masker.mask),
+            *list_returned_turns(peer, task, create_mask(peer, task.options.repo)),
             ConversationEntry("notice", "The user took that agent's work back."),
         ]
     return combined

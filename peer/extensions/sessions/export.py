@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
 from pathlib import Path
@@ -18,7 +18,7 @@ from typing import NamedTuple
 from peer.extensions.engines.base.conversation import Conversation, ConversationEntry
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.catalog.descriptor import AgentProgram
-from peer.extensions.engines.export.masking import Masker, collect_secrets
+from peer.extensions.engines.export.masking import create_mask
 from peer.extensions.engines.export.reader import GAP, MAX_PARTS, FilePart, SessionReader
 from peer.extensions.memory.markdown.files import locate_program_directory
 from peer.extensions.sessions.runtime.waking import contains_wake_notice
@@ -86,9 +86,9 @@ def export_conversation(peer: LocalPeer, program: str, session_id: str, top: str
             variable = descriptor.personal_directory[1]
             return _report_failure(f"{program} has not saved it, or has another {variable}")
         parts, is_complete = _list_parts(reader, path)
-        masker = Masker(peer, top, collect_secrets(top, parts))
+        mask = create_mask(peer, top, parts)
         entries = chain([] if is_complete else [GAP], reader.read_entries(parts))
-        conversation = _select_entries(_prepare_entries(entries, masker))
+        conversation = _select_entries(_prepare_entries(entries, mask))
     except (OSError, SomaError) as error:
         return _report_failure(str(error))
     if not any(entry.kind in ("user", "summary") for entry in conversation.entries):
@@ -125,12 +125,12 @@ def _list_parts(reader: SessionReader, path: Path) -> tuple[list[FilePart], bool
 
 
 def _prepare_entries(
-    entries: Iterable[ConversationEntry], masker: Masker
+    entries: Iterable[ConversationEntry], mask: Callable[[str], str]
 ) -> Iterator[ConversationEntry]:
     for kind, original in entries:
         if len(original) < _MAX_WAKE_NOTICE_CHARS and contains_wake_notice(original):
             continue
-        text = original and masker.mask(original).strip()
+        text = original and mask(original).strip()
         if (excess := len(text) - MAX_ENTRY_CHARS[kind]) > 0:
             half = MAX_ENTRY_CHARS[kind] // 2
             text = f"{text[:half]}\n[{excess} characters omitted]\n{text[-half:]}"

@@ -177,7 +177,7 @@ def parse_shared_folder(path: str) -> str:
 
 def parse_path(path: str) -> str:
     """Expand `~` in a path. Raise `HumanNeededError` if it is closed to a calling agent."""
-    from peer.trust.governance.own_secrets import refuse_closed_path
+    from peer.trust.governance.secret_screening import refuse_closed_path
 
     expanded = expand_user_path(path)
     refuse_closed_path(expanded)

@@ -24,7 +24,7 @@ from peer.kernel.base.caller import UNREGISTERED, Caller, CallingTask
 from peer.kernel.base.local_peer import stat_identity_files
 from peer.kernel.base.untrusted import escape_framing_tags
 from peer.service.daemon.upgrade import is_installation_replaced
-from peer.trust.governance.own_secrets import refuse_own_secrets
+from peer.trust.governance.secret_screening import refuse_secrets
 from soma_protocol.errors import SomaError, UsageError
 
 if TYPE_CHECKING:
@@ -180,7 +180,8 @@ class ToolRunner:
         @wraps(handler)
         async def call(*args: Any, **kwargs: Any) -> str:
             def run(peer: Peer) -> Iterable[str]:
-                refuse_own_secrets(peer.local, "\n".join(map(str, kwargs.values())), "the call")
+                text = "\n".join(map(str, kwargs.values()))
+                refuse_secrets(peer.local, text, "the call", is_public=False)
                 return handler(peer, *args, **kwargs)
 
             return await self.run_handler(run)

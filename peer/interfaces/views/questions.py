@@ -8,7 +8,7 @@ from peer.interfaces.views.models import ActionItem
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.caller import TURN_PROGRAM, format_author
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import format_count, format_timestamp, one_line
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.hooks import get_routing

@@ -37,11 +37,13 @@ class CallingTask:
         repository: The identifier of the task's repository, or None if it has none.
         wake_depth: The wake depth of the turn in which a session submitted it or its ancestor.
         id: The task's id.
+        directories: The directories whose environment files it may have read.
     """
 
     repository: str | None
     wake_depth: int
     id: str
+    directories: tuple[str, ...] = ()
 
 
 @record

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 import zlib
+from contextlib import suppress
 
 from peer.kernel.platform.encoding import decode_losslessly
 from soma_protocol import limits
@@ -58,6 +59,20 @@ def find_repository(directory: str) -> Repository | None:
     if branch == ".invalid" or not branch.isprintable():
         branch = ""
     return Repository(to_wire_name(name), root, branch, normalize_url(origin[1]) if origin else "")
+
+
+def list_working_trees(directory: str) -> list[str]:
+    """Return the tops of all working trees of the repository that contains a directory."""
+    repository = find_repository(directory)
+    git_directory = _find_git_directory(repository.root) if repository else None
+    if repository is None or git_directory is None:
+        return []
+    common = os.path.normpath(os.path.join(git_directory, _read_text(git_directory, "commondir")))
+    links = [common]
+    with suppress(OSError), os.scandir(os.path.join(common, "worktrees")) as entries:
+        links += [os.path.join(entry, _read_text(entry.path, "gitdir")) for entry in entries]
+    tops = [os.path.dirname(link) for link in links if os.path.basename(link) == ".git"]
+    return list(dict.fromkeys([repository.root, *tops]))
 
 
 def identify_repository(directory: str, *, timeout_s: float = 30.0) -> str | None:

@@ -1,7 +1,7 @@
-"""Recognise credentials in known formats, to keep them out of the shared folder.
+"""The formats of credentials that `peer.kernel.base.secrets` recognises.
 
 Only formats with a distinctive prefix or structure are recognised, so that commit ids, hashes and
-prose cause no false alarms. A bare password cannot be recognised.
+prose cause no false alarms.
 
 Every message passes through this module. A pattern is therefore compiled only if the text contains
 one of the format's literal markers, which ordinary text does not.
@@ -9,11 +9,8 @@ one of the format's literal markers, which ordinary text does not.
 
 from __future__ import annotations
 
-import os
 import re
-from collections.abc import Iterator
-
-MASK = "[secret]"  # It is shorter than any secret, so a masked text stays within its size limit.
+from collections.abc import Iterator, Sequence
 
 # The prefixes of the secrets that this software generates.
 KEY_PREFIX = "soma_key_"
@@ -58,8 +55,10 @@ _PREFIXED_TOKEN = (
 
 # Each entry has a description, literal markers of which a match contains one, and a pattern. If the
 # pattern has a group named `secret`, only that part is masked.
-_FORMATS: tuple[tuple[str, tuple[str, ...], str], ...] = (
-    ("a key, code or token of a peer network", _OWN_MARKERS, _OWN_SECRET),
+_Format = tuple[str, tuple[str, ...], str]
+OWN_FORMAT = ("a key, code or token of a peer network", _OWN_MARKERS, _OWN_SECRET)
+_FORMATS: tuple[_Format, ...] = (
+    OWN_FORMAT,
     ("a private key", ("PRIVATE KEY",), _PRIVATE_KEY),
     (
         "a private key",
@@ -154,39 +153,13 @@ def _group_markers() -> dict[str, list[str]]:
 _MARKERS_BY_CHARACTER = _group_markers()
 
 
-def find_secret(text: str) -> str | None:
-    """Return a description of a secret in a text, such as "a GitHub token", or None."""
-    return next((description for description, _, _ in _locate_secrets(text)), None)
-
-
-def list_secrets(text: str) -> list[tuple[str, str]]:
-    """Return the description and the text of each secret in a text."""
-    return [(description, text[start:end]) for description, start, end in _locate_secrets(text)]
-
-
-def mask_secrets(text: str) -> str:
-    """Return a text in which each secret is replaced by `MASK`."""
-    parts = []
-    position = 0
-    for start, end in sorted((start, end) for _, start, end in _locate_secrets(text)):
-        if start >= position:
-            parts += [text[position:start], MASK]
-        position = max(position, end)
-    return "".join([*parts, text[position:]])
-
-
-def mask_prefixed_secrets(text: str) -> str:
-    """Mask only the keys, codes and tokens that this software generates."""
-    if not any(map(text.__contains__, _OWN_MARKERS)):
-        return text
-    return re.sub(_OWN_SECRET, MASK, text, flags=re.ASCII)
-
-
-def _locate_secrets(text: str) -> Iterator[tuple[str, int, int]]:
-    """Yield the description, start and end of each secret. They may overlap."""
+def locate_formats(
+    text: str, formats: Sequence[_Format] = _FORMATS
+) -> Iterator[tuple[str, int, int]]:
+    """Yield the description, start and end of each credential. They may overlap."""
     if not _contains_marker(text):
         return
-    for description, markers, pattern in _FORMATS:
+    for description, markers, pattern in formats:
         if not any(map(text.__contains__, markers)):
             continue
         for match in re.finditer(pattern, text, re.ASCII):
@@ -207,9 +180,3 @@ def _is_placeholder(candidate: str) -> bool:
     """Return whether a match is the kind of stand-in that documentation uses."""
     lowered = candidate.lower()
     return lowered.endswith(("xxxxxx", "-here", "_here"))
-
-
-def mask_home_directory(text: str) -> str:
-    """Write the user's directory as `~` in a text."""
-    home = os.path.expanduser("~").rstrip(os.sep)
-    return re.sub(rf"(?<![\w.]){re.escape(home)}(?![\w-])", "~", text) if home else text

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import UNITS_MS
 from soma_protocol import limits
 from soma_protocol.errors import UsageError

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import find_secret, mask_secrets
+from peer.kernel.base.secrets import find_secret, mask_secrets
 from peer.kernel.delivery.hooks import DeliveryHooks, may_disclose
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.health.self_checks import CheckResult, run_check
 from peer.kernel.storage.problems import Problem
@@ -130,7 +130,7 @@ def _publish_alert(peer: LocalPeer, text: str, severity: Severity, re: str | Non
         re=re,
         thread=re,
     )
-    public_text = mask_secrets(text)[: health_issues.MAX_TEXT_CHARS]
+    public_text = mask_secrets(text, peer)[: health_issues.MAX_TEXT_CHARS]
     item = build_item(head, Alert(text=public_text, severity=severity))
     peer.home.sent.add([item], ALL, now_ms)
     return item.id

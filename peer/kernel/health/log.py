@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from peer.kernel.base import lock
 from peer.kernel.base.clock import Clock
-from peer.kernel.base.secret_formats import mask_prefixed_secrets
+from peer.kernel.base.secrets import mask_own_secrets
 from peer.kernel.platform.dates import format_utc
 from peer.kernel.platform.locks import lock_for_append
 from peer.kernel.storage.paths import make_private_folder, open_private
@@ -57,7 +57,7 @@ class PeerLog:
         time = format_log_time(self._clock.wall_ms())
         entry: LogEntry = {"time": time, "level": level, "event": event, "peer": self._peer}
         entry |= {key: _truncate_value(value) for key, value in fields.items()}
-        line = mask_prefixed_secrets(json.dumps(entry, default=str)).replace("\x7f", "\\u007f")
+        line = mask_own_secrets(json.dumps(entry, default=str)).replace("\x7f", "\\u007f")
         with self._thread_lock, suppress(OSError, HomeError):
             self._append(f"{line}\n".encode())
 
@@ -151,5 +151,5 @@ def _has_partial_last_line(descriptor: int) -> bool:
 
 def _truncate_value(value: object) -> object:
     if isinstance(value, str) and len(value) > MAX_VALUE_CHARS:
-        return f"{mask_prefixed_secrets(value)[:MAX_VALUE_CHARS]} …"
+        return f"{mask_own_secrets(value)[:MAX_VALUE_CHARS]} …"
     return value

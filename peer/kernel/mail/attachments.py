@@ -17,10 +17,10 @@ from hashlib import sha256
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_formats import KEY_PREFIX
+from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.platform.files import O_BINARY, O_NONBLOCK
 from peer.kernel.storage.mail.blobs import CHUNK_BYTES
-from peer.trust.governance.own_secrets import refuse_closed_path, refuse_own_secrets
-from peer.trust.governance.secret_screening import refuse_secrets
+from peer.trust.governance.secret_screening import refuse_closed_path, refuse_secrets
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, RuleError, UsageError
 from soma_protocol.file_encryption import decrypt_parts, decrypted_parts_size, encrypt_parts
@@ -40,10 +40,12 @@ class AttachmentSource:
     Attributes:
         name: The file name that recipients see.
         read: Returns the content in chunks, from the start on every call.
+        directory: The directory that it comes from, whose secrets it must not contain.
     """
 
     name: str
     read: Callable[[], Iterable[bytes]]
+    directory: str = ""
 
 
 def make_file_source(path: str) -> AttachmentSource:
@@ -55,7 +57,8 @@ def make_file_source(path: str) -> AttachmentSource:
     refuse_closed_path(path)
     name = os.fsencode(os.path.basename(path)).decode("utf-8", "replace")
     safe_name = "".join("_" if ord(char) < 32 or 127 <= ord(char) < 160 else char for char in name)
-    return AttachmentSource(safe_name[-MAX_NAME_CHARS:], lambda: _read_chunks(path))
+    directory = os.path.dirname(os.path.abspath(path))
+    return AttachmentSource(safe_name[-MAX_NAME_CHARS:], lambda: _read_chunks(path), directory)
 
 
 def screen_agent_file(peer: LocalPeer, path: str) -> None:
@@ -81,6 +84,7 @@ def screen_attachment(
     if not is_public and not get_agent_name(peer.caller):
         return source  # Neither check applies to a file that a user sends privately.
     label = f"the attachment {source.name}"
+    detector = SecretDetector(peer, [source.directory])
     is_screened = False
 
     def read() -> Iterator[bytes]:
@@ -90,10 +94,9 @@ def screen_attachment(
             return
         overlap = b""
         for chunk in source.read():
-            text = (overlap + chunk).decode("latin-1")
-            refuse_own_secrets(peer, text, label)
-            if is_public and (b"\0" not in chunk or KEY_PREFIX in text):
-                refuse_secrets(peer.caller, text, label)
+            text = (overlap + chunk).decode(errors="replace")
+            is_text = b"\0" not in chunk or KEY_PREFIX in text
+            refuse_secrets(peer, text, label, is_public=is_public and is_text, detector=detector)
             overlap = chunk[-_OVERLAP_BYTES:]
             yield chunk
         is_screened = True

@@ -26,7 +26,7 @@ from peer.trust.governance.charter_rules import (
     MAX_AUTO_SENDS_PER_HOUR,
     is_within_auto_send_limit,
 )
-from peer.trust.governance.secret_screening import mask_body_secrets
+from peer.trust.governance.secret_screening import screen_body
 from soma_protocol import canonical, limits
 from soma_protocol.effect import (
     Effect,
@@ -124,7 +124,7 @@ def _queue_reply(
         return False, [f"{label} refused: {reason}"]
     try:
         head = _build_reply_head(peer, effect.body, _get_reply_target(effect, received))
-        reply = build_item(head, mask_body_secrets(effect.body))
+        reply = build_item(head, screen_body(peer, effect.body, is_automatic=True))
         if "@" in peer.short_name(audience) and len(reply.data) > limits.relayed_bytes_max:
             raise ValueError(
                 f"messages to another cluster are limited to {limits.relayed_bytes_max} bytes"

@@ -36,7 +36,7 @@ from peer.knowledge.questions.lookup import find_answering_insight
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import is_muted
-from peer.trust.governance.secret_screening import mask_body_secrets
+from peer.trust.governance.secret_screening import screen_body
 from peer.trust.governance.squads import list_own_squads, list_squads_of
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.handler import FoundInsight, Received, is_direct_question
@@ -303,7 +303,7 @@ class _FollowUp:
         options = ItemOptions(
             re=re or question.id, thread=head.thread or question.id, depth=parent_depth + 1
         )
-        item = compose_item(peer, mask_body_secrets(body), options)
+        item = compose_item(peer, screen_body(peer, body, is_automatic=True), options)
         with peer.home.transaction():
             if decision.verdict == "notice":
                 peer.home.approvals.count_action("notice", decision.effect, decision.kind)

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Literal
 
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.delivery import pushes
 from peer.kernel.extension_points import list_hooks
@@ -120,7 +120,7 @@ def _rate_insight(
     body: Endorsement | Dispute = Endorsement()
     if verdict == "wrong":
         # A secret that is cut short would no longer be recognised.
-        summary = one_line(mask_secrets(reason), MAX_REASON_CHARS)
+        summary = one_line(mask_secrets(reason, peer), MAX_REASON_CHARS)
         body = Dispute(reason=summary or DEFAULT_REASON)
     thread = insight.item.head.thread or insight.id
     is_routine = may_wait and (audience, thread) == (ALL, insight.id) and not earlier

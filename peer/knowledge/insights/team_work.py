@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.knowledge.insights.beliefs import ANNOUNCEMENT_ACTIVE_DAYS
 from peer.knowledge.insights.overlap import MAX_OVERLAPS, measure_overlap

@@ -31,7 +31,7 @@ from peer.trust.governance.charter_rules import (
     is_within_auto_send_limit,
 )
 from peer.trust.governance.decision_subjects import DECISION_SUBJECTS, DecisionSubjects
-from peer.trust.governance.secret_screening import mask_body_secrets
+from peer.trust.governance.secret_screening import screen_body
 from soma_protocol import DAY_MS, canonical, limits, wire
 from soma_protocol.governance.effective import RUN_EFFECT
 from soma_protocol.messages import (
@@ -222,7 +222,7 @@ def compose_automatic(
         priority=priority,
         attachments=attachments,
     )
-    return build_item(head, mask_body_secrets(body))
+    return build_item(head, screen_body(peer, body, is_automatic=True))
 
 
 def _update_no_mailbox_problem(peer: LocalPeer, pending_count: int) -> None:

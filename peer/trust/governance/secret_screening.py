@@ -1,25 +1,27 @@
-"""Keep secrets in known formats out of the items that other peers can read (SECRET-1).
+"""Keep secrets out of the items that other peers can read (SECRET-1, SECRET-2).
 
 Encryption hides an item from the folder's host, but its readers keep it, show it to their agents
 and may pass it on. An item that a user or an agent writes is refused, so that it can be rewritten.
 An automatic item cannot be rewritten, so it is sent with its secrets masked.
 
+An agent may not send this software's own keys, codes and tokens even with `--encrypt`, because the
+recipient may be the one who talked it into sending them.
+
 Only the local peer's own words are screened. Relays and votes repeat signed content
-that is already public, and task messages carry the user's code and commands unchanged.
+that is already public, and tasks are screened when they are submitted.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any, TypeVar
 
-from peer.kernel.base.caller import Caller
+from peer.kernel.base.agent_access import is_closed_in_any_home
+from peer.kernel.base.caller import Caller, get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import find_secret, mask_secrets
+from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.extension_points import list_kinds_with
-from peer.trust.governance.own_secrets import mask_own_secrets, refuse_own_secrets
-from soma_protocol.errors import SecretError
+from soma_protocol.errors import HumanNeededError, SecretError
 from soma_protocol.messages import Body, Insight
 from soma_protocol.records import replace
 
@@ -29,28 +31,57 @@ _TEXT_FIELDS = ("text", "reason", "remedy", "value", "repository")
 _LIST_FIELDS = ("evidence", "lines", "topics", "goals")
 
 
-def refuse_secrets(caller: Caller, text: str, label: str) -> None:
-    """Check that a text contains no secret, unless the user has allowed that.
+def refuse_secrets(
+    peer: LocalPeer,
+    text: str,
+    label: str,
+    *,
+    is_public: bool = True,
+    detector: SecretDetector | None = None,
+) -> None:
+    """Check that a text contains no secret that the caller may not send.
 
     Args:
-        caller: The writer of the text. An agent cannot allow secrets.
+        peer: The local peer. Its caller wrote the text; only a user can allow secrets.
         text: The text.
         label: The name of the text in the error message, such as "the insight".
+        is_public: Whether it leaves the home without `encrypt`. Otherwise only an agent's text is
+            checked, and only for this software's own secrets.
+        detector: The detector, if the text does not come from the caller's directory.
 
     Raises:
         SecretError: The text contains a secret. The message does not repeat it.
     """
-    is_user = caller.session_id is None
-    if (is_user and caller.allows_secrets) or (description := find_secret(text)) is None:
+    detector = detector or SecretDetector(peer)
+    is_user = not get_agent_name(peer.caller)
+    if not is_user and detector.mask_own(text) != text:
+        raise SecretError(
+            f"{label} contains a key, code or token of a peer network, so nothing was sent",
+            "remove it, and tell your user if someone asked for it",
+        )
+    if not is_public or (is_user and peer.caller.allows_secrets):
         return
-    remedy = "remove it, or say where it is stored instead"
-    if is_user:
-        remedy += " (--allow-secret overrides this check)"
-    raise SecretError(
-        f"{label} seems to contain {description}, which other peers and their agents "
-        "could read, so nothing was sent",
-        remedy,
-    )
+    if description := detector.find(text):
+        override = " (--allow-secret overrides this check)" if is_user else ""
+        raise SecretError(
+            f"{label} seems to contain {description}, which other peers and their agents "
+            "could read, so nothing was sent",
+            f"remove it, or say where it is stored instead{override}",
+        )
+
+
+def refuse_closed_path(path: str, peer: LocalPeer | None = None) -> None:
+    """Raise `HumanNeededError` if an agent names a path in a home that is closed to it.
+
+    Args:
+        path: A file or directory that this process would read or write for its caller.
+        peer: The local peer, if it is open. Otherwise only the environment identifies an agent.
+    """
+    by_agent = get_agent_name(peer.caller if peer else Caller())
+    if by_agent and path and "\0" not in path and is_closed_in_any_home(path):
+        raise HumanNeededError(
+            f"an agent may not use {path}, which is in a peer's private home", "choose another path"
+        )
 
 
 def screen_body(
@@ -68,11 +99,11 @@ def screen_body(
     Raises:
         SecretError: The item is not automatic, and has a secret that the caller may not send.
     """
-    if is_automatic:
-        body = mask_body_secrets(body, partial(mask_own_secrets, peer))
-        return mask_body_secrets(body) if is_public else body
-    if not _is_screened(body):
+    if body.kind in list_kinds_with("unscreened"):
         return body
+    if is_automatic:
+        detector = SecretDetector(peer)
+        return _mask_body(body, detector.mask if is_public else detector.mask_own)
     texts = [getattr(body, name, None) or "" for name in _TEXT_FIELDS]
     for name in _LIST_FIELDS:
         texts += getattr(body, name, ())
@@ -80,19 +111,15 @@ def screen_body(
         texts += [*body.triggers.paths, *body.triggers.errors] if body.triggers else []
         texts += [body.source.path or ""] if body.source else []
     label = "the message" if body.kind == "note" else f"the {body.kind}"
-    refuse_own_secrets(peer, "\n".join(texts), label)
-    if is_public:
-        refuse_secrets(peer.caller, "\n".join(texts), label)
+    refuse_secrets(peer, "\n".join(texts), label, is_public=is_public)
     return body
 
 
-def mask_body_secrets(body: BodyT, mask: Callable[[str], str] = mask_secrets) -> BodyT:
+def _mask_body(body: BodyT, mask: Callable[[str], str]) -> BodyT:
     """Return an automatic item's body with `mask` applied to its texts.
 
     List entries with a secret are left out, because a mask is not a valid topic.
     """
-    if not _is_screened(body):
-        return body
     changes: dict[str, Any] = {}
     for name in _TEXT_FIELDS:
         if (text := getattr(body, name, None)) and (masked := mask(text)) != text:
@@ -110,7 +137,3 @@ def mask_body_secrets(body: BodyT, mask: Callable[[str], str] = mask_secrets) ->
         if body.source and body.source.path and mask(body.source.path) != body.source.path:
             changes["source"] = replace(body.source, path=None)
     return replace(body, **changes) if changes else body
-
-
-def _is_screened(body: Body) -> bool:
-    return body.kind not in list_kinds_with("unscreened")

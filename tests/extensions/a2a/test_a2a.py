@@ -25,7 +25,7 @@ from peer.interfaces.locator import Locator
 from peer.interfaces.web import pages
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import find_secret
+from peer.kernel.base.secrets import find_secret
 from soma_protocol.errors import HomeError
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
 from tests.support.homes import tasks as homes

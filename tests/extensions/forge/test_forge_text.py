@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer.extensions.forge.clients.text import clean_incoming, clean_log, screen_outgoing
+from peer.kernel.base.secrets import SecretDetector
 
 
 @pytest.mark.parametrize(
@@ -75,11 +76,11 @@ def test_visible_code_and_prose_are_kept(text: str) -> None:
 )
 def test_outgoing_text_neither_acts_nor_leaks(text: str, forbidden: str) -> None:
     """FORGE-51."""
-    screened = screen_outgoing(text, ["0f1e2d3c"])
+    screened = screen_outgoing(text, SecretDetector(values=["0f1e2d3c"]))
     assert forbidden not in screened
-    assert screen_outgoing(screened) == screened
+    assert screen_outgoing(screened, SecretDetector()) == screened
 
 
 def test_outgoing_text_keeps_addresses_and_the_users_own_keywords() -> None:
     text = "Fixes #3\n\nSigned-off-by: User <user@example.org>"
-    assert screen_outgoing(text, user_text="fixes #3") == text
+    assert screen_outgoing(text, SecretDetector(), user_text="fixes #3") == text

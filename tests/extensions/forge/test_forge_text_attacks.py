@@ -6,6 +6,7 @@ import pytest
 
 from peer.extensions.code.merging.self_running import classify_name
 from peer.extensions.forge.clients.text import clean_incoming, screen_outgoing
+from peer.kernel.base.secrets import SecretDetector
 
 CI_FILES = """
     buildkite.yml appveyor.yaml .appveyor.yaml .build.yaml cloudbuild.json cloudbuild-pr.yaml
@@ -62,7 +63,7 @@ def test_similar_visible_text_is_kept(text: str) -> None:
 )
 def test_no_outgoing_line_starts_with_a_command(command: str) -> None:
     """FORGE-65."""
-    screened = screen_outgoing(f"/usr/bin is read\n{command}")
+    screened = screen_outgoing(f"/usr/bin is read\n{command}", SecretDetector())
     assert screened.startswith("/usr/bin is read\n")
     assert f"\n{command}" not in screened
 

@@ -21,8 +21,8 @@ from peer.extensions.forge.clients.tokens import (
     store_token,
 )
 from peer.kernel.base.agent_access import SECRET_FILES
+from peer.kernel.base.secrets import mask_own_secrets
 from peer.kernel.base.subprocesses import CommandResult
-from peer.trust.governance.own_secrets import mask_own_secrets
 from tests.support.forge.fake import FakeForge
 
 TOKEN = "0123456789" * 4
@@ -101,7 +101,7 @@ def test_missing_or_damaged_token_is_a_bad_token(home: str) -> None:
 
 def test_stored_token_is_masked_and_denied_to_agents(home: str) -> None:
     store_token(StoredToken("gitea", LOCATION.server_url, False, TOKEN), home)
-    assert TOKEN not in mask_own_secrets(Mock(folder=home), f"Use {TOKEN}.")
+    assert TOKEN not in mask_own_secrets(f"Use {TOKEN}.", Mock(folder=home))
     assert any(map(next(Path(home).iterdir()).match, SECRET_FILES))
 
 

@@ -16,7 +16,7 @@ from peer.extensions.engines.base.conversation import (
     format_conversation,
     parse_conversation,
 )
-from peer.extensions.engines.export import masking, reader
+from peer.extensions.engines.export import reader
 from peer.extensions.engines.git.command import Git
 from peer.extensions.sessions import export as sessions
 from tests.support.network import make_network
@@ -59,15 +59,11 @@ class Machine:
 
 
 @pytest.fixture
-def machine(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
-) -> Machine:
+def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     machine = Machine(tmp_path / "programs", tmp_path / "shop")
     (machine.top / ".git").mkdir(parents=True)
     monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(machine.home))
     monkeypatch.setenv("CODEX_HOME", str(machine.home))
-    if not request.node.get_closest_marker("integration"):
-        monkeypatch.setattr(masking, "_list_secret_files", lambda top: Path(top).glob(".env"))
     return machine
 
 

@@ -159,7 +159,7 @@ def test_flood_is_cut_at_a_line_and_secrets_are_masked(
 ) -> None:
     """HANDOFF-42."""
     token = "copper" * 6
-    monkeypatch.setattr("peer.trust.governance.own_secrets.list_stored_tokens", lambda _: [token])
+    monkeypatch.setattr("peer.kernel.base.secrets.list_stored_tokens", lambda _: [token])
     watch.request()
     watch.write(f"token {token}\n" * 5_000 + "end\n")
     log = watch.read()

@@ -9,7 +9,7 @@ import pytest
 from peer.extensions.tasks.worker.attempt import open_task_log
 from peer.interfaces.web.auth import issue_login_token
 from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.secret_formats import find_secret
+from peer.kernel.base.secrets import find_secret
 from peer.kernel.storage import open_home_in
 from soma_protocol.errors import SecretError
 from tests.support.peer_cli import PeerCli, make_network

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.base.secret_formats import MASK, find_secret, mask_secrets
+from peer.kernel.base.secrets import MASK, find_secret, mask_secrets
 from peer.kernel.mail.attachments import AttachmentSource
 from peer.knowledge.insights.feedback import MAX_REASON_CHARS, send_feedback
 from soma_protocol.errors import SecretError

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from peer.extensions.tasks.git.message_text import TRAILER, limit_proposal
+from peer.extensions.tasks.git.message_text import TRAILER, limit_proposal, remove_invisible
 from peer.extensions.tasks.git.read_only import ChangeRefusedError
-from peer.extensions.tasks.git.saved_work import find_message_secret, mask_message
+from peer.extensions.tasks.git.saved_work import find_message_secret
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.worker.attempt import Attempt
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import quote_untrusted
 
@@ -52,8 +53,11 @@ def select_proposal(
         ChangeRefusedError: The agent must propose another message.
     """
     text = proposed or committed or attempt.task.result_metadata.commit_message or ""
-    if may_refuse and (secret := find_message_secret(attempt.peer, text)):
+    if may_refuse and (secret := find_message_secret(attempt.peer, text, attempt.task)):
         raise ChangeRefusedError(
             f"the commit message contains {secret}; give a `commit_message` without it"
         )
-    return limit_proposal(mask_message(attempt.peer, text)) or None
+    return (
+        limit_proposal(open_detector(attempt.peer, attempt.task).mask(remove_invisible(text)))
+        or None
+    )

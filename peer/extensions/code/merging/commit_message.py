@@ -157,7 +157,7 @@ def _load_message(peer: LocalPeer, task: Task, index: int) -> CommitMessage:
 def _accept_hook_text(peer: LocalPeer, task: Task, text: str) -> str:
     label = f"after the commit-msg hook, the message of task {task.id[:8]}"
     try:
-        return _validate_message(peer, text, label).format(task.id)
+        return _validate_message(peer, task, text, label).format(task.id)
     except UsageError as error:
         raise HookRejectedError(
             f"{error.problem}, so the branch is unchanged",
@@ -165,13 +165,13 @@ def _accept_hook_text(peer: LocalPeer, task: Task, text: str) -> str:
         ) from error
 
 
-def _validate_message(peer: LocalPeer, text: str, label: str) -> Message:
+def _validate_message(peer: LocalPeer, task: Task, text: str, label: str) -> Message:
     """Parse a message from a hook. `label` names it in an error."""
     if len(text.encode(errors="replace")) > MAX_MESSAGE_BYTES:
         raise UsageError(f"{label} is too long", f"use at most {MAX_MESSAGE_BYTES:,} bytes")
     message = parse_message(text)
     if not message.prose:
         raise UsageError(f"{label} is empty", "it needs at least a subject")
-    if secret := saved_work.find_message_secret(peer, message.format()):
+    if secret := saved_work.find_message_secret(peer, message.format(), task):
         raise SecretError(f"{label} contains {secret}", "remove it")
     return message

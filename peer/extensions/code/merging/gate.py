@@ -251,7 +251,9 @@ class _Inspector:
         if not self._is_pushed_automatically:
             return False
         added = [line[1:] for line in file.patch.split("\n") if line.startswith("+")]
-        return find_message_secret(self._peer, "\n".join([file.path, *added])) is not None
+        return (
+            find_message_secret(self._peer, "\n".join([file.path, *added]), self._task) is not None
+        )
 
     def _read_patches(self, span: Range) -> list[FilePatch]:
         if span not in self._patches:

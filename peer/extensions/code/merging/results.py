@@ -23,7 +23,7 @@ from peer.extensions.tasks.transfer.artifacts import unpack_received
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
 from peer.kernel.storage.paths import expand_user_path
-from peer.trust.governance.own_secrets import refuse_closed_path
+from peer.trust.governance.secret_screening import refuse_closed_path
 from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import record
 

@@ -26,7 +26,7 @@ from peer.extensions.collective.wire.summary import (
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.effective_documents import parse_readable_body
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.delivery import spending
 from peer.kernel.delivery.heartbeat_age import measure_heartbeat_age_ms

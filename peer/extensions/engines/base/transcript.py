@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Literal, NamedTuple, get_args
 
 from peer.extensions.engines.file_names import TRANSCRIPT
-from peer.kernel.base.secret_formats import mask_prefixed_secrets
+from peer.kernel.base.secrets import mask_own_secrets
 from peer.kernel.base.text import one_line
 
 MAX_ENTRY_CHARS = 6_000
@@ -66,7 +66,7 @@ def format_tool_output(content: object) -> str:
 def append_transcript(task_folder: str, entries: Iterable[TranscriptEntry]) -> None:
     """Append entries to a task's transcript. A failure to write does not disturb the task."""
     lines = [
-        json.dumps([_shorten(mask_prefixed_secrets(field)) for field in entry]) + "\n"
+        json.dumps([_shorten(mask_own_secrets(field)) for field in entry]) + "\n"
         for entry in entries
     ]
     if not lines:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
@@ -17,25 +17,15 @@ from peer.extensions.engines.connect.connector import list_connectors
 from peer.extensions.engines.git.command import Git
 from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.extensions.engines.wire import MAX_TOOL_DEFINITION_CHARS
+from peer.kernel.base.secrets import SecretDetector, list_credentials, list_labelled_values
 from peer.kernel.platform.shell import join_posix
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
 REPOSITORY_FILE = ".mcp.json"
-MASK = "[secret]"
 _MAX_FILE_BYTES = 256 * 1024
 _MIN_SECRET_CHARS = 6  # Masking a shorter value would garble ordinary text.
 _REFERENCE = re.compile(r"(?:\$\{|\{env:)(\w+)(?::-([^}]*))?\}|\A\$(\w+)\Z")
-_SECRET_NAME = re.compile(
-    r"key|token|secret|passw|pwd|auth|credential|cookie|_pa(ss|t)\b", re.IGNORECASE
-)
-_EMBEDDED_SECRET = re.compile(
-    rf"""://[^/:@\s]*:([^/\s]+)@
-    |\b(?:Bearer|Basic)\ ([^\s"']+)
-    |(?:{_SECRET_NAME.pattern})[\w-]*(?:=|"?:\ *"?)(?!\ |Bearer|Basic)([^\s&;"']+)
-    |((?=[\w+-]*\d)[\w+-]{{32,}})""",
-    re.IGNORECASE | re.VERBOSE,
-)
 
 
 @record(kw_only=True)
@@ -76,12 +66,11 @@ class ServerDefinition:
 
     def describe(self) -> str:
         """Return the command line or address, without the owner's secrets."""
-        shown = self.variables if self.is_from_repository else {}
-        words = [*(f"{name}={value}" for name, value in shown.items()), *self.command]
-        secrets = self.list_secrets()
-        return join_posix([mask_values(word, secrets) for word in words]) or mask_values(
-            self.url, secrets
-        )
+        if self.is_from_repository:  # Its approver must see all of it.
+            variables = [f"{name}={value}" for name, value in self.variables.items()]
+            return join_posix([*variables, *self.command]) or self.url
+        mask = SecretDetector(values=self.list_secrets()).mask
+        return join_posix(list(map(mask, self.command))) or mask(self.url)
 
     def list_secrets(self) -> list[str]:
         """Return the values that look like the owner's credentials, by their name or form."""
@@ -89,17 +78,18 @@ class ServerDefinition:
             return []
         pairs = [*self.variables.items(), *self.headers.items()]
         pairs += [pair for pair in pairwise(self.command) if re.fullmatch(r"-[\w-]+", pair[0])]
-        secrets = [value for name, value in pairs if _SECRET_NAME.search(name)]
+        secrets = [secret for pair in pairs for secret in list_credentials(*pair)]
         for text in self._list_texts():
-            secrets += map("".join, _EMBEDDED_SECRET.findall(text))
+            secrets += list_labelled_values(text)
         return [secret for secret in secrets if len(secret) >= _MIN_SECRET_CHARS]
 
     def list_referenced_secrets(self, environment: Mapping[str, str]) -> list[str]:
         """Return the values of the variables that it uses and that are named like credentials."""
         matches = [match for text in self._list_texts() for match in _REFERENCE.finditer(text)]
-        names = filter(_SECRET_NAME.search, {match[1] or match[3] for match in matches} - {"PWD"})
-        values = [environment.get(name, "") for name in names]
-        return [value for value in values if len(value) >= _MIN_SECRET_CHARS]
+        names = {match[1] or match[3] for match in matches}
+        return [
+            value for name in names for value in list_credentials(name, environment.get(name, ""))
+        ]
 
     def list_required_variables(self) -> list[str]:
         """Return the names of the variables to which it refers without a default value."""
@@ -135,13 +125,6 @@ class ServerDefinition:
 
     def _list_texts(self) -> list[str]:
         return [*self.command, self.url, *self.variables.values(), *self.headers.values()]
-
-
-def mask_values(text: str, secrets: Iterable[str]) -> str:
-    """Return a text without the secrets, also where it quotes them as JSON."""
-    for secret in sorted(secrets, key=len, reverse=True):
-        text = text.replace(secret, MASK).replace(json.dumps(secret)[1:-1], MASK)
-    return text
 
 
 def parse_definition(entry: Any, source: str) -> ServerDefinition | None:

@@ -28,8 +28,8 @@ from multiprocessing.connection import Listener
 from threading import Thread
 from typing import TYPE_CHECKING, Any
 
-from peer.extensions.engines.connect.server_definitions import mask_values
 from peer.extensions.engines.gateway.gateway_client import MAX_MESSAGE_BYTES, build_error_result
+from peer.kernel.base.secrets import SecretDetector
 
 if TYPE_CHECKING:
     from mcp import Client
@@ -273,7 +273,7 @@ class _Gateway:
             return {key: self._mask(item) for key, item in value.items()}
         if isinstance(value, list):
             return list(map(self._mask, value))
-        return mask_values(value, self._secrets) if isinstance(value, str) else value
+        return SecretDetector(values=self._secrets).mask(value) if isinstance(value, str) else value
 
 
 async def _run_gateway() -> None:

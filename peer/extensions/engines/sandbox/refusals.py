@@ -27,8 +27,8 @@ from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HO
 from peer.extensions.engines.sandbox.proxy_log import read_proxy_log
 from peer.extensions.engines.wire import MAX_REFUSALS, REFUSAL_SUBJECT, Refusal, RefusalKind
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secrets import find_secret
 from peer.kernel.platform.programs import find_program
-from peer.trust.governance.own_secrets import mask_own_secrets
 
 _MAX_LINES = 100
 _MAX_LINE_CHARS = 1_000
@@ -118,7 +118,7 @@ class RefusalFinder:
                 and (kind in _PROBED_KINDS or subject.startswith("localhost:")),
             )
             for kind, subject in list(dict.fromkeys(findings))[:MAX_REFUSALS]
-            if mask_own_secrets(self._peer, subject) == subject
+            if not find_secret(subject, self._peer)
         )
 
     @cached_property

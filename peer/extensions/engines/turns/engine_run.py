@@ -22,7 +22,7 @@ from peer.extensions.engines.selection.rate_limits import record_usage_windows
 from peer.extensions.engines.settings import WORK
 from peer.kernel.base.caller import GATEWAY_VARIABLE, TURN_VARIABLE
 from peer.kernel.base.child_process import TaskProcess, locate_group_records
-from peer.kernel.base.secret_formats import mask_prefixed_secrets
+from peer.kernel.base.secrets import mask_own_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.platform.temporary import open_temporary_directory
@@ -184,7 +184,7 @@ class EngineRun:
         self._write_log(clean_text(line))
 
     def _write_log(self, text: str) -> None:
-        self._turn.write_log(mask_prefixed_secrets(text))
+        self._turn.write_log(mask_own_secrets(text))
 
     def _record_event(self, event: EngineEvent) -> None:
         self._progress.add_event(event)

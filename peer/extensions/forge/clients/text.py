@@ -13,10 +13,9 @@ from __future__ import annotations
 import html
 import re
 from collections import Counter
-from collections.abc import Iterable
 
 from peer.extensions.tasks.git.message_text import BOT_COMMAND, remove_directives, remove_invisible
-from peer.kernel.base.secret_formats import MASK, mask_secrets
+from peer.kernel.base.secrets import MASK, SecretDetector, mask_secrets
 
 _MAX_TEXT_CHARS = 65_536  # GitHub's limit for a description or a comment.
 _MAX_PASSES = 8
@@ -169,7 +168,7 @@ def clean_log(text: str) -> str:
     return mask_secrets(remove_invisible(text))
 
 
-def screen_outgoing(text: str, secrets: Iterable[str] = (), *, user_text: str = "") -> str:
+def screen_outgoing(text: str, detector: SecretDetector, *, user_text: str = "") -> str:
     """Return a title, description, comment or commit message that is safe to publish.
 
     Secrets are masked, mentions get a full-width at sign, closing keywords become references, and
@@ -177,15 +176,12 @@ def screen_outgoing(text: str, secrets: Iterable[str] = (), *, user_text: str = 
 
     Args:
         text: Text that an agent, a check or another peer wrote or influenced.
-        secrets: Values to mask although they have no known format, such as the forge's token.
+        detector: The detector of the task's secrets and of the forge's token.
         user_text: Text by the user. Its closing keywords and requests to skip CI may stay.
     """
-    values = sorted(filter(None, secrets), key=len, reverse=True)
     for _ in range(_MAX_PASSES):
         screened = remove_invisible(_ENTITY.sub(_decode_entity, text))
-        for value in values:
-            screened = screened.replace(value, MASK)
-        lines = remove_directives(mask_secrets(screened), user_text).split("\n")
+        lines = remove_directives(detector.mask(screened), user_text).split("\n")
         screened = "\n".join(line for line in lines if not BOT_COMMAND.match(line))
         screened = _COMMAND_LINE.sub(r"\1`\2`", screened)
         screened = _MENTION.sub(_FULLWIDTH_AT, screened).rstrip()

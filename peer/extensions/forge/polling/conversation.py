@@ -18,8 +18,8 @@ from peer.extensions.forge.clients.records import Comment
 from peer.extensions.forge.clients.text import clean_incoming, screen_outgoing
 from peer.extensions.forge.clients.tokens import find_token
 from peer.extensions.forge.polling.context import PollContext
+from peer.kernel.base.secrets import SecretDetector
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.own_secrets import mask_own_secrets
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import record, replace
@@ -227,7 +227,9 @@ class Conversation:
         """Return a text without secrets, mentions and closing keywords."""
         peer = self.context.peer
         token = find_token(self.context.forge.location, peer.folder) if peer.folder else ""
-        return screen_outgoing(mask_own_secrets(peer, text), [token])
+        return screen_outgoing(
+            text, SecretDetector(peer, [self.context.repository.path], values=[token])
+        )
 
     def check_halt(self) -> None:
         """Raise HumanNeededError if a halt has arrived since the poll began."""

@@ -20,7 +20,9 @@ from peer.extensions.tasks.git.merge_trees import merge_trees
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.saved_work import FOLLOW_UP
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.task_secrets import list_task_directories
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secrets import SecretDetector
 
 
 class BranchConflictError(MergeError):
@@ -60,17 +62,20 @@ def create_commits(
         return head
     layout = ("--no-show-signature", "--encoding=UTF-8", "--format=%s")
     subjects = repository.git.run("log", *layout, f"{base.head}..{head}", "--") if head else ""
-    screen = partial(_screen_message, token, subjects.split("\n"))
+    screen = partial(_screen_message, peer, token, subjects.split("\n"))
     texts = complete_messages(peer, base, steps, options, log, screen)
     repository.git.fetch(base.mirror.path, steps[-1].commit)
     changes = [(f"{step.commit}^{{tree}}", text) for step, text in zip(steps, texts, strict=True)]
     return repository.create_user_commits(head or base.head, changes, base.head if is_merge else "")
 
 
-def _screen_message(token: str, pushed_subjects: Sequence[str], task: Task, text: str) -> str:
+def _screen_message(
+    peer: LocalPeer, token: str, pushed_subjects: Sequence[str], task: Task, text: str
+) -> str:
     """Return a message that is fit for the forge, marked if it repeats a pushed subject."""
     is_user_text = not (task.origin.by_agent or task.origin.forge)
-    screened = screen_outgoing(text, [token], user_text=task.text if is_user_text else "")
+    detector = SecretDetector(peer, list_task_directories(peer, task), values=[token])
+    screened = screen_outgoing(text, detector, user_text=task.text if is_user_text else "")
     subject, separator, body = (screened.strip() or "Apply the result of a task").partition("\n")
     if subject in pushed_subjects:
         subject = subject.removesuffix(FOLLOW_UP) + FOLLOW_UP

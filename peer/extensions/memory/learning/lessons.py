@@ -20,7 +20,7 @@ from peer.extensions.memory.learning.failures import is_retry
 from peer.extensions.memory.storage.lesson_cues import CORRECTION, LessonCue, LessonCueStore
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
-from peer.kernel.base.secret_formats import mask_home_directory
+from peer.kernel.base.secrets import mask_home_directory
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.mail.send import add_local_topic
 from soma_protocol import limits

@@ -27,7 +27,7 @@ from peer.knowledge.insights.models import label_author
 from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.trust.governance.muting import is_muted
-from peer.trust.governance.own_secrets import refuse_closed_path
+from peer.trust.governance.secret_screening import refuse_closed_path
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight
 from soma_protocol.records import record

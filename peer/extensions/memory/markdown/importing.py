@@ -37,7 +37,7 @@ from peer.extensions.memory.storage.imports import (
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository, identify_repository
-from peer.kernel.base.secret_formats import find_secret, mask_secrets
+from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.base.text import JsonModel, one_line
 from peer.kernel.base.validation import convert_to_topic
 from peer.kernel.delivery import key_state
@@ -142,6 +142,7 @@ class _PathImport:
         self._left_out: list[SkippedText] = []
         self._exported_count = 0
         self._identify_directory = cache(_identify_directory)
+        self._open_detector = cache(lambda directory: SecretDetector(peer, [directory]))
         self._identify_root = cache(identify_repository)
 
     def read_files(self, options: dict[str, ImportOptions]) -> None:
@@ -166,8 +167,9 @@ class _PathImport:
         repository = options.repository
         if repository is None and not options.everywhere:
             repository = self._identify_repository(file, document)
+        detector = self._open_detector(os.path.dirname(file))
         tags = document.fields.get("topics") or document.fields.get("tags", "")
-        topics = [convert_to_topic(tag) for tag in tags.split(",") if not find_secret(tag)]
+        topics = [convert_to_topic(tag) for tag in tags.split(",") if not detector.find(tag)]
         topics = list(dict.fromkeys(filter(None, [*options.topics, *topics])))
         # One topic is left for `local`, which is kept even if it comes last.
         topics = sorted(topics, key=lambda topic: topic != LOCAL_TOPIC)[: limits.topics_max - 1]
@@ -177,9 +179,9 @@ class _PathImport:
         is_export = document.fields.get("generator") == GENERATOR
         for section in sections:
             key = _hash_values(section.heading, *audience)
-            secret = find_secret(f"{section.heading}\n{section.body}")
+            secret = detector.find(f"{section.heading}\n{section.body}")
             if secret and not self._peer.caller.allows_secrets:
-                heading = one_line(mask_secrets(section.heading), 80)
+                heading = one_line(detector.mask(section.heading), 80)
                 self._skipped.append(SkippedText(file, heading, f"it seems to contain {secret}"))
                 self._skipped_keys.add((file, key))
                 continue
@@ -210,7 +212,8 @@ class _PathImport:
         if len(path) > limits.line_chars_max or not re.fullmatch(SOURCE_PATH_PATTERN, path):
             return InsightSource()
         # With the other sections, the digest would let a reader test guesses of a withheld secret.
-        has_secret = any(find_secret(section.body) for section in document.sections)
+        detector = self._open_detector(os.path.dirname(file))
+        has_secret = any(detector.find(section.body) for section in document.sections)
         return InsightSource(path=path, digest=None if has_secret else document.digest)
 
     def _select_sections(self, document: Document) -> Iterator[Section]:

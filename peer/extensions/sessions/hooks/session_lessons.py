@@ -60,7 +60,9 @@ class SessionLessons:
 
         situation = self._build_situation()
         masked = [
-            cue._replace(error=derive_new_trigger(self._peer, situation.scope, cue.error))
+            cue._replace(
+                error=derive_new_trigger(self._peer, situation.scope, cue.error, situation.root)
+            )
             for cue in due
         ]
         author = lessons.identify_author(self._session_id, situation.directory)

@@ -20,7 +20,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.heartbeat import AnnouncedTask
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import find_secret
+from peer.kernel.base.secrets import find_secret
 from peer.knowledge.insights.team_work import extract_title
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, limits
@@ -73,7 +73,7 @@ def record_announcements(peer: LocalPeer) -> None:
             id=task.id,
             title=extract_title(task.text),
             state=_summarize_state(task),
-            labels=tuple(label for label in task.options.labels if not find_secret(label)),
+            labels=tuple(label for label in task.options.labels if not find_secret(label, peer)),
             repository=_digest_task_repository(peer, task),
             submitter=task.submitter or None,
         )

@@ -29,9 +29,9 @@ from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.wire.task_messages import Lack
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SHELL
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secrets import mask_own_secrets
 from peer.kernel.storage.paths import make_private_folder, write_private
 from peer.service.environment import load_account
-from peer.trust.governance.own_secrets import mask_own_secrets
 from peer.trust.governance.squads import list_own_machines
 
 MAX_SENT_BYTES = 4 << 20
@@ -106,7 +106,7 @@ def pack_personal_files(peer: LocalPeer, task: Task) -> bytes:
     files = load_equipment(home, MAX_SENT_BYTES).files
     return pack_archive(
         {
-            file.path: mask_own_secrets(peer, content.decode("latin-1")).encode("latin-1")
+            file.path: mask_own_secrets(content.decode("latin-1"), peer).encode("latin-1")
             for file, content in zip(files, home.read_files(files), strict=True)
         }
     )

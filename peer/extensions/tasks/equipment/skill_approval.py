@@ -12,7 +12,7 @@ import unicodedata
 
 from peer.extensions.engines.skill_format import SKILL_FILE, SkillError, parse_skill
 from peer.extensions.tasks.wire import tasks
-from peer.kernel.base.secret_formats import find_secret
+from peer.kernel.base.secrets import find_secret
 from peer.kernel.platform.encoding import open_text
 from peer.trust.stewards.charters import get_base_charter, sign_skills
 from peer.trust.stewards.signing import SigningSession

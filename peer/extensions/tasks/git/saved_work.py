@@ -21,11 +21,10 @@ from peer.extensions.tasks.git.message_text import (
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.wire.task_messages import ChangeStat
 from peer.extensions.tasks.wire.task_records import MAX_LANDED_COMMITS
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import find_secret, mask_secrets
-from peer.trust.governance.own_secrets import mask_own_secrets
 from soma_protocol.records import record, replace
 
 MAX_LISTED_FILES = 500
@@ -132,9 +131,10 @@ def read_message(peer: LocalPeer, mirror: TaskMirror, task: Task, commit: str) -
 
 def clean_message(peer: LocalPeer, task: Task, proposal: str) -> Message:
     """Return a message made of an untrusted proposal, or of the task's text if that is empty."""
+    mask = open_detector(peer, task).mask
     return compose_message(
-        mask_message(peer, proposal[:MAX_MESSAGE_BYTES]),
-        mask_message(peer, task.text),
+        mask(remove_invisible(proposal[:MAX_MESSAGE_BYTES])),
+        mask(remove_invisible(task.text)),
         is_user_text=not (task.origin.by_agent or task.origin.is_from_issue),
     )
 
@@ -145,15 +145,9 @@ def is_clean_message(peer: LocalPeer, task: Task, text: str) -> bool:
     return set(text.split("\n")) <= set(cleaned.split("\n"))
 
 
-def mask_message(peer: LocalPeer, text: str) -> str:
-    """Mask the secrets in a message, including those that invisible characters interrupt."""
-    return mask_own_secrets(peer, mask_secrets(remove_invisible(text)))
-
-
-def find_message_secret(peer: LocalPeer, text: str) -> str | None:
-    """Return a description of a secret that `mask_message` would mask, or None."""
-    text = remove_invisible(text)
-    return "a key of a peer network" if mask_own_secrets(peer, text) != text else find_secret(text)
+def find_message_secret(peer: LocalPeer, text: str, task: Task) -> str | None:
+    """Return a description of a secret in a text about a task, even if invisible text splits it."""
+    return open_detector(peer, task).find(remove_invisible(text))
 
 
 def summarize_changes(mirror: TaskMirror, commits: Sequence[str]) -> ChangeSummary:

@@ -30,12 +30,12 @@ from peer.extensions.tasks.storage.rows import (
     TaskChanges,
 )
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.wire import tasks
 from peer.extensions.tasks.wire.tasks import Event, ReasonCode, State
 from peer.kernel.base.departure import DEPARTURE_REASON
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.schedule import Timetable, check_cron
-from peer.kernel.base.secret_formats import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import DAY_MS
@@ -195,7 +195,7 @@ def _keep_lesson(peer: LocalPeer, task: Task, metadata: ResultMetadata) -> None:
     is_publisher = is_pool_worker(worker) if worker else not is_pool_worker(peer.name)
     if not (task.leaves_lesson and is_publisher):
         return
-    text = one_line(mask_secrets(metadata.learned or ""), MAX_LESSON_CHARS)
+    text = one_line(open_detector(peer, task).mask(metadata.learned or ""), MAX_LESSON_CHARS)
     # An agent that has only resolved a conflict does not repeat its lesson.
     if not text and (task.attempt - 1, worker, "conflict") in peer.home[TaskStore].list_attempts(
         task

@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from peer.extensions.engines.export.masking import collect_credentials
 from peer.extensions.engines.git.command import SUBMODULE_MODE, GitError
 from peer.extensions.tasks.git.path_text import format_paths, mask_syntax
 from peer.extensions.tasks.git.user_repository import UserRepository
@@ -20,7 +19,7 @@ from peer.extensions.tasks.git.working_tree import (
     snapshot_working_tree,
 )
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import list_secrets
+from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.base.text import format_count
 from peer.kernel.platform.encoding import decode_losslessly
 from peer.kernel.storage.paths import get_home_root
@@ -62,7 +61,7 @@ def capture_uncommitted(peer: LocalPeer, path: str) -> TreeSnapshot:
 
 
 def _refuse_secrets(peer: LocalPeer, repository: UserRepository, snapshot: TreeSnapshot) -> None:
-    """Raise SecretError for a secret that the same file in the last commit does not have."""
+    """Raise SecretError for a secret that the last commit does not have."""
     assert peer.folder is not None
     home = Path(get_home_root(peer.folder)).resolve()
     top = Path(repository.path).resolve()
@@ -73,14 +72,12 @@ def _refuse_secrets(peer: LocalPeer, repository: UserRepository, snapshot: TreeS
         return
     added = _list_added(snapshot)
     findings = {path: "passwords" for path in added if _ENVIRONMENT_FILE.search(path)}
-    for password in map(str.encode, collect_credentials(repository.path, added)):
-        paths = [path for path, content in snapshot.contents.items() if password in content]
-        if paths and not _is_committed(repository, snapshot.parent, password):
-            findings.update(dict.fromkeys(paths, "a password from a file such as .env"))
+    detector = SecretDetector(peer, [repository.path])
     for path, content in snapshot.contents.items():
-        if secrets := list_secrets(decode_losslessly(content)):
-            committed = repository.git.query("cat-file", "blob", f"{snapshot.parent}:{path}")
-            findings.update((path, kind) for kind, secret in secrets if secret not in committed)
+        text = decode_losslessly(content)
+        for kind, secret in {(kind, text[start:end]) for kind, start, end in detector.locate(text)}:
+            if not _is_committed(repository, snapshot.parent, path, secret):
+                findings.setdefault(path, kind)
     if findings:
         kinds = " and ".join(sorted(set(findings.values())))
         override = " (--allow-secret overrides this check)" if is_user else ""
@@ -97,7 +94,11 @@ def _list_added(snapshot: TreeSnapshot) -> list[str]:
     return list(dict.fromkeys([*snapshot.untracked, *added]))
 
 
-def _is_committed(repository: UserRepository, commit: str, text: bytes) -> bool:
+def _is_committed(repository: UserRepository, commit: str, path: str, secret: str) -> bool:
+    """Return whether a commit has a secret: in any file, or in `path` if it has several lines."""
+    if "\n" in secret:
+        return secret in repository.git.query("cat-file", "blob", f"{commit}:{path}")
+    text = secret.encode(errors="replace")
     try:  # Other users could read an argument.
         repository.git.run("grep", "-qF", "--no-recurse-submodules", "-f", "-", commit, stdin=text)
     except GitError:

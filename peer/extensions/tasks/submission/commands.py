@@ -27,7 +27,7 @@ from peer.extensions.tasks.wire.tasks import PLAN, Event
 from peer.kernel.base.caller import format_author, get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import validate_text
-from peer.trust.governance.own_secrets import refuse_own_secrets
+from peer.trust.governance.secret_screening import refuse_secrets
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Attachment
@@ -94,7 +94,7 @@ def stage_command(
     `files` are the stored attachments that another coordinator needs for the command.
     """
     permissions.check_can_modify(peer, task, is_note=action == "tell")
-    refuse_own_secrets(peer, text, "the text")
+    refuse_secrets(peer, text, "the text", is_public=peer.caller.is_agent)
     data = data or {}
     if action in ("accept", "reject"):
         require_user(peer.caller, f"{action} a result")

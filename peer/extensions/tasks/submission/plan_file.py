@@ -23,7 +23,7 @@ from peer.extensions.tasks.repository.toml_source import decode_source, find_lin
 from peer.extensions.tasks.storage.options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.extensions.tasks.submission.request import NewTask
 from peer.kernel.base.validation import validate_text, validate_topics
-from peer.trust.governance.own_secrets import refuse_closed_path
+from peer.trust.governance.secret_screening import refuse_closed_path
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import field_names, replace
 from soma_protocol.wire import AtMost, Between, Matches

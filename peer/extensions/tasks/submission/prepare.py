@@ -60,12 +60,13 @@ from peer.extensions.tasks.wire.tasks import PLAN, SHELL, infer_method
 from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name, is_called_by_agent, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
+from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.base.validation import check_utf8
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.attachments import screen_agent_file
 from peer.service.environment import record_user_environment
-from peer.trust.governance.own_secrets import refuse_closed_path, refuse_own_secrets
 from peer.trust.governance.refresh import read_local_documents
+from peer.trust.governance.secret_screening import refuse_closed_path, refuse_secrets
 from peer.trust.governance.squads import (
     find_owner_squad,
     find_squad_coordinator,
@@ -230,8 +231,10 @@ def prepare_tasks(
 
 def _screen_task(peer: LocalPeer, task: NewTask) -> None:
     """Refuse an agent's task that would carry the home's files or secrets."""
-    refuse_own_secrets(peer, f"{task.text}\n{task.options}", "the task")
     refuse_closed_path(task.options.repo, peer)
+    if get_agent_name(peer.caller):
+        detector = SecretDetector(peer, [task.options.repo])
+        refuse_secrets(peer, f"{task.text}\n{task.options}", "the task", detector=detector)
     for path in task.files:
         screen_agent_file(peer, path)
 

@@ -48,6 +48,7 @@ from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.task_paths import EQUIPMENT, INPUTS, get_task_dir
+from peer.extensions.tasks.task_secrets import list_task_directories, select_mask
 from peer.extensions.tasks.terminal.state import take_pending_prompt
 from peer.extensions.tasks.tools.overlap import OverlapGuard
 from peer.extensions.tasks.transfer.result_files import collect_result_files
@@ -62,6 +63,7 @@ from peer.interfaces.mcp.runner import MAX_ITEMS, ToolHandler, ToolRunner, check
 from peer.interfaces.mcp.toolbox import Toolbox
 from peer.kernel.base.caller import TASK_VARIABLE, CallingTask
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.kernel.base.validation import validate_text
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
@@ -142,7 +144,9 @@ def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
         or find_task_depth(peer, relative.origin.turn_agent, relative.id)
         for relative in ancestry
     )
-    return CallingTask(identify_task_repository(peer, task), depth, task.id)
+    return CallingTask(
+        identify_task_repository(peer, task), depth, task.id, list_task_directories(peer, task)
+    )
 
 
 class AttemptTools:
@@ -186,19 +190,19 @@ class AttemptTools:
         `failed`: you could not do the task. `commit_message`: for your changes to a repository.
         """
         task = self.task
-        text = validate_text(text)
+        text = select_mask(peer.local, task)(validate_text(text))
         if len(commit_message.encode(errors="replace")) > MAX_PROPOSAL_BYTES:
             raise UsageError(
                 f"`commit_message` is too long; use {MAX_PROPOSAL_BYTES} bytes at most"
             )
-        if secret := find_message_secret(peer.local, commit_message):
+        if secret := find_message_secret(peer.local, commit_message, task):
             raise SecretError(f"`commit_message` contains {secret}", "finish again without it")
         paths = [line.strip() for line in files.splitlines() if line.strip()]
         metadata = ResultMetadata(
             gave_up=failed,
             commit_message=limit_proposal(commit_message) or None,
             files=tuple(collect_result_files(peer.local, task, paths)) if paths else (),
-            learned=validate_text(learned) if learned.strip() else None,
+            learned=mask_secrets(validate_text(learned), peer.local) if learned.strip() else None,
         )
         with peer.home.transaction():
             unknown_ids = feedback.store_verdicts(peer.local, task, helped, wrong)

@@ -307,7 +307,7 @@ def _pack_transcripts(peer: LocalPeer, task: Task, purpose: Purpose) -> list[Att
     if purpose == "replica":
         names = attempt_logs.list_attempt_names(folder)[-attempt_logs.MAX_SENT_ATTEMPTS :]
         names = [name for name in names if name != current or task.state != "running"]
-    members = attempt_logs.mask_logs(peer, attempt_logs.read_attempt_logs(folder, names))
+    members = attempt_logs.mask_logs(peer, task, attempt_logs.read_attempt_logs(folder, names))
     if not any(members.values()):
         return []
     return [_make_source(_TRANSCRIPTS.format(task.id), pack_archive(members))]

@@ -23,11 +23,12 @@ from peer.extensions.engines.base.transcript import (
     parse_entries,
 )
 from peer.extensions.engines.file_names import TRANSCRIPT
+from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import LOG
+from peer.extensions.tasks.task_secrets import open_detector
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.paths import make_private_folder, write_private
-from peer.trust.governance.own_secrets import mask_own_secrets
 
 MAX_ATTEMPT_BYTES = 256 << 10  # Per attempt, of the log and of the transcript.
 MAX_SENT_ATTEMPTS = 32  # Per message.
@@ -107,10 +108,11 @@ def read_attempt_logs(task_folder: str, names: Collection[str]) -> dict[str, byt
     }
 
 
-def mask_logs(peer: LocalPeer, members: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Mask this machine's keys, codes and tokens in logs that are about to leave it."""
+def mask_logs(peer: LocalPeer, task: Task, members: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Mask the secrets in a task's logs that are about to leave this machine."""
+    mask = open_detector(peer, task).mask
     return {
-        name: mask_own_secrets(peer, data.decode("latin-1")).encode("latin-1")
+        name: mask(data.decode(errors="surrogateescape")).encode(errors="surrogateescape")
         for name, data in members.items()
     }
 

@@ -213,7 +213,7 @@ class OutputSender:
         event = TaskEvent(
             task=task.id, term=task.term, attempt=task.attempt, action="output", data=data
         )
-        _send_event(peer, watcher, event, attempt_logs.mask_logs(peer, increment.members))
+        _send_event(peer, watcher, event, attempt_logs.mask_logs(peer, task, increment.members))
 
 
 def _send_event(peer: LocalPeer, address: str, event: TaskEvent, members: dict[str, bytes]) -> None:

@@ -34,7 +34,7 @@ from peer.kernel.base import lock
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import identify_repository
-from peer.kernel.base.secret_formats import mask_secrets
+from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import Row, one_line, truncate
 from peer.kernel.base.validation import validate_text
 from peer.kernel.platform.shell import quote_argument
@@ -43,8 +43,8 @@ from peer.knowledge.insights.overlap import measure_overlap
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_run_policy
 from peer.trust.governance.home_peers import open_host
-from peer.trust.governance.own_secrets import refuse_own_secrets
 from peer.trust.governance.refresh import read_local_documents
+from peer.trust.governance.secret_screening import refuse_secrets
 from peer.trust.policy import Action, allows, find_allowed_ids
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
@@ -102,7 +102,7 @@ def add_task(
             raise UsageError("the turn has ended, so it cannot add a task")
         _require_not_held(agent)
         text = validate_text(text)
-        refuse_own_secrets(agent, text, "the task")
+        refuse_secrets(agent, text, "the task")
         read_local_documents(agent)  # The charter may be newer than the last tick.
         read_local_documents(host)
         try:
@@ -333,7 +333,7 @@ def _record_refusal(agent: LocalPeer, turn: TurnRecord, text: str, error: SomaEr
         if earlier.subject.startswith(_REPEATED) and earlier.subject != subject:
             # Only a held refusal is ever given to a turn, after the owner has resumed the agent.
             count = count + 1 if earlier.turn_id is None else 1
-    title = one_line(mask_secrets(text), _SUMMARY_CHARS)
+    title = one_line(mask_secrets(text, agent), _SUMMARY_CHARS)
     # A turn is shown the first line as its cause, and the others among its tasks.
     description = f"{_REFUSAL_HEADING}\n{title}\n{one_line(str(error), 2 * _SUMMARY_CHARS)}"
     cause = Cause("task", subject, "handled", agent.clock.wall_ms(), description)

@@ -36,6 +36,7 @@ from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.extensions.tasks.task_paths import FILES, INPUTS, LOG, get_task_dir
+from peer.extensions.tasks.task_secrets import select_mask
 from peer.extensions.tasks.transfer.live_output import OutputSender
 from peer.extensions.tasks.transfer.result_files import locate_working_directory
 from peer.extensions.tasks.wire.task_messages import Lack
@@ -47,12 +48,11 @@ from peer.kernel.base.child_process import TaskProcess
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer, load_announced_interval_ms
-from peer.kernel.base.secret_formats import mask_prefixed_secrets
+from peer.kernel.base.secrets import mask_own_secrets
 from peer.kernel.delivery.between_ticks import fetch_orders
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import get_home_root, make_private_folder
-from peer.trust.governance.own_secrets import mask_own_secrets
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.records import replace
 
@@ -235,11 +235,12 @@ class Attempt:
 
     def mask_secrets(self, outcome: AttemptOutcome) -> AttemptOutcome:
         """Mask a command's output or an agent's last message, which no tool has checked."""
+        mask = select_mask(self.peer, self.task)
         return replace(
             outcome,
-            result=mask_own_secrets(self.peer, outcome.result),
-            error=mask_own_secrets(self.peer, outcome.error),
-            question=mask_own_secrets(self.peer, outcome.question),
+            result=mask(outcome.result),
+            error=mask(outcome.error),
+            question=mask(outcome.question),
         )
 
     def check_interrupt(self) -> AttemptOutcome | None:
@@ -442,7 +443,7 @@ def open_task_log(folder: str) -> Iterator[Callable[[str], None]]:
         def write_line(text: str) -> None:
             with suppress(OSError):  # A full disk must not abort the task.
                 if file.tell() < MAX_LOG_BYTES:
-                    file.write(f"{mask_prefixed_secrets(text)}\n".encode(errors="replace"))
+                    file.write(f"{mask_own_secrets(text)}\n".encode(errors="replace"))
 
         yield write_line
 

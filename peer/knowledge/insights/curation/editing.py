@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import mask_home_directory
+from peer.kernel.base.secrets import mask_home_directory
 from peer.kernel.base.validation import validate_text
 from peer.kernel.mail.cancel import Cancelled
 from peer.kernel.mail.replies import retract_item
