@@ -92,16 +92,19 @@ class Action(Enum):
     SHOW_REPUTABLE_INSIGHT = Exit.MODEL, "put its insight in a turn, if its reputation suffices"
     DECLARE_RULE = Exit.MODEL, "present its insight as a convention"
     COUNT_OPINION = Exit.MODEL, "count its ratings, corrections and the team's votes"
+    USE_PRIVATE_FILES = Exit.MODEL, "give its task the user's ignored files, rules and MCP servers"
     PUBLISH_LESSON = Exit.PUBLICATION, "publish the lesson of its task"
     PUBLISH_RATING = Exit.PUBLICATION, "publish the ratings of its task's agent"
     ACT_AS_PEER = Exit.PUBLICATION, "let its task send messages and add tasks as this peer"
     RECEIVE_PROGRESS = Exit.PUBLICATION, "tell it which session read its message"
     RECEIVE_LOCAL = Exit.PUBLICATION, "give it items that must stay in the cluster"
+    RECEIVE_CONVERSATION = Exit.PUBLICATION, "send it a session's conversation"
     WAKE = Exit.PROCESS, "start a turn or wake a session"
     RUN_BUILTIN = Exit.PROCESS, "run a built-in or registered method"
-    RUN_TASK = Exit.PROCESS, "run an agent, a setup or a check in the sandbox"
+    RUN_TASK = Exit.PROCESS, "run the agent, setup and checks of its task in the sandbox"
     RUN_SHELL = Exit.PROCESS, "run a shell task"
     RUN_UNCONFINED = Exit.PROCESS, "run its task outside the sandbox"
+    USE_LOGIN = Exit.PROCESS, "run its task on an engine whose login it could read"
     MERGE = Exit.FILES, "merge or push its checked result"
     EXPORT_INSIGHT = Exit.FILES, "export its insight to a file"
 
@@ -118,42 +121,46 @@ class Verdict(IntEnum):
     DENY = 2
 
 
-YES, ASK, NO = Verdict.ALLOW, Verdict.ASK, Verdict.DENY
+# The columns are the parties, in the order of `Party`. A dash denies.
+_GRID = """
+                              own     own   team  pool                non-
+                        owner machine agent mate  worker guest linked member forge stranger unknown
+SHOW_TEXT               allow allow   allow allow -      -     -      -      -     -        -
+SHOW_REPLY              allow allow   allow allow -      allow allow  -      -     -        -
+SHOW_TASK               allow allow   allow allow allow  ask   ask    ask    allow ask      -
+SHOW_INSIGHT            allow allow   allow allow ask    ask   ask    ask    -     -        -
+SHOW_REPUTABLE_INSIGHT  -     -       -     -     -      -     allow  -      -     -        -
+DECLARE_RULE            allow allow   ask   allow ask    ask   ask    ask    -     -        -
+COUNT_OPINION           allow allow   allow allow -      -     -      -      -     -        -
+USE_PRIVATE_FILES       allow ask     allow ask   ask    ask   ask    ask    -     -        ask
 
-# fmt: off
-TABLE: Final[dict[Action, tuple[Verdict, ...]]] = {
-    #                                    own   own   team  pool        link  non-        stran un-
-    #                              owner mach. agent mate  work. guest -ed   memb. forge -ger  known
-    Action.SHOW_TEXT:              (YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   NO,   NO,   NO),
-    Action.SHOW_REPLY:             (YES,  YES,  YES,  YES,  NO,   YES,  YES,  NO,   NO,   NO,   NO),
-    Action.SHOW_TASK:              (YES,  YES,  YES,  YES,  YES,  ASK,  ASK,  ASK,  YES,  ASK,  NO),
-    Action.SHOW_INSIGHT:           (YES,  YES,  YES,  YES,  ASK,  ASK,  ASK,  ASK,  NO,   NO,   NO),
-    Action.SHOW_REPUTABLE_INSIGHT: (NO,   NO,   NO,   NO,   NO,   NO,   YES,  NO,   NO,   NO,   NO),
-    Action.DECLARE_RULE:           (YES,  YES,  ASK,  YES,  ASK,  ASK,  ASK,  ASK,  NO,   NO,   NO),
-    Action.COUNT_OPINION:          (YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   NO,   NO,   NO),
+PUBLISH_LESSON          allow allow   allow allow ask    allow allow  ask    ask   ask      -
+PUBLISH_RATING          allow allow   allow allow -      -     -      -      allow -        -
+ACT_AS_PEER             allow ask     allow ask   -      -     -      -      -     -        -
+RECEIVE_PROGRESS        allow allow   allow allow -      -     -      -      -     -        -
+RECEIVE_LOCAL           allow allow   allow allow allow  allow -      -      -     -        -
+RECEIVE_CONVERSATION    allow allow   -     allow allow  -     -      -      -     -        -
 
-    Action.PUBLISH_LESSON:         (YES,  YES,  YES,  YES,  ASK,  YES,  YES,  YES,  ASK,  ASK,  NO),
-    Action.PUBLISH_RATING:         (YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   YES,  NO,   NO),
-    Action.ACT_AS_PEER:            (YES,  ASK,  YES,  ASK,  NO,   NO,   NO,   NO,   NO,   NO,   NO),
-    Action.RECEIVE_PROGRESS:       (YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   NO,   NO,   NO),
-    Action.RECEIVE_LOCAL:          (YES,  YES,  YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   NO),
+WAKE                    allow allow   allow allow -      -     -      -      -     -        -
+RUN_BUILTIN             allow allow   allow allow allow  allow ask    ask    -     -        -
+RUN_TASK                allow allow   allow allow allow  ask   ask    ask    allow ask      -
+RUN_SHELL               allow ask     ask   ask   ask    ask   ask    ask    -     -        -
+RUN_UNCONFINED          allow ask     -     ask   ask    ask   ask    ask    -     -        ask
+USE_LOGIN               allow ask     allow ask   ask    ask   ask    ask    ask   ask      ask
 
-    Action.WAKE:                   (YES,  YES,  YES,  YES,  NO,   NO,   NO,   NO,   NO,   NO,   NO),
-    Action.RUN_BUILTIN:            (YES,  YES,  YES,  YES,  YES,  YES,  ASK,  ASK,  NO,   NO,   NO),
-    Action.RUN_TASK:               (YES,  YES,  YES,  YES,  YES,  ASK,  ASK,  ASK,  YES,  ASK,  NO),
-    Action.RUN_SHELL:              (YES,  ASK,  ASK,  ASK,  ASK,  ASK,  ASK,  ASK,  NO,   NO,   NO),
-    Action.RUN_UNCONFINED:         (YES,  ASK,  NO,   ASK,  ASK,  ASK,  ASK,  ASK,  NO,   NO,   NO),
-
-    Action.MERGE:                  (YES,  YES,  YES,  YES,  YES,  YES,  YES,  ASK,  YES,  ASK, ASK),
-    Action.EXPORT_INSIGHT:         (YES,  YES,  YES,  YES,  ASK,  ASK,  NO,   ASK,  NO,   NO,   NO),
+MERGE                   allow allow   allow allow allow  allow allow  ask    allow ask      ask
+EXPORT_INSIGHT          allow allow   allow allow ask    ask   -      ask    -     -        -
+"""
+_VERDICTS = {"allow": Verdict.ALLOW, "ask": Verdict.ASK, "-": Verdict.DENY}
+TABLE: Final = {
+    Action[name]: {party: _VERDICTS[cell] for party, cell in zip(Party, cells, strict=True)}
+    for name, *cells in map(str.split, filter(None, _GRID.splitlines()[3:]))
 }
-# fmt: on
-_VERDICTS = {action: dict(zip(Party, row, strict=True)) for action, row in TABLE.items()}
 
 
 def decide(action: Action, parties: Iterable[Party]) -> Verdict:
     """Return the strictest verdict on an action of the parties that influenced some content."""
-    row = _VERDICTS.get(action, {})
+    row = TABLE.get(action, {})
     return max((row.get(party, Verdict.DENY) for party in parties), default=Verdict.DENY)
 
 

@@ -14,7 +14,7 @@ from peer.extensions.tasks.dispatch.engine_offers import (
     split_engine_option,
     validate_remote_engine,
 )
-from peer.extensions.tasks.policy.permissions import list_shared_squads
+from peer.extensions.tasks.policy.provenance import classify_for_tasks
 from peer.extensions.tasks.progress.machines import reports_sandbox
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.destination import describe_obstacle
@@ -24,6 +24,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.between_ticks import refresh_heartbeats
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.squads import list_own_machines
+from peer.trust.policy import Action, is_allowed
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 
@@ -78,7 +79,8 @@ def require_trusted_recipient(peer: LocalPeer, name: str) -> None:
     """Raise HumanNeededError unless a peer is the local one ("") or shares a squad with it."""
     if peer.short_name(name) in ("", peer.name):
         return
-    if not list_shared_squads(peer, peer.full_address(name)):
+    party = classify_for_tasks(peer, peer.full_address(name))
+    if not is_allowed(Action.RECEIVE_CONVERSATION, [party]):
         raise HumanNeededError(
             f"{name[:40]!r} is neither one of your machines nor in your squad",
             _suggest_correction(peer, name),

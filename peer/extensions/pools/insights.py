@@ -5,7 +5,7 @@ from __future__ import annotations
 from peer.extensions.memory.selection.selector import select_insights
 from peer.extensions.memory.selection.situation import Situation
 from peer.extensions.tasks.lifecycle.context_files import TEAM_CONVENTIONS, TEAM_INSIGHTS
-from peer.extensions.tasks.policy.readers import list_readers
+from peer.extensions.tasks.policy.provenance import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer

@@ -12,7 +12,7 @@ from peer.extensions.sessions.runtime.exchange import publish_presence
 from peer.extensions.tasks.dispatch.announcements import record_announcements
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
-from peer.extensions.tasks.policy.readers import list_readers
+from peer.extensions.tasks.policy.provenance import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore

@@ -11,6 +11,7 @@ from peer.extensions.forge.clients.interface import Forge
 from peer.extensions.forge.clients.records import Issue, Repository
 from peer.extensions.forge.storage.forge import ForgeRepository
 from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.policy import Action, Party, is_allowed
 from soma_protocol.errors import HomeError, SomaError
 
 
@@ -41,7 +42,12 @@ class PollContext:
         return self.forge.get_repository()
 
     def is_trusted(self, account: str, *, is_bot: bool = False) -> bool:
-        """Return whether an account may start and steer work. A bot must be listed by name."""
+        """Return whether an account may start and steer work."""
+        party = Party.FORGE if self._is_collaborator(account, is_bot=is_bot) else Party.STRANGER
+        return all(is_allowed(action, [party]) for action in (Action.RUN_TASK, Action.SHOW_TASK))
+
+    def _is_collaborator(self, account: str, *, is_bot: bool) -> bool:
+        """Return whether an account is listed, or may write. A bot must be listed by name."""
         if account in self.repository.trusted:
             return True
         if not account or is_bot or account.endswith("[bot]"):

@@ -37,7 +37,7 @@ from peer.extensions.tasks.lifecycle import (
 )
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
-from peer.extensions.tasks.policy.provenance import list_involved_peers
+from peer.extensions.tasks.policy.provenance import list_task_parties
 from peer.extensions.tasks.policy.succession import find_acting_coordinator
 from peer.extensions.tasks.policy.workers import accepts_tasks, describe_non_worker, may_use_pool
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
@@ -72,6 +72,7 @@ from peer.trust.governance.squads import (
     list_squad_workers,
     list_squads_of,
 )
+from peer.trust.policy import Action, is_allowed
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.page import ALL
@@ -516,7 +517,7 @@ def _count_free_slots(
     labels = task.options.labels
     capacity = (
         get_local_capacity(
-            peer, is_own_task=not (task.origin.forge or list_involved_peers(peer, task))
+            peer, is_own_task=is_allowed(Action.USE_LOGIN, list_task_parties(peer, task))
         )
         if name == peer.name
         else get_advertised_capacity(neighbour)

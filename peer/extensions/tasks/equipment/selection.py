@@ -19,7 +19,7 @@ from peer.extensions.tasks.archives import pack_archive, unpack_archive
 from peer.extensions.tasks.equipment.loader import Equipment, load_equipment
 from peer.extensions.tasks.equipment.sources import ArchiveSource, HomeSource
 from peer.extensions.tasks.git.file_sources import CommitSource
-from peer.extensions.tasks.policy.readers import list_readers
+from peer.extensions.tasks.policy.provenance import list_readers
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
@@ -33,6 +33,7 @@ from peer.kernel.base.secrets import mask_own_secrets
 from peer.kernel.storage.paths import make_private_folder, write_private
 from peer.service.environment import load_account
 from peer.trust.governance.squads import list_own_machines
+from peer.trust.policy import Action
 
 MAX_SENT_BYTES = 4 << 20
 NOT_SENT = Lack(
@@ -59,7 +60,7 @@ def load_task_equipment(peer: LocalPeer, task: Task) -> Equipment:
             reason = "the worker could not read the submitter's commit"
             repository.lacks.append(Lack("invalid", "the repository's rules and skills", reason))
     personal = Equipment()
-    if task.origin.forge:
+    if task.origin.forbids(Action.USE_PRIVATE_FILES):
         tools = queue.state.config.tools if queue and not task.discards_changes else None
         reason = "a task with text from a forge gets no MCP servers"
         repository.lacks += [Lack("server", name, reason) for name in tools or ()]
@@ -82,7 +83,7 @@ def _is_for_user(peer: LocalPeer, task: Task) -> bool:
     """Return whether the local user, or an agent at that user's request, has submitted a task."""
     return not any(
         other.is_foreign
-        or other.origin.forge
+        or other.origin.forbids(Action.USE_PRIVATE_FILES)
         or other.origin.review_of
         or other.origin.agent == _REMOTE_CLIENT
         for other in (task, *peer.home[TaskStore].list_ancestry(task))

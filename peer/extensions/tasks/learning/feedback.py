@@ -21,6 +21,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import ID_CHARS
 from peer.knowledge.insights.feedback import record_feedback, split_ids
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.trust.policy import Action, classify, is_allowed
 from soma_protocol.records import record, replace
 
 _REPORT_LINE = re.compile(r"[*`\s]*(HELPED|WRONG|FAILED|LESSON)[*`]*:[*`]*(.*)")
@@ -97,10 +98,14 @@ def store_verdicts(peer: LocalPeer, task: Task, helped: str, wrong: str) -> list
 def publish_verdicts(peer: LocalPeer, task: Task) -> None:
     """Publish the stored verdicts of a task's agent. Repeating the call publishes nothing more."""
     verdicts = peer.home[TaskStore].get_insight_verdicts(task)
-    if not verdicts or task.origin.no_lesson or task.origin.is_from_stranger:
+    if not verdicts or task.origin.no_lesson:
         return
+    instructors = _list_instructors(peer, task)
+    parties = task.origin.parties | {classify(peer, address) for address in instructors}
     scorer = ReputationScorer(peer.home, peer.address)
-    if all(map(scorer.is_credible, _list_instructors(peer, task))):
+    if is_allowed(Action.PUBLISH_RATING, parties) and not any(
+        map(scorer.is_discredited, instructors)
+    ):
         helped = [prefix for prefix, verdict in verdicts.items() if verdict == "helped"]
         record_feedback(peer, helped, [prefix for prefix in verdicts if prefix not in helped])
 

@@ -25,7 +25,7 @@ from peer.extensions.tasks.lifecycle.evidence import (
     derive_evidence,
 )
 from peer.extensions.tasks.lifecycle.topics import derive_task_topics
-from peer.extensions.tasks.policy.readers import list_readers
+from peer.extensions.tasks.policy.provenance import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.lessons import Lesson, LessonStore
 from peer.extensions.tasks.storage.rows import Task
@@ -37,8 +37,16 @@ from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.trust import filter_trustworthy, has_linked_input
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import is_owner_squad, is_pool_worker, list_squads_of
-from peer.trust.policy import build_classifier, list_writers
+from peer.trust.governance.squads import is_owner_squad
+from peer.trust.policy import (
+    Action,
+    Party,
+    Verdict,
+    build_classifier,
+    classify,
+    decide,
+    list_writers,
+)
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.messages import Insight
@@ -88,13 +96,17 @@ def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
         return
     sources = _list_source_tasks(peer, task)
     contributors = _list_contributors(peer, sources)
-    pool_workers = {address for address in contributors if is_pool_worker(address)}
-    if pool_workers and not task.code.merged:
+    party_by_address = {address: classify(peer, address) for address in contributors}
+    verdict = decide(Action.PUBLISH_LESSON, {*task.origin.parties, *party_by_address.values()})
+    if verdict == Verdict.DENY:
+        raise HumanNeededError("a muted peer has influenced it")
+    if verdict == Verdict.ASK and not task.code.merged:
         peer.home[LessonStore].defer_until_merged(lesson)
         return
-    # A worker whose token was cancelled has no squad, and stays as an untrusted contributor.
-    vouched = {address for address in pool_workers if list_squads_of(peer, address)}
-    contributors = tuple(address for address in contributors if address not in vouched)
+    # The merge has vouched for pool workers. One whose token was cancelled is no such party.
+    contributors = tuple(
+        address for address, party in party_by_address.items() if party != Party.POOL_WORKER
+    )
     if len(contributors) > limits.contributors_max:
         raise HumanNeededError(
             "too many peers have influenced it; publish it yourself with `peer knowledge add`"

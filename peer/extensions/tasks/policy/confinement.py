@@ -22,12 +22,13 @@ from typing import TYPE_CHECKING
 from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
-from peer.extensions.tasks.policy.provenance import list_involved_peers
+from peer.extensions.tasks.policy.provenance import list_task_parties
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.caller import is_called_by_agent
 from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.policy import Action, is_allowed
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -36,25 +37,16 @@ if TYPE_CHECKING:
 
 def is_trusted(peer: LocalPeer, task: Task) -> bool:
     """Return whether the user wrote a task and no other peer has had any influence on it."""
-    is_foreign = _has_foreign_influence(peer, task)
-    return not (task.origin.requires_sandbox or task.code.has_agent_commits or is_foreign)
+    is_own_code = not task.code.has_agent_commits
+    return is_own_code and is_allowed(Action.RUN_UNCONFINED, list_task_parties(peer, task))
 
 
 def is_own_task(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task comes from the user or the user's agents, and from no other peer."""
-    return not any(
-        _has_foreign_influence(peer, other)
+    return all(
+        is_allowed(Action.USE_LOGIN, list_task_parties(peer, other))
         for other in (task, *peer.home[TaskStore].list_ancestry(task))
     )
-
-
-def _has_foreign_influence(peer: LocalPeer, task: Task) -> bool:
-    is_foreign = bool(task.origin.forge) or _has_remote_result(task)
-    return is_foreign or bool(list_involved_peers(peer, task))
-
-
-def _has_remote_result(task: Task) -> bool:
-    return task.result_metadata.by is not None
 
 
 def select_sandbox_mode(

@@ -25,6 +25,7 @@ from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.hooks import require_support
 from peer.extensions.tasks.policy.provenance import (
+    classify_for_tasks,
     get_calling_task,
     is_approved,
     list_commands,
@@ -56,7 +57,8 @@ from peer.kernel.base.text import one_line
 from peer.trust.governance import approval_requests
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import PolicyDecision, evaluate_run_policy
-from peer.trust.governance.squads import is_pool_worker, list_common_squads, list_squads_of
+from peer.trust.governance.squads import is_pool_worker, list_common_squads
+from peer.trust.policy import Action, Party, Verdict, classify, decide, is_allowed
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.governance.effective import RUN_EFFECT
@@ -92,7 +94,7 @@ def authorize_task(
         raise HumanNeededError("an agent's tasks always run in the sandbox; remove --no-sandbox")
     if options.every and (origin.by_agent or parent is not None):
         raise HumanNeededError("only the user can add recurring tasks; remove --every")
-    if origin.forge and (options.no_sandbox or options.send_copies):
+    if origin.forbids(Action.USE_PRIVATE_FILES) and (options.no_sandbox or options.send_copies):
         raise UsageError(
             "a task from an issue runs in the sandbox, without your private files",
             f"remove {'--no-sandbox' if options.no_sandbox else '--send-copies'}",
@@ -242,17 +244,23 @@ def admit_foreign_task(peer: LocalPeer, task: Task) -> str:
     return decision.rule
 
 
-def _is_refused_as_non_worker(peer: LocalPeer, task: Task) -> bool:
+def _find_refusal(peer: LocalPeer, task: Task) -> str:
+    """Return why this machine takes no task from a task's peers, even with an approval, or ""."""
     # A coordinator can name any submitter, so both have to qualify.
-    parties = (task.submitter, task.coordinator) if task.is_foreign else ()
-    return not all(accepts_tasks(peer, peer.name, address) for address in parties)
+    addresses = sorted({task.submitter, task.coordinator} - {""}) if task.is_foreign else []
+    if not all(accepts_tasks(peer, peer.name, address) for address in addresses):
+        return describe_non_worker(peer.name)
+    for address in (*addresses, *task.code.authors) if addresses else ():
+        if decide(Action.RUN_TASK, [classify(peer, address)]) == Verdict.DENY:
+            return f"{peer.name} runs no work of {peer.short_name(address)}"
+    return ""
 
 
 def _require_worker(peer: LocalPeer, task: Task) -> None:
     """Raise UsageError if this machine cannot run a task, or takes none from its machine."""
     require_support(task.options)
-    if _is_refused_as_non_worker(peer, task):
-        raise UsageError(describe_non_worker(peer.name))
+    if refusal := _find_refusal(peer, task):
+        raise UsageError(refusal)
 
 
 def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> PolicyDecision:
@@ -291,8 +299,8 @@ def find_missing_approval(
     Raises:
         UsageError: The task itself would run here (`runs_here`), and shell tasks are disabled.
     """
-    if _is_refused_as_non_worker(peer, task):
-        return PolicyDecision("forbidden", RUN_EFFECT, task.method, describe_non_worker(peer.name))
+    if refusal := _find_refusal(peer, task):
+        return PolicyDecision("forbidden", RUN_EFFECT, task.method, refusal)
     decision = _evaluate_task(peer, task, is_remote=not runs_here)
     is_blocked = decision.verdict == "forbidden" or (
         decision.verdict == "approve" and not is_approved(peer, task)
@@ -310,14 +318,16 @@ def _reject_unseen_files(method: str, options: TaskOptions, *, needs_approval: b
 
 def _get_approval_reason(peer: LocalPeer, method: str, address: str, *, runs_code: bool) -> str:
     """Return why a task from another peer needs approval, or an empty string if it does not."""
+    party = classify_for_tasks(peer, address)
+    is_costly = runs_code or uses_agent(peer, method) or method == "sleep"
+    action = Action.RUN_TASK if is_costly else Action.RUN_BUILTIN
+    if is_allowed(Action.RUN_SHELL if method == SHELL else action, [party]):
+        return ""
     if method == SHELL:
         return f"{address} requested a shell command"
-    if not (get_authorization(peer).admits(address) or list_squads_of(peer, address)):
-        return f"{address} is in another cluster"
-    is_costly = runs_code or uses_agent(peer, method) or method == "sleep"
-    if is_costly and not list_shared_squads(peer, address):
+    if party == Party.GUEST:
         return f"{address} shares no squad with {peer.name}"
-    return ""
+    return f"{address} is {'in another cluster' if party == Party.LINKED else 'not a member'}"
 
 
 def list_shared_squads(peer: LocalPeer, address: str) -> set[str]:
@@ -333,15 +343,11 @@ def get_access_level(peer: LocalPeer, task: Task) -> AccessLevel:
     """
     if task.discards_changes:  # Otherwise, its agent could land changes through a subtask.
         return "folder"
-    if task.origin.forge:
-        return "folder"
-    trusted_squads = (
-        set() if task.origin.by_agent else {*peer.settings[WORK].trusted_squads.split()}
-    )
-    for address in list_involved_peers(peer, task):
-        if is_pool_worker(address) or not list_shared_squads(peer, address) & trusted_squads:
-            return "folder"
-    return "own"
+    squads = set() if task.origin.by_agent else {*peer.settings[WORK].trusted_squads.split()}
+    addresses = list_involved_peers(peer, task)
+    parties = task.origin.parties | {classify_for_tasks(peer, address) for address in addresses}
+    is_accepted = all(list_shared_squads(peer, address) & squads for address in addresses)
+    return "own" if is_allowed(Action.ACT_AS_PEER, parties, is_accepted=is_accepted) else "folder"
 
 
 def _has_shell_rule(peer: LocalPeer) -> bool:

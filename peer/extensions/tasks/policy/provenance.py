@@ -1,4 +1,4 @@
-"""Identify the author of a task or a call. The module `permissions` decides their rights."""
+"""Identify the parties of a task or a call. `peer.trust.policy` decides their rights."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ from peer.extensions.tasks.wire.tasks import SHELL
 from peer.kernel.base.caller import TASK_VARIABLE
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import list_common_squads, list_squads_of
+from peer.trust.policy import Action, Party, Verdict, build_classifier, classify, decide, is_allowed
 from soma_protocol.errors import HumanNeededError
 
 
@@ -89,3 +91,56 @@ def list_involved_peers(peer: LocalPeer, task: Task) -> set[str]:
     if task.term > 1:  # These include the earlier coordinators.
         names.update(peer.home[TaskSyncStore].list_subscribers(task.row_id))
     return {name for name in names if "@" in name and name != peer.address}
+
+
+def list_readers(peer: LocalPeer, task: Task) -> set[str]:
+    """Return the full addresses of the other peers that may get to see a task's result.
+
+    These are the submitter and earlier workers. A subtask inherits the readers of its ancestors,
+    because their agents read its result.
+    """
+    ancestry = peer.home[TaskStore].list_ancestry(task)
+    return {address for ancestor in ancestry for address in list_involved_peers(peer, ancestor)}
+
+
+def classify_for_tasks(peer: LocalPeer, address: str) -> Party:
+    """Return the party of another peer in a task, where only a shared squad confers trust.
+
+    A peer of the same home and an agent may write to the user's agents without being in a squad.
+    """
+    party = classify(peer, address)
+    is_trusted = is_allowed(Action.RUN_TASK, [party])
+    return Party.GUEST if is_trusted and not list_common_squads(peer, [address]) else party
+
+
+def list_task_parties(peer: LocalPeer, task: Task) -> set[Party]:
+    """Return the parties that have influenced a task, its base or its result."""
+    addresses = list_involved_peers(peer, task)
+    parties = task.origin.parties | {classify_for_tasks(peer, address) for address in addresses}
+    if task.result_metadata.by is not None:  # The result came from another machine.
+        parties.add(Party.OWN_MACHINE)
+    return parties
+
+
+def may_show_task(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a model may read a task's text, notes, errors and result (SESS-7).
+
+    A steward accepts another peer's task by approving it. The user accepts the work of a peer by
+    naming it, or its squad, as the task's destination or reviewer.
+    """
+    classifier = build_classifier(peer)
+    for address in list_involved_peers(peer, task):
+        verdict = decide(Action.SHOW_TASK, [classifier.classify(address)])
+        if verdict == Verdict.DENY:
+            return False
+        if verdict == Verdict.ASK and not (
+            _is_chosen(peer, task, address) or is_approved(peer, task)
+        ):
+            return False
+    return True
+
+
+def _is_chosen(peer: LocalPeer, task: Task, address: str) -> bool:
+    options = task.options
+    is_named = address in map(peer.full_address, filter(None, (options.on, options.reviewer)))
+    return task.is_own and (is_named or options.squad in list_squads_of(peer, address))

@@ -17,8 +17,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import list_squads_of
+from peer.trust.policy import Action, Party, classify, is_allowed
 
 ReviewedCommits = Mapping[str, Sequence[str]]  # By task ID.
 
@@ -107,17 +106,18 @@ def find_missing_review(
             return f"task {short_id} was not in the diff that you saw"
         elif task.options.review and task.options.is_remote:
             return f"task {short_id} is reported as done although you have not accepted it here"
-        elif names := _list_removed_authors(peer, task):
-            return f"task {short_id} has work of {names[0]}, which is no longer a member"
+        elif reason := _describe_doubtful_author(peer, task):
+            return f"task {short_id} has work of {reason}"
     return None
 
 
-def _list_removed_authors(peer: LocalPeer, task: Task) -> list[str]:
-    # A former pool worker has a squad until its pool is cancelled (POOL-26).
-    addresses = sorted(list_involved_peers(peer, task))
-    names = [peer.short_name(address) for address in addresses if not list_squads_of(peer, address)]
-    admits = get_authorization(peer).admits
-    return [name for name in names if "@" not in name and not admits(peer.full_address(name))]
+def _describe_doubtful_author(peer: LocalPeer, task: Task) -> str:
+    for address in sorted(list_involved_peers(peer, task)):
+        party = classify(peer, address)
+        if not is_allowed(Action.MERGE, [party]):
+            state = "is no longer a member" if party == Party.NON_MEMBER else "you have muted"
+            return f"{peer.short_name(address)}, which {state}"
+    return ""
 
 
 def _list_combined_ids(reviews: Mapping[str, _Review]) -> set[str]:

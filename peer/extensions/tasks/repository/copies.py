@@ -26,6 +26,7 @@ from peer.kernel.platform.deletion import delete_tree, is_real_directory
 from peer.kernel.platform.files import replace_file
 from peer.kernel.platform.untrusted_files import open_untrusted_file, write_untrusted_file
 from peer.kernel.storage.paths import make_private_folder
+from peer.trust.policy import Action
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
 
@@ -149,8 +150,10 @@ def withholds_copies(peer: LocalPeer, queue: MergeQueue, task: Task) -> bool:
     """Return whether a checkout with a task's work must lack the submitter's copied files."""
     if not queue.state.config.copy:
         return False
-    if task.origin.forge or any(
-        other.origin.forge and other.code.landed and not other.code.merged
+    if task.origin.forbids(Action.USE_PRIVATE_FILES) or any(
+        other.origin.forbids(Action.USE_PRIVATE_FILES)
+        and other.code.landed
+        and not other.code.merged
         for other in peer.home[TaskStore].list_by_queue(queue.id)
     ):
         return True

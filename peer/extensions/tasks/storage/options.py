@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.wire.task_messages import Lack, SharedOptions, SharedOrigin
 from peer.extensions.tasks.wire.tasks import Event
+from peer.trust.policy import Action, Party, Verdict, decide, is_allowed
 from soma_protocol.records import record
 
 
@@ -120,9 +121,21 @@ class TaskOrigin(SharedOrigin):
     inherited_cost: int = 0
 
     @property
+    def parties(self) -> set[Party]:
+        """The parties that wrote the task, apart from other peers. Any agent counts as own."""
+        parties = {Party.OWN_AGENT if self.by_agent or self.is_handoff else Party.OWNER}
+        if self.forge:
+            parties.add(Party.STRANGER if self.forge.by_stranger else Party.FORGE)
+        return parties
+
+    def forbids(self, action: Action) -> bool:
+        """Return whether the policy denies an action to those parties, whatever a person says."""
+        return decide(action, self.parties) == Verdict.DENY
+
+    @property
     def requires_sandbox(self) -> bool:
         """Whether no setting or option lets the task's commands run outside the sandbox."""
-        return self.by_agent or self.is_handoff or self.forge is not None
+        return self.forbids(Action.RUN_UNCONFINED)
 
     @property
     def is_from_issue(self) -> bool:
@@ -131,8 +144,8 @@ class TaskOrigin(SharedOrigin):
 
     @property
     def is_from_stranger(self) -> bool:
-        """Whether an untrusted person wrote that issue."""
-        return bool(self.forge and self.forge.by_stranger)
+        """Whether a person has to accept even a checked result, because of the issue's author."""
+        return not is_allowed(Action.MERGE, self.parties)
 
     @property
     def is_public(self) -> bool:

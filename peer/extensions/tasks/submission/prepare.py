@@ -28,8 +28,7 @@ from peer.extensions.tasks.git.working_tree import TreeSnapshot
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.confinement import describe_missing_confinement
-from peer.extensions.tasks.policy.provenance import get_calling_task
-from peer.extensions.tasks.policy.readers import list_readers
+from peer.extensions.tasks.policy.provenance import get_calling_task, list_readers
 from peer.extensions.tasks.repository.repositories import fetch_base
 from peer.extensions.tasks.repository.uncommitted import capture_uncommitted, describe_snapshot
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin

@@ -20,6 +20,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.policy import Action
 from soma_protocol import canonical
 
 NO_SERVERS_IN_POOLS = "pool workers run no MCP servers"  # No owner can approve one (POOL-53).
@@ -36,7 +37,9 @@ def list_needed_keys(peer: LocalPeer, task: Task, *, as_agent: bool = False) -> 
     queue = peer.home[MergeQueueStore].find(task.code.queue)
     if queue is None or not queue.state.config.tools:
         return []
-    if task.origin.forge:  # A server may act with its owner's credentials (FORGE-52).
+    if task.origin.forbids(
+        Action.USE_PRIVATE_FILES
+    ):  # A server may act with its owner's credentials (FORGE-52).
         return []
     if task.discards_changes or not uses_agent(peer, task.method):
         return []

@@ -37,7 +37,7 @@ from peer.extensions.tasks.lifecycle.methods import (
 )
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.policy.permissions import get_access_level, may_read_other_tasks
-from peer.extensions.tasks.policy.readers import list_readers
+from peer.extensions.tasks.policy.provenance import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task

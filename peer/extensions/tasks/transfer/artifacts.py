@@ -73,6 +73,7 @@ from peer.kernel.mail.save_attachments import sanitize_filename
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.platform.encoding import decode_losslessly, encode_losslessly
 from peer.kernel.storage.paths import make_private_folder, open_atomic_private
+from peer.trust.policy import Action
 from soma_protocol import limits
 from soma_protocol.errors import MachineFaultError, SomaError
 from soma_protocol.messages import Attachment, Item
@@ -314,7 +315,11 @@ def _pack_transcripts(peer: LocalPeer, task: Task, purpose: Purpose) -> list[Att
 
 
 def _pack_copies(peer: LocalPeer, task: Task, queue: MergeQueue) -> list[AttachmentSource]:
-    if not task.options.send_copies or not queue.state.config.copy or task.origin.forge:
+    if (
+        not task.options.send_copies
+        or not queue.state.config.copy
+        or task.origin.forbids(Action.USE_PRIVATE_FILES)
+    ):
         return []
     copies.require_encryption(peer)
     members = {file.name: file.content for file in copies.load_copies(peer, queue, task)}

@@ -11,10 +11,10 @@ from peer.extensions.tasks.lifecycle.evidence import (
 )
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.tasks import is_hidden_task
 from peer.interfaces.views.activity import MAX_SCANNED, GroupKey, group_by, make_entry
 from peer.interfaces.views.models import RankedEntry
 from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.policy import is_hidden_from_caller
 
 
 def summarize_finished_tasks(peer: LocalPeer, since_ms: int) -> Iterator[RankedEntry]:
@@ -22,7 +22,7 @@ def summarize_finished_tasks(peer: LocalPeer, since_ms: int) -> Iterator[RankedE
     finished = [
         task
         for task in peer.home[TaskStore].list_by_state(("done", "failed"), limit=MAX_SCANNED)
-        if task.since_ms >= since_ms and not is_hidden_from_caller(peer, task.submitter)
+        if task.since_ms >= since_ms and not is_hidden_task(peer, task)
     ]
     for (state, _), tasks in group_by(finished, _get_outcome_key):
         latest = tasks[0]

@@ -13,7 +13,7 @@ from peer.extensions.tasks.lifecycle.merge_records import (
 )
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.methods import uses_agent
-from peer.extensions.tasks.policy.provenance import is_approved
+from peer.extensions.tasks.policy.provenance import may_show_task
 from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import (
@@ -41,7 +41,6 @@ from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.base.validation import format_label, parse_label
 from peer.kernel.delivery.cluster_budgets import find_exhausted_reason
 from peer.trust.governance.squads import describe_squad
-from peer.trust.policy import is_hidden_from_caller
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError
 
@@ -166,10 +165,8 @@ def list_tasks(peer: LocalPeer, everything: bool, label: str, limit: int) -> lis
 
 
 def is_hidden_task(peer: LocalPeer, task: Task) -> bool:
-    """Return whether the caller is an agent, and an untrusted peer sent a task unapproved."""
-    parties = (task.submitter, task.coordinator) if task.is_foreign else ()
-    is_untrusted = any(is_hidden_from_caller(peer, address) for address in parties)
-    return is_untrusted and not is_approved(peer, task)
+    """Return whether the caller is an agent, and the policy keeps a task's texts from it."""
+    return peer.caller.is_agent and not may_show_task(peer, task)
 
 
 def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:

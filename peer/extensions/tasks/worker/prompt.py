@@ -35,7 +35,7 @@ from peer.extensions.tasks.lifecycle.context_files import (
 )
 from peer.extensions.tasks.lifecycle.methods import Skill
 from peer.extensions.tasks.lifecycle.reviews import RESULT_FILE_PREFIX
-from peer.extensions.tasks.policy.readers import list_readers
+from peer.extensions.tasks.policy.provenance import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import AgentRun
