@@ -127,6 +127,7 @@ class Param(NamedTuple):
         bounds: The lowest and the highest number allowed.
         is_text: Whether it is free text, which a command can also read from a file.
         is_user_only: Whether agents, tools and chats must leave it at its default.
+        is_hidden: Whether its command has no option for it.
     """
 
     option: str = ""
@@ -135,6 +136,7 @@ class Param(NamedTuple):
     bounds: tuple[float, float] | None = None
     is_text: bool = False
     is_user_only: bool = False
+    is_hidden: bool = False
 
 
 class Parameter(NamedTuple):

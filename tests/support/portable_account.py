@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from peer import Peer
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.platform.processes import KILL, find_processes_by_variable, signal_process
@@ -77,7 +77,7 @@ class PortableAccount:
         task_id = json.loads(self("do", "--json", *arguments).stdout)["id"]
         with Peer.open(home=self.env["PEER_HOME"], name="kay") as peer:
             for _ in range(400):
-                task = Tasks(peer).task(task_id)
+                task = get_task(peer.local, task_id)
                 if task.state in ("done", "failed") or (
                     task.state in ("waiting", "merging") and task.reason
                 ):

@@ -14,8 +14,9 @@ from peer.extensions.a2a import ledger
 from peer.extensions.a2a.ledger import Entry
 from peer.extensions.a2a.requests import ErrorCode, RpcError, Submission, get_field
 from peer.extensions.a2a.tasks import STATE_PREFIX, TERMINAL_STATES, build_task, get_state
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.operations.do import submit_request
+from peer.extensions.tasks.operations.task import cancel_task
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands
@@ -56,7 +57,7 @@ def find_entry(peer: Peer, member: str, task_id: str) -> Entry:
     raise RpcError(ErrorCode.TASK_NOT_FOUND, "unknown task; use an id that SendMessage returned")
 
 
-def submit_request(peer: Peer, member: str, submission: Submission) -> Entry:
+def handle_submission(peer: Peer, member: str, submission: Submission) -> Entry:
     """Carry out a `SendMessage` call, unless that was done before. Calls must not overlap.
 
     Args:
@@ -130,7 +131,7 @@ def _send_task(peer: Peer, member: str, submission: Submission, earlier: Sequenc
     )
     # An agent's task ignores `work.sandbox off` and `work.trusted_squads`.
     prepared = prepare_tasks(peer.local, request, "agent", key=f"a2a:{submission.digest}")
-    [task], _ = Tasks(peer).submit_prepared(prepared)  # The warnings are not for a remote client.
+    [task], _ = submit_request(peer.local, prepared)  # The warnings are not for a remote client.
     with home.transaction():
         _record_request(peer, task.id, member, submission)
     return task.id
@@ -169,7 +170,7 @@ def cancel_request(peer: Peer, entry: Entry) -> None:
     if entry.kind == "task":
         pending = peer.home[TaskStore].get(entry.id).pending_commands
         if not any(command.action == "cancel" for command in pending):
-            Tasks(peer).cancel_task(entry.id, "the A2A client cancelled it")
+            cancel_task(peer.local, entry.id, reason="the A2A client cancelled it")
         return
     try:
         peer.cancel(entry.id)

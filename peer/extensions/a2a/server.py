@@ -333,7 +333,7 @@ class Gateway:
         if not self._send_lock.acquire(timeout=_SEND_LOCK_TIMEOUT_S):
             raise RpcError(ErrorCode.INTERNAL_ERROR, "the peer is busy; repeat the call later")
         try:
-            return rpc.submit_request(peer, endpoint.member, submission)
+            return rpc.handle_submission(peer, endpoint.member, submission)
         finally:
             self._send_lock.release()
 

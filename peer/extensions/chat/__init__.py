@@ -8,6 +8,7 @@ Modules:
     delivery     Sending each notification once per channel, with retries.
     targets      The services and webhooks in the setting `notify.urls`.
     telegram     The Telegram bot, which also receives commands.
+    operation_commands  The commands that are derived from operations.
     replies      The commands on tasks that a notifier also accepts.
     sync         The scan that a worker runs, and the test notification.
     doctor       The checks of `peer doctor`.

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
-from peer.extensions.chat.task_commands import is_acting_notifier
+from peer.extensions.chat.replies import is_acting_notifier
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
+from peer.extensions.tasks.operations.do import submit_request
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.task_secrets import open_detector
@@ -32,8 +32,8 @@ _MAX_LISTED_TASKS = 20
 def start_plain_task(peer: LocalPeer, text: str, key: str) -> str:
     """Add a local task without a repository once for each key, and return the reply."""
     request = NewTask(text, options=TaskOptions(labels=(LABEL,), private=True))
-    prepared = prepare_tasks(peer, request, "chat", key=key)
-    [task], _, warnings = submit.submit_tasks(peer, prepared)
+    warnings: list[str] = []
+    [task], _ = submit_request(peer, prepare_tasks(peer, request, "chat", key=key), warnings.append)
     state = "is waiting for a steward's approval" if task.awaiting_approval else "is queued"
     return "\n".join([f"task {task.id[:8]} {state}", *warnings])
 

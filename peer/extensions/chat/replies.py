@@ -1,6 +1,9 @@
 """Handle the bot's commands on a task, as its submitter or as its notifier.
 
-Only the submitter returns a result, because it may have merged it, and must reserve the budget for
+Both can read the same chat message. The task's record therefore lists the messages that were used,
+and its coordinator applies each of them once, in whichever term.
+
+Only the submitter rejects a result, because it may have merged it, and must reserve the budget for
 another attempt. A request for output is stored until the task's worker has answered.
 """
 
@@ -11,37 +14,39 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from peer.extensions.chat.content import quote_text
+from peer.extensions.chat.operation_commands import run_operation
 from peer.extensions.chat.state_keys import TELEGRAM_TAILS
-from peer.extensions.chat.task_commands import is_acting_notifier, submit_chat_command
-from peer.extensions.code.merging.refresh import refresh_queues
-from peer.extensions.tasks.hooks import TaskHooks
+from peer.extensions.engines.acp.permissions import is_permission_question
+from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
+from peer.extensions.tasks.lifecycle.leases import is_stale_coordinator
+from peer.extensions.tasks.policy.notifiers import is_notifier
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.submission.commands import record_chat_message
-from peer.extensions.tasks.submission.drafts import reject_draft
+from peer.extensions.tasks.submission.commands import apply_command, record_chat_message
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.task_secrets import list_task_directories, open_detector
 from peer.extensions.tasks.transfer.attempt_logs import MAX_ATTEMPT_BYTES, read_log_tail
 from peer.extensions.tasks.transfer.live_output import request_output
 from peer.extensions.tasks.views.tasks import describe_agent
-from peer.extensions.tasks.wire.tasks import PLAN
+from peer.interfaces.operation import find_operation
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.base.text import one_line
-from peer.kernel.extension_points import list_hooks
+from peer.kernel.base.validation import validate_text
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
-from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 
 _OUTPUT_WAIT_MS = 3 * 60_000
 _MAX_TAIL_LINES = 20
 _MAX_TAIL_CHARS = 1_500
+# The commands that a notifier may apply, with their effects.
 _EFFECTS = {
     "answer": "continues with your answer",
     "tell": "gets your note",
     "cancel": "is cancelled",
-    "return": "goes back to its agent",
 }
 
 
@@ -56,9 +61,15 @@ class TaskCommand(NamedTuple):
 def parse_command(text: str) -> TaskCommand | None:
     """Return the command on a task that a chat message consists of, or None."""
     match words := text.split(maxsplit=2):
-        case ["/answer" | "/tell" | "/cancel" | "/return", _, _] | ["/cancel" | "/tail", _]:
+        case ["/answer" | "/tell" | "/cancel" | "/reject", _, _] | ["/cancel" | "/tail", _]:
             return TaskCommand(words[0][1:], *words[1:])
     return None
+
+
+def is_acting_notifier(peer: LocalPeer, task: Task) -> bool:
+    """Return whether the local peer passes on the user's replies for another machine's task."""
+    is_current = task.is_coordinated_here and not is_stale_coordinator(peer)
+    return is_current and is_notifier(peer, task) and get_authorization(peer).may_act
 
 
 def find_task(peer: LocalPeer, command: TaskCommand) -> Task | None:
@@ -72,8 +83,8 @@ def find_task(peer: LocalPeer, command: TaskCommand) -> Task | None:
 
 def needs_submitter(task: Task, command: TaskCommand) -> bool:
     """Return whether a notifier must leave a valid command to the task's submitter."""
-    is_return = command.action == "return" and transitions.is_allowed(task, "rejected")
-    return is_return and task.is_foreign
+    is_rejection = command.action == "reject" and transitions.is_allowed(task, "rejected")
+    return is_rejection and task.is_foreign
 
 
 def run_command(peer: LocalPeer, command: TaskCommand, message_id: str, bot_id: str) -> str:
@@ -84,44 +95,57 @@ def run_command(peer: LocalPeer, command: TaskCommand, message_id: str, bot_id: 
         command: The command.
         message_id: Identifies its chat message on all machines.
         bot_id: The fingerprint of the bot.
+
+    Raises:
+        UsageError: The command does not apply to the task.
+        HumanNeededError: Only the task's submitter may apply it.
     """
-    try:
-        stored = peer.home[TaskStore].get(command.prefix)
-        if message_id in stored.chat_messages.split():
-            return ""
-        if find_task(peer, command) is None:
-            name = peer.short_name(stored.submitter)
-            raise HumanNeededError(f"only {name} can {command.action} task {stored.id[:8]}")
-        if command.action == "tail":
-            _queue_tail(peer, stored, message_id, bot_id)
-            return ""
-        if command.action == "return":
-            task = _return_result(peer, stored, command.text, message_id)
-        else:
-            task = submit_chat_command(peer, stored, command.action, command.text, message_id)
-    except SomaError as error:
-        return str(error)
-    if task is None:
+    task = peer.home[TaskStore].get(command.prefix)
+    submitter = peer.short_name(task.submitter or peer.address)
+    if message_id in task.chat_messages.split():
         return ""
-    reply = f"task {task.id[:8]} {_EFFECTS[command.action]}"
-    if task.pending_commands:
-        reply += f" when {peer.short_name(task.coordinator)} receives this"
-    return reply
+    if find_task(peer, command) is None:
+        raise HumanNeededError(f"only {submitter} can {command.action} task {task.id[:8]}")
+    if command.action == "tail":
+        _queue_tail(peer, task, message_id, bot_id)
+        return ""
+    try:
+        if command.action == "cancel" and task.state == "done":
+            raise UsageError(f"task {task.id[:8]} is done; merge or cancel it on {submitter}")
+        if command.action == "reject" and task.is_foreign:
+            raise UsageError(f"task {task.id[:8]} has no result to reject; use /tell ID TEXT")
+        if task.is_foreign:
+            return apply_as_notifier(peer, command, message_id)
+        operation = find_operation(f"task {command.action}")
+        assert operation is not None
+        return run_operation(peer, operation, "/" + " ".join(command), message_id)
+    except UsageError:
+        if task.is_coordinated_here:  # A refused answer must not apply to a later question.
+            with peer.home.transaction():
+                _record_message(peer, task, message_id)
+        raise
+    finally:
+        assign.sync_tasks(peer, [task])
 
 
-def _return_result(peer: LocalPeer, task: Task, text: str, message_id: str) -> Task | None:
-    if task.is_foreign:
-        with peer.home.transaction():  # The submitter must not apply it to a later result.
-            _record_message(peer, task, message_id)
-        raise UsageError(f"task {task.id[:8]} has no result to return; use /tell ID TEXT")
-    if task.method == PLAN:
-        return reject_draft(peer, task.id, text)
-    if task.code.landed:
-        refresh_queues(peer)  # The user may have merged the task by hand.
-    for hooks in list_hooks(TaskHooks):
-        if returned := hooks.reject_result(peer, task, text):
-            return returned
-    return submit_chat_command(peer, task, "reject", text, message_id)
+def apply_as_notifier(peer: LocalPeer, command: TaskCommand, message_id: str) -> str:
+    """Apply a command to another machine's task. Returns and raises like `run_command`."""
+    action = command.action
+    with peer.home.transaction():
+        task = peer.home[TaskStore].get(command.prefix)
+        submitter = peer.short_name(task.submitter)
+        if action not in _EFFECTS or not is_acting_notifier(peer, task):
+            raise HumanNeededError(f"only {submitter} can {action} task {task.id[:8]}")
+        if action == "answer" and is_permission_question(task.question or ""):
+            raise HumanNeededError(
+                f"task {task.id[:8]} asks for a permission, which {peer.name} may not grant",
+                f"it waits until {submitter} is on",
+            )
+        if not record_chat_message(peer, task, message_id):
+            return ""
+        text = command.text if action == "cancel" else validate_text(command.text)
+        apply_command(peer, task, action, text, {}, task.submitter)
+    return f"task {task.id[:8]} {_EFFECTS[action]}"
 
 
 def _record_message(peer: LocalPeer, task: Task, message_id: str) -> None:

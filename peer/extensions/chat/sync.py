@@ -16,10 +16,10 @@ from peer.extensions.chat.delivery import (
     deliver_notifications,
     list_sent_keys,
 )
+from peer.extensions.chat.replies import is_acting_notifier
 from peer.extensions.chat.settings import NOTIFY
 from peer.extensions.chat.state_keys import NOTIFIER_THROTTLED
 from peer.extensions.chat.targets import list_url_channels
-from peer.extensions.chat.task_commands import is_acting_notifier
 from peer.extensions.chat.turns import Turns
 from peer.extensions.chat.wire import NotifierState, TelegramBot
 from peer.extensions.tasks.lifecycle.updates import flush_outbox

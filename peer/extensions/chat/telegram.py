@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from peer.extensions.chat import machine_commands, replies
+from peer.extensions.chat import machine_commands, operation_commands, replies
 from peer.extensions.chat.content import (
     RESULT_AGE_LIMIT_MS,
     Notification,
@@ -35,7 +35,6 @@ from peer.extensions.chat.state_keys import (
 from peer.extensions.chat.wire import TelegramBot
 from peer.extensions.engines.http import HttpRequestError, post_json
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.wire.task_messages import MAX_CHAT_MESSAGES
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
@@ -57,19 +56,14 @@ _REMEDY = "check telegram.token and telegram.chat with `peer config show`"
 # The command that a reply to the bot stands for. Only a tag at the very start of a message counts,
 # because untrusted text may follow it.
 _REPLY_TAG = re.compile(r"\[(/answer|/reply) (\w{8}) TEXT\]")
-_COMMAND = re.compile(r"/(ask|answer|reply|tell|cancel|return|tail|tasks|do|show|report)(\s|$)")
-_HELP = """Send any text to run it as a task.
-/ask AGENT TEXT writes to an agent; reply to its answer to continue
-/tasks lists open and recent tasks
-/tail ID shows a task's latest output
-/report summarizes the last 24 hours
-/show ID shows a task
-/answer ID TEXT answers a task's question
-/tell ID TEXT sends a note to a task's agent
-/return ID TEXT sends a result back to its agent
-/cancel ID cancels a task
-/reply ID TEXT replies to a message
-Approvals must be signed on the machine that has your steward key."""
+# The commands that are not derived from operations, with their help.
+_OWN_COMMANDS = {
+    "/ask": " AGENT TEXT: Write to an agent; reply to its answer to continue.",
+    "/reply": " ID TEXT: Reply to a message.",
+    "/tasks": ": List open and recent tasks.",
+    "/show": " ID: Show a task.",
+    "/tail": " ID: Show a task's latest output.",
+}
 
 
 class _Input(NamedTuple):
@@ -199,7 +193,7 @@ def _describe_wait(peer: LocalPeer, entry: _Input) -> str:
     task = replies.find_task(peer, command) if command else None
     if command and task and replies.needs_submitter(task, command):
         name = peer.short_name(task.submitter)
-        return f"only {name} can return task {task.id[:8]}; it replies when it has done so"
+        return f"only {name} can reject task {task.id[:8]}; it replies when it has done so"
     return ""
 
 
@@ -208,7 +202,7 @@ def _is_for_notifier(peer: LocalPeer, text: str) -> bool:
     if command := replies.parse_command(text):
         task = replies.find_task(peer, command)
         return task is not None and (
-            command.action == "return" or task.coordinator not in task.origin.notifiers
+            command.action == "reject" or task.coordinator not in task.origin.notifiers
         )
     return text.split() == ["/tasks"] and any(
         task.is_coordinated_here for task in machine_commands.list_chat_tasks(peer)
@@ -307,7 +301,8 @@ def _get_reply_command(message: dict[str, Any], text: str) -> str:
     """Return the command to put before a reply to a question or a message, otherwise ""."""
     match message:
         case {"reply_to_message": {"from": {"is_bot": True}, "text": str(original)}}:
-            if (tag := _REPLY_TAG.match(original)) and not _COMMAND.match(text):
+            tag = _REPLY_TAG.match(original)
+            if tag and text.split(maxsplit=1)[0] not in {*_OWN_COMMANDS, *_list_operations()}:
                 return f"{tag[1]} {tag[2]} "
     return ""
 
@@ -318,32 +313,47 @@ def _handle_input(
     """Apply a message and return the reply. `mark_used` joins the transaction that sends mail."""
     text = entry.command + entry.text
     message_id = _identify_message(bot, entry)
-    if command := replies.parse_command(text):
-        return replies.run_command(peer, command, message_id, identify_target(bot))
-    return _handle_text(peer, text, f"{LABEL}:{message_id}", mark_used)
-
-
-def _handle_text(peer: LocalPeer, text: str, key: str, mark_used: Callable[[], None]) -> str:
-    """Run a bot command or add a task with an idempotency key, and return the reply."""
     try:
-        match text.split(maxsplit=2):
-            case ["/tasks"]:
-                answer = machine_commands.format_task_list(peer)
-            case ["/ask", name, question]:
-                answer = machine_commands.ask_agent(peer, name, question, mark_used)
-            case ["/reply", message_id, reply_text]:
-                answer = machine_commands.reply_to_message(peer, message_id, reply_text, mark_used)
-            case ["/report"]:
-                answer = "\n".join(build_report(peer, 24).lines())
-            case ["/show", task_id]:
-                answer = replies.format_task(peer, peer.home[TaskStore].get(task_id))
-            case [word, *_] if word.startswith("/"):
-                answer = _HELP
-            case _:
-                answer = machine_commands.start_plain_task(peer, text, key)
+        if command := replies.parse_command(text):
+            return replies.run_command(peer, command, message_id, identify_target(bot))
+        return _handle_text(peer, text, message_id, mark_used)
     except SomaError as error:
         return str(error)
-    return answer
+
+
+def _handle_text(peer: LocalPeer, text: str, message_id: str, mark_used: Callable[[], None]) -> str:
+    """Run a command or add a task, and return the reply."""
+    match text.split(maxsplit=2):
+        case ["/tasks"]:
+            return machine_commands.format_task_list(peer)
+        case ["/ask", name, question]:
+            return machine_commands.ask_agent(peer, name, question, mark_used)
+        case ["/reply", prefix, reply_text]:
+            return machine_commands.reply_to_message(peer, prefix, reply_text, mark_used)
+        case ["/show", task_id]:
+            return replies.format_task(peer, peer.home[TaskStore].get(task_id))
+        case [word, *_] if word.startswith("/"):
+            if operation := _list_operations().get(word):
+                return operation_commands.run_operation(
+                    peer, operation, text, message_id, mark_used
+                )
+            return _format_help()
+    return machine_commands.start_plain_task(peer, text, f"{LABEL}:{message_id}")
+
+
+def _list_operations() -> dict[str, operation_commands.ChatOperation]:
+    return operation_commands.list_chat_operations(taken=_OWN_COMMANDS)
+
+
+def _format_help() -> str:
+    return "\n".join(
+        [
+            "Send any text to run it as a task.",
+            *(command + usage for command, usage in _OWN_COMMANDS.items()),
+            *operation_commands.describe_operations(_list_operations()),
+            "Approvals must be signed on the machine that has your steward key.",
+        ]
+    )
 
 
 def build_channel(bot: TelegramBot, source: str = "") -> Channel:

@@ -9,13 +9,11 @@ class Extension(Manifest):
     requires = ("tasks",)
     commands = {
         "task allow": "commands.allow:allow_access",
-        "task diff": "commands.merge:show_task_diff",
-        "task fetch": "commands.merge:fetch_task_result",
+        "task fetch": "commands.merge:fetch",
         "task init": "commands.init:initialize",
-        "task merge": "commands.merge:merge_tasks",
-        "task rebase": "commands.merge:rebase_tasks",
+        "task merge": "commands.merge:merge",
+        "task rebase": "commands.merge:rebase",
     }
-    command_traits = {"agent": ("task diff", "task fetch")}
     hooks = {
         "AttemptHooks": "attempt_hooks:CodeAttemptHooks",
         "ResultHooks": "result_hooks:CodeResultHooks",

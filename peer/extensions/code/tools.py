@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from peer.extensions.code.api import Code
-from peer.extensions.code.merging.diff import TaskDiff, read_unmerged_diff
+from peer.extensions.code.merging.diff import TaskDiff, read_task_diff, read_unmerged_diff
 from peer.extensions.code.merging.merge import select_tasks
 from peer.extensions.code.views.diff import format_diff, format_patches, summarize_diff
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.hooks import can_open_pull_requests
+from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tools.task_access import TaskAccess
@@ -38,12 +37,14 @@ class DiffViewer(TaskViewer):
         return self._format_unmerged_diff(peer, start)
 
     def _format_task_diff(self, peer: Peer, prefix: str, start: int) -> Iterator[str]:
-        task = Tasks(peer).task(self._access.get_task(peer.local, prefix, with_code=True).id)
+        task = get_task(peer.local, self._access.get_task(peer.local, prefix, with_code=True).id)
         short_id = task.id[:ID_CHARS]
         yield f"{short_id}  {describe_task_state(replace(task, reason=None))}"
         if task.state not in SETTLED_STATES:
             yield "The diff has only the work that was saved and has reached this machine."
-        yield from _format_diff_page(Code(peer).task_diff(task.id, is_review=False), start)
+        yield from _format_diff_page(
+            read_task_diff(peer.local, peer.home[TaskStore].get(task.id)), start
+        )
         if task.handoff == "open":
             yield f"Your user takes it back with `{task.merge_command}`."
         elif (task.is_unmerged and not task.pull_request) or task.state == "review":

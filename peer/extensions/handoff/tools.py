@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.extensions.handoff.api import Handoffs
+from peer.extensions.handoff.actions import submit_prepared_handoff
 from peer.extensions.handoff.prepare import prepare_handoff
 from peer.extensions.handoff.returned_turns import format_returned_turns
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS
@@ -56,7 +56,7 @@ class HandoffTool:
             yield from map(quote_untrusted, (*handoff.steps, *handoff.warnings))
             return
         notes = list[str]()
-        task, _ = Handoffs(peer).submit_handoff(handoff, notes.append)
+        task, _ = submit_prepared_handoff(peer.local, handoff, notes.append)
         self._access.added_ids.add(task.id)
         status = assess_start(local, [task.id])
         notes.append(status.summary)

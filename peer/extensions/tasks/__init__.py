@@ -33,10 +33,7 @@ class Extension(Manifest):
         "task-submit": "wire.task_messages:TaskSubmission",
     }
     commands = {
-        "agent engines": "commands.engines:command",
-        "agent skills": "commands.skills:command",
         "do": "commands.do:command",
-        "status report": "commands.report:command",
         "task": "commands.task:group",
         "work": "commands.work:command",
         "squad skill": "commands.squad_skill:command",
@@ -46,23 +43,7 @@ class Extension(Manifest):
         "task": "List, control, review and merge tasks",
     }
     command_traits = {
-        "agent": (
-            "agent skills",
-            "do",
-            "work",
-            "squad skill",
-            "squad skill list",
-            "squad skill show",
-            "status report",
-            "task answer",
-            "task cancel",
-            "task list",
-            "task log",
-            "task plan",
-            "task retry",
-            "task show",
-            "task tell",
-        ),
+        "agent": ("do", "task plan", "work"),
         "common": ("do", "task"),
         "large": ("task",),
         "urgent": ("work",),

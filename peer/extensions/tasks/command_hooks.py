@@ -17,9 +17,9 @@ class TaskCommandHooks(CommandHooks):
     def fetch_updates(self, peer: Peer) -> None:
         """Tick if tasks on other machines may have changed."""
         if has_tasks(peer.local):
-            from peer.extensions.tasks.api import Tasks
+            from peer.extensions.tasks.syncing import sync_tasks
 
-            Tasks(peer).sync_tasks()
+            peer.warning = sync_tasks(peer.local)
 
     def admits_task_agent(self, peer: Peer, attempt_id: str) -> bool:
         """Refuse an isolated agent."""

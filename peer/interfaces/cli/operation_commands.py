@@ -15,8 +15,16 @@ from peer.interfaces.formatting import output
 from peer.interfaces.operation import Note, Operation, Parameter, Result
 
 
-def build_command(operation: Operation[Any, ..., Any]) -> click.Command:
-    """Return the command that runs an operation and prints its result."""
+def build_command(
+    operation: Operation[Any, ..., Any], function: Callable[..., None] | None = None
+) -> click.Command:
+    """Return the command that runs an operation and prints its result.
+
+    Args:
+        operation: The operation, which supplies the help and the parameters.
+        function: Runs it instead, in order to wait or to ask at a terminal. It gets the
+            `Invocation` and the arguments, including those of its own `click.option`s.
+    """
 
     def run(invocation: Invocation, /, **arguments: Any) -> None:
         subject: object
@@ -30,20 +38,22 @@ def build_command(operation: Operation[Any, ..., Any]) -> click.Command:
             invocation, operation.run(subject, arguments), is_query=operation.is_query
         )
 
+    callback = function or run
     for decorate in reversed(list(_list_decorators(operation))):
-        run = decorate(run)
+        callback = decorate(callback)
     return click.command(
         operation.words.split()[-1],
         cls=TextCommand,
         help=operation.description,
         examples=operation.examples,
         callers=operation.callers,
-    )(run)
+    )(callback)
 
 
 def _list_decorators(operation: Operation[Any, ..., Any]) -> Iterator[Callable[[Any], Any]]:
     for parameter in operation.parameters:
-        yield _declare_parameter(parameter)
+        if not parameter.details.is_hidden:
+            yield _declare_parameter(parameter)
         if parameter.details.is_text:
             yield file_option(parameter.name)
     if operation.publishes:

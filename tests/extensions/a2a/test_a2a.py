@@ -14,9 +14,10 @@ from starlette.testclient import TestClient
 from peer.extensions.a2a import ledger, rpc, tokens
 from peer.extensions.a2a import server as a2a_server
 from peer.extensions.a2a.web_options import A2A_LOCK
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.context_files import collect_context_files
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.operations.do import do
+from peer.extensions.tasks.operations.task import list_tasks
 from peer.extensions.tasks.policy import confinement, permissions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
@@ -249,7 +250,7 @@ def test_repeated_call_sends_no_duplicate_after_a_failure_or_restart(
     assert restarted.send("pay", to, messageId="2")["id"] != first_id
     with restarted.open_peer() as peer:
         notes = [sent for sent in homes.list_sent(peer.local, 10) if sent.kind == "note"]
-        assert len(notes) + len(Tasks(peer).tasks(everything=True)) == 2
+        assert len(notes) + len(list_tasks(peer.local, everything=True)) == 2
 
 
 def test_public_card_needs_no_token_and_only_the_extended_card_has_topics(
@@ -362,7 +363,7 @@ def test_request_from_another_site_is_rejected(client: Client, headers: dict[str
 @pytest.mark.integration
 def test_client_cannot_read_or_join_other_work_of_its_peer(client: Client) -> None:
     with client.open_peer() as peer:
-        ids = [*peer.send("core", "typed by the owner").ids, Tasks(peer).do("noop").id]
+        ids = [*peer.send("core", "typed by the owner").ids, do(peer.local, "noop").id]
     for item_id in (*ids, ids[0][:4]):
         assert client.call("GetTask", id=item_id) == -32001
         assert client.call("CancelTask", id=item_id) == -32001

@@ -61,11 +61,11 @@ def test_return_waits_for_the_submitter_and_needs_a_result(night: Night, consume
     """NOTIFY-8."""
     night.configure(consumer, "bot")
     task = night.submit(squad="kay", review=True)
-    night.reply(f"/return {task.id[:8]} too early")
+    night.reply(f"/reject {task.id[:8]} too early")
     night.run(*SERVERS, minutes=1)
     night.run(*SERVERS, work=True)
     night.sent.clear()
-    night.reply(f"/return {task.id[:8]} too pale")
+    night.reply(f"/reject {task.id[:8]} too pale")
     night.run(*SERVERS)
     assert (night.get("scout", task).state, night.list_senders()) == ("review", ["scout"])
     night.run(*ALL, minutes=6, work=True)
@@ -77,7 +77,7 @@ def test_return_waits_for_the_submitter_and_needs_a_result(night: Night, consume
 def test_returned_code_is_corrected_by_its_agent(shop: RepositoryPeer) -> None:
     task = shop.add_task()
     shop.run_until_idle("echo close > price.txt; echo done")
-    command = replies.TaskCommand("return", task.id, "make it right")
+    command = replies.TaskCommand("reject", task.id, "make it right")
     for _ in range(2):
         replies.run_command(shop.peer, command, "a" * 12, "bot")
         shop.run_until_idle("echo right > price.txt; echo done")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.chat import notifier_exchange as notifiers
-from peer.extensions.chat.task_commands import submit_chat_command
+from peer.extensions.chat.replies import TaskCommand, apply_as_notifier
 from peer.extensions.chat.views import summarize_notifiers
 from peer.extensions.sessions.runtime import registry
 from peer.extensions.tasks.budgets.limits import list_spending_tasks
@@ -158,7 +158,7 @@ def test_notifier_grants_no_permission_and_starts_no_task(night: Night) -> None:
     assert not run_ready_tasks(night["scout"])
     for action in ("accept", "reject", "retry", "rebase", "merged"):
         with pytest.raises(HumanNeededError):
-            submit_chat_command(night["scout"], night.get("scout", task), action, "x", "a" * 12)
+            apply_as_notifier(night["scout"], TaskCommand(action, task.id, "x"), "a" * 12)
     night.run(*ALL)
     assert run_ready_tasks(night["kay"]) == ["echo hello"]
 

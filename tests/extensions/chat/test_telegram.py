@@ -13,7 +13,10 @@ from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_worker
 from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.interfaces import operation as operations
+from peer.interfaces.operation import Result, list_operations, operation
 from peer.kernel.base.config import settings
+from peer.kernel.base.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks.network import make_governed_network, make_run_rule, start_task
@@ -70,6 +73,25 @@ def test_text_from_configured_chat_runs_as_task_and_result_is_sent_once(chat: Ch
     assert chat(f"/show {output.split()[1]}").endswith("| hello")
     assert "1 task done" in chat("/report")
     assert chat(f"echo {'x' * 4_090}!").endswith("x!")
+
+
+def test_operation_for_the_chat_is_a_command_and_no_other_is(
+    chat: Chat, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(operations, "_operations", {each.words: each for each in list_operations()})
+    calls = []
+
+    @operation("stock count", callers=("chat",), examples=[])
+    def count(peer: LocalPeer, shelf: int, text: str, *, erase: bool = False) -> Result[None]:
+        """Count a shelf."""
+        calls.append((shelf, text, erase))
+        return Result(None, ["ghp_" + "aB3d" * 9])
+
+    assert "/count SHELF TEXT" in chat("/help")
+    assert "aB3d" not in chat("/count 7 copper --erase")
+    chat("/count 7", "/count seven copper")
+    assert calls == [(7, "copper --erase", False)]
+    assert chat("/retry abcd") == chat("/move") == chat("/help")
 
 
 def test_telegram_group_and_forwarded_messages_are_ignored(chat: Chat) -> None:

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.code.api import Code
 from peer.extensions.code.commands import acceptance as prompts
 from peer.extensions.code.merging import diff, gate
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.merging.results import fetch_result
+from peer.extensions.code.operations.task import read_diff
 from peer.extensions.code.views.result_items import list_result_items
 from peer.extensions.tasks.storage.options import TaskOrigin
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
@@ -203,8 +203,8 @@ def test_terminal_asks_about_each_finding_and_defaults_to_no(
     with Peer(*select_identity(str(shop.cli.home), "peers", "core", None)) as peer:
         for answers, remaining in (("y\n\n", 2), ("y\ny\n", 0)):
             monkeypatch.setattr("sys.stdin", io.StringIO(answers))
-            prompts.ask_about_findings(peer, ())
-            findings = Code(peer).task_diff(task.id).findings
+            prompts.ask_about_findings(peer.local, ())
+            findings = read_diff(peer.local, task.id).findings
             assert sum(not finding.is_accepted for finding in findings) == remaining
 
 
@@ -224,7 +224,7 @@ def test_terminal_asks_nothing_if_the_merge_would_be_refused_anyway(
     monkeypatch.setattr(prompts, "is_terminal", lambda stream: True)
     monkeypatch.setattr("sys.stdin", answers := io.StringIO("y\n"))
     with Peer(*select_identity(str(shop.cli.home), "peers", "core", None)) as peer:
-        prompts.ask_about_findings(peer, [] if obstacle == "new task" else [task.id])
+        prompts.ask_about_findings(peer.local, [] if obstacle == "new task" else [task.id])
     assert answers.tell() == 0
 
 

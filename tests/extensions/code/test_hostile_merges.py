@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.code.api import Code
 from peer.extensions.code.merging import merge
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.gate import AcceptanceNeededError
 from peer.extensions.code.merging.outcome import MergeOutcome
 from peer.extensions.code.merging.refresh import refresh_queues
+from peer.extensions.code.operations.task import read_diff
 from peer.extensions.code.web import merging
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.replication.replica import _store_state
@@ -86,7 +86,7 @@ class Coordinator:
     def show(self, task: Task | None = None) -> str:
         """Return the patches that the user sees for one task, or for all."""
         return "".join(
-            file.patch for file in Code(self.user).task_diff(task.id if task else "").files
+            file.patch for file in read_diff(self.user.local, task.id if task else "").files
         )
 
     def refuse_merge(self, *ids: str, **options: Any) -> None:

@@ -15,10 +15,11 @@ from peer.extensions.sessions.hooks.hooks import handle_hook
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
+from peer.extensions.tasks.operations.do import do
+from peer.extensions.tasks.operations.task import cancel_task, get_task, list_tasks
 from peer.extensions.tasks.policy.user_review import load_reviewed_commits
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.task_paths import LOG, get_task_dir
@@ -117,9 +118,9 @@ def test_report_fetches_remote_results_or_says_that_it_could_not(
     cli: PeerCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """MCP-7, SESS-46: the user submitted the task, so the worker's session does not see it."""
-    monkeypatch.setattr("peer.extensions.tasks.api._RUNNING_TICK_WAIT_MS", 0)
+    monkeypatch.setattr("peer.extensions.tasks.syncing._RUNNING_TICK_WAIT_MS", 0)
     with Peer.open(home=str(cli.home), name="core") as user:
-        task = Tasks(user).do("echo copper", options=TaskOptions(on="scout"))
+        task = do(user.local, "echo copper", options=TaskOptions(on="scout"))
         flush_outbox(user.local, dispatch_pending(user.local))
 
     async def scenario() -> None:
@@ -169,7 +170,7 @@ def test_session_tails_steers_answers_and_cancels_a_task(cli: PeerCli, tmp_path:
             await session("update_task", action="accept", id=task.id, fails=True)
             await session("update_task", action="cancel", fails=True)
             await session("update_task", action="cancel", id=task.id)
-            assert Tasks(session.peer).task(task.id).state == "cancelled"
+            assert get_task(session.peer.local, task.id).state == "cancelled"
 
     run_async(scenario)
 
@@ -186,10 +187,10 @@ def test_briefing_names_tasks_after_a_restart_before_the_session_is_registered(
     async def scenario() -> None:
         async with connect_session(cli, "core", tmp_path / "shop") as session:
             tasks = [
-                Tasks(session.peer).do(f"Count to {number}.")
+                do(session.peer.local, f"Count to {number}.")
                 for number in range(MAX_BRIEFED_TASKS + 1)
             ]
-            Tasks(session.peer).cancel_task(tasks[-1].id)
+            cancel_task(session.peer.local, tasks[-1].id)
             [section] = [part for part in session.peer.briefing().sections if part.name == "tasks"]
         assert section.omitted == 1
         assert {entry.id for entry in section.entries} == {task.id for task in tasks[:-1]}
@@ -213,7 +214,7 @@ def test_gemini_is_briefed_once_after_each_compression(
             monkeypatch.setattr(
                 "peer.extensions.sessions.hooks.hooks._find_session", lambda *_: row
             )
-            task = Tasks(session.peer).do("Count.")
+            task = do(session.peer.local, "Count.")
             assert "submit_plan" in str(handle_hook(session.peer, "SessionStart", payload).output)
             named = []
             for summary in ("", "first", "first", "second"):
@@ -246,20 +247,20 @@ def test_plan_is_submitted_whole_and_once_with_a_warning_about_its_specification
                 tasks = [*PLAN, {"name": "last", "text": "Finish.", **mistake}]
                 await session("submit_plan", tasks=tasks, fails=True)
             await session("submit_plan", tasks=[], fails=True)
-            assert not Tasks(session.peer).tasks()
+            assert not list_tasks(session.peer.local)
             text = await session("submit_plan", tasks=PLAN)
             assert "docs/spec.md" in text
             assert "keep this machine awake" in text
             await session("submit_plan", tasks=PLAN)
-            form, model = Tasks(session.peer).tasks()
+            form, model = list_tasks(session.peer.local)
             assert form.after == (model.id,)
             assert homes.get_task(shop.peer, form.id).origin.by_agent
             await session("update_task", action="cancel_plan", id=form.id)
-            assert not Tasks(session.peer).tasks()
+            assert not list_tasks(session.peer.local)
             assert "left out" not in await session("submit_plan", tasks=PLAN, uncommitted=True)
-            assert len(Tasks(session.peer).tasks()) == len(PLAN)
+            assert len(list_tasks(session.peer.local)) == len(PLAN)
             await session("add_task", text="Add gift cards.", plan=True)
-            assert Tasks(session.peer).tasks()[0].method == "plan"
+            assert list_tasks(session.peer.local)[0].method == "plan"
 
     run_async(scenario)
 

@@ -10,12 +10,12 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.extensions.code.api import Code
 from peer.extensions.code.git.containment import ChangeMatcher
 from peer.extensions.code.merging.errors import MergeError, StrandedError
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.code.merging.refresh import refresh_queues
+from peer.extensions.code.operations.task import read_diff
 from peer.extensions.engines.git.command import Git
 from peer.extensions.tasks.repository.copies import load_copies
 from peer.extensions.tasks.repository.repositories import open_mirror
@@ -313,7 +313,7 @@ def test_diff_in_another_repository_leaves_a_review_in_force(
     api = Peer("", shop.peer.identity, local=shop.peer)
     for directory in (shop.repo, shop.get_queue(other).path):
         monkeypatch.chdir(directory)
-        Code(api).task_diff()
+        read_diff(api.local)
     assert merge_tasks(shop.peer, ()).merged == (other.id,)
     land(shop, {"unseen": "1\n"})
     monkeypatch.chdir(shop.repo)

@@ -13,9 +13,9 @@ from peer import Peer
 from peer.extensions.code.merging import merge
 from peer.extensions.code.queue.merge_queue import run_merge_queues
 from peer.extensions.code.workspace.cleanup import release_workspaces
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.transitions import interrupt_attempt
+from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.policy.confinement import describe_missing_confinement
 from peer.extensions.tasks.storage.rows import NO_METADATA, Task
 from peer.extensions.tasks.submission import submit
@@ -438,7 +438,7 @@ def test_task_lands_once_if_the_worker_dies_before_or_after_recording_it(
                 shop.run_merge_queues()
         if step == "update_user_branch":  # A view does not wait for the next worker.
             user = Peer(shop.peer.folder or "", shop.peer.identity, local=shop.peer)
-            assert Tasks(user).task(task.id).commit == run_git(shop.repo, "rev-parse", BRANCH)
+            assert get_task(user.local, task.id).commit == run_git(shop.repo, "rev-parse", BRANCH)
         shop.run_merge_queues()
         assert list_branch_tasks(shop) == [task.id]
         assert shop.read_branch_file(task, "a") == "1"

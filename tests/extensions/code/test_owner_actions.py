@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.extensions.code.api import Code
+from peer.extensions.code.operations.task import merge_tasks, rebase_tasks
 from peer.extensions.engines.selection.ranking import record_connection
 from peer.extensions.sessions.hooks.hooks import describe_halt
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.task import accept_results, move_tasks, reject_task
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.kernel.base.caller import UNREGISTERED, Caller
@@ -72,11 +72,11 @@ def test_stewards_peer_obeys_a_halt_and_must_confirm_it(
 
 
 _USER_ACTIONS: dict[str, Callable[[Peer, str], object]] = {
-    "accept": lambda peer, id: Tasks(peer).accept_task(id),
-    "reject": lambda peer, id: Tasks(peer).reject_task(id, "no"),
-    "merge": lambda peer, id: Code(peer).merge_tasks(),
-    "rebase": lambda peer, id: Code(peer).rebase_tasks(),
-    "move": lambda peer, id: Tasks(peer).move_tasks("core", "scout"),
+    "accept": lambda peer, id: accept_results(peer.local, [id]),
+    "reject": lambda peer, id: reject_task(peer.local, id, "no"),
+    "merge": lambda peer, id: merge_tasks(peer.local),
+    "rebase": lambda peer, id: rebase_tasks(peer.local),
+    "move": lambda peer, id: move_tasks(peer.local, source="core", destination="scout"),
     "mute": lambda peer, id: peer.mute("core"),
     "retract": lambda peer, id: peer.retract(id),
     "erase": lambda peer, id: peer.erase(id),

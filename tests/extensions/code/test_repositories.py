@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.code.commands.merge import fetch_task_result as fetch_command
+from peer.extensions.code.commands.merge import fetch as fetch_command
 from peer.extensions.code.merging.results import fetch_result
 from peer.extensions.tasks.git.user_repository import UserRepository, read_status
 from peer.extensions.tasks.storage.rows import ResultMetadata

@@ -7,13 +7,13 @@ from typing import get_args
 import pytest
 
 from peer.extensions.code.merging.merge import merge_tasks
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import format_task_details, format_task_outcome
 from peer.extensions.tasks.learning.lessons import publish_lessons_now
 from peer.extensions.tasks.lifecycle.context_files import collect_context_files
 from peer.extensions.tasks.lifecycle.credit import credit_verified_result
 from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence, describe_evidence
 from peer.extensions.tasks.lifecycle.merge_state import mark_merged
+from peer.extensions.tasks.operations.task import get_task, list_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.accept import accept_results
@@ -53,9 +53,9 @@ def test_every_view_of_a_result_states_its_evidence(core: LocalPeer, evidence: E
     """REPORT-1."""
     task = add_result(core, evidence)
     api = Peer("", core.identity, local=core)
-    summary = Tasks(api).task(task.id)
+    summary = get_task(api.local, task.id)
     report = build_report(core, 24)
-    assert Tasks(api).tasks()[0].to_json()["evidence"] == report.done[0]["evidence"] == evidence
+    assert list_tasks(api.local)[0].to_json()["evidence"] == report.done[0]["evidence"] == evidence
     assert list_kinds(core) == ["merge" if evidence == "checked" else "unaccepted"]
     assert len(report.ready) == (evidence == "checked")
     dependant = submit.add_task(core, "echo next", after=[task.id])

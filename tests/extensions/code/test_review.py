@@ -13,8 +13,8 @@ from peer.extensions.code.web import changes, merging
 from peer.extensions.engines.base.transcript import append_transcript
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
 from peer.extensions.engines.programs.codex.engine import CodexEngine
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch import launcher
+from peer.extensions.tasks.operations.task import list_tasks
 from peer.kernel.base.config.settings_editor import update_settings
 from tests.support.homes import tasks as homes
 from tests.support.polling import wait_until
@@ -125,7 +125,7 @@ def test_task_form_submits_to_a_peer_or_a_squad(shop: RepositoryPeer, web: WebCl
         assert f'<option value="{target}">' in page
         web.post("/do", form=target, text="echo hello", target=target)
         with web.site.open_peer() as peer:
-            task = homes.get_task(shop.peer, Tasks(peer).tasks()[0].id)
+            task = homes.get_task(shop.peer, list_tasks(peer.local)[0].id)
         assert (task.options.on, task.options.squad) == expected
 
 

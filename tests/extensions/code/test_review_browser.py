@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
+from peer.extensions.tasks.operations.task import accept_results
 from peer.interfaces.api.peer import Peer
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
 from tests.support.homes import tasks as homes
@@ -163,7 +163,7 @@ def test_live_update_keeps_the_review_and_resets_only_the_changed_files(
         assert browser.driver.execute_script(measure, header) > 0
 
         with Peer.open(home=str(shop.cli.home), name="core") as peer:
-            Tasks(peer).accept_task(task.id)
+            accept_results(peer.local, [task.id])
         browser.wait_until(lambda: browser.count(".acceptance") == 1)
         assert browser.count(".acceptance :checked") == browser.count(".file.is-viewed") == 1
         assert browser.driver.switch_to.active_element == comment

@@ -14,7 +14,6 @@ from peer.extensions.code.merging import merge
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.code.merging.results import fetch_result
 from peer.extensions.tasks import retention
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.git.rules import GitRules
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.rows import Task
@@ -23,6 +22,7 @@ from peer.extensions.tasks.task_paths import MIRRORS
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.transfer.artifacts import unpack_all, unpack_received
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
+from peer.extensions.tasks.waiting import wait_for_start
 from peer.extensions.tasks.worker.methods import reload_settings
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
 from peer.interfaces.views.action_items import list_action_items
@@ -471,4 +471,4 @@ def test_submitter_is_told_that_its_coordinator_cannot_run_the_baseline(
     [item] = [item for item in list_action_items(squad.submitter) if item.kind == "stalled"]
     assert "no sandbox" in item.text
     with Peer.open(home=str(squad.shop.cli.home), name="core") as peer:
-        assert Tasks(peer).wait_for_start([task.id], 0).stage == "blocked"
+        assert wait_for_start(peer.local, [task.id], 0).stage == "blocked"

@@ -135,8 +135,8 @@ def test_commands_work_for_the_user_and_not_for_an_agent(
     for command in (watch, (*do, str(number), "--as", "core")):
         shop.cli(*command, env={"PEER_AGENT": "claude"}, code=6)
     assert "outside the sandbox" in " ".join(shop.cli(*watch).stderr.split())
-    assert call(shop, "forge", "unwatch") == {"url": project.location.url}
-    shop.cli("forge", "unwatch", "--as", "core", code=3)
+    assert call(shop, "forge", "watch", "--remove") == {"url": project.location.url}
+    shop.cli("forge", "watch", "--remove", "--as", "core", code=3)
     shop.cli(*do, str(number), "more text", "--as", "core", code=2)
     task = call(shop, *do, str(number))
     assert call(shop, *do, f"{project.location.url}/issues/{number}")["id"] == task["id"]

@@ -17,7 +17,7 @@ from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS
 from peer.extensions.engines.export.reader import describe_error
 from peer.extensions.engines.sandbox import probe
 from peer.extensions.handoff import destination, prepare
-from peer.extensions.handoff.api import Handoffs
+from peer.extensions.handoff.actions import hand_off
 from peer.extensions.handoff.prompt import MAX_EXCERPT_BYTES, format_excerpt
 from peer.extensions.handoff.session_hooks import HandoffSessionHooks
 from peer.extensions.handoff.source import select_source
@@ -283,7 +283,7 @@ def test_session_has_one_handoff_at_a_time(desk: Desk) -> None:
         prepare.submit_handoff(desk.peer, rival)
     desk.shop.command(task, "cancel")
     with Peer.open(home=str(desk.shop.cli.home), name="core") as api:
-        assert Handoffs(api).hand_off(options=TaskOptions(engine="hand")).id != task.id
+        assert hand_off(api.local, options=TaskOptions(engine="hand")).id != task.id
     (desk.shop.repo / "draft.txt").write_text("later\n")
     with pytest.raises(UsageError):
         desk.preview()

@@ -13,9 +13,10 @@ from peer import AgentGroup, OwnerMessage, Peer, Scenario, Turn, simulate
 from peer.agents.turns.causes import MAX_CHAIN_TURNS
 from peer.agents.turns.launcher import is_tick_needed
 from peer.agents.turns.limits import compute_daily_cost, find_obstacle, resume_agent
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
+from peer.extensions.tasks.operations.do import do
+from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.policy.workers import is_worker
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -98,7 +99,7 @@ def test_task_is_the_hosts_and_its_result_answers_the_open_question(make_team) -
     team.api().send(AGENT, "How many invoices are there?", kind="question")
     team.run(2)
     [task] = list_tasks(team)
-    assert Tasks(team.api()).task(task.id).submitted_by == f"{OWNER}/{AGENT}"
+    assert get_task(team.api().local, task.id).submitted_by == f"{OWNER}/{AGENT}"
     assert task.origin.requires_sandbox
     assert (team.read_inbox(), is_tick_needed(team[AGENT])) == ([], False)
     run_slot(team[OWNER], 0, lambda peer, task: AttemptOutcome(result="x" * 3_000))
@@ -194,7 +195,7 @@ def test_invalid_task_is_refused_and_later_turns_see_that(team: Team, options) -
 
 
 def test_turn_cannot_submit_tasks_past_the_guards(team: Team) -> None:
-    assert isinstance(act(team, lambda turn: Tasks(turn.peer).do("noop")), UsageError)
+    assert isinstance(act(team, lambda turn: do(turn.peer.local, "noop")), UsageError)
 
 
 def test_task_that_a_model_marks_as_risky_waits_for_a_steward(

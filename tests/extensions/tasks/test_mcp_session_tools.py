@@ -9,12 +9,14 @@ import pytest
 from anyio import fail_after
 
 from peer import Peer
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
+from peer.extensions.tasks.operations.do import do
+from peer.extensions.tasks.operations.task import cancel_task
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.waiting import wait_for_task
 from tests.support.agents.mcp_client import connect_mcp, connect_session, run_async
 from tests.support.homes import sessions as homes
 from tests.support.peer_cli import PeerCli, make_network
@@ -280,7 +282,7 @@ def test_review_and_acceptance_are_each_reported_to_the_successor(
 
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as first:
-            task = Tasks(first.peer).do("Count.", options=TaskOptions(review=True))
+            task = do(first.peer.local, "Count.", options=TaskOptions(review=True))
         async with connect_session(peer, "core", shop) as successor:
             await successor("read_result", id=task.id, wait_s=0)
             finish_next_task(peer, "Two tons.")
@@ -306,11 +308,11 @@ def test_outcome_that_the_session_awaited_or_caused_does_not_wake_it(
             assert "the end" not in await session("read_result", id=task_id)
             assert session.claim_wake_notice() is None
             assert "  | the end" in await session("read_result", id=task_id, start=20_000)
-            task = Tasks(session.peer).do("Count again.", key="again")
+            task = do(session.peer.local, "Count again.", key="again")
             finish_next_task(peer, "Two tons.")
-            Tasks(session.peer).wait_for(task, LONG_WAIT_S)
-            Tasks(session.peer).do("Count again.", key="again")
-            Tasks(session.peer).cancel_task(Tasks(session.peer).do("Never mind.").id)
+            wait_for_task(session.peer.local, task.id, LONG_WAIT_S)
+            do(session.peer.local, "Count again.", key="again")
+            cancel_task(session.peer.local, do(session.peer.local, "Never mind.").id)
             assert session.claim_wake_notice() is None
 
     run_async(scenario)

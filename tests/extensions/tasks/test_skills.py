@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from peer.extensions.engines.skill_format import SkillError, parse_skill
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.methods import list_automatic_skills
+from peer.extensions.tasks.operations.do import do
+from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.interfaces.api.peer import Peer
@@ -42,7 +43,7 @@ def write_skill(cli: PeerCli, name: str, content: str | bytes) -> Path:
 
 
 def list_rows(cli: PeerCli) -> dict[str, Any]:
-    return {row["name"]: row for row in cli("agent", "skills", "--json").json}
+    return {row["name"]: row for row in cli("agent", "engines", "--json").json["skills"]}
 
 
 def run_for_scout(cli: PeerCli, method: str) -> TaskSummary:
@@ -50,15 +51,15 @@ def run_for_scout(cli: PeerCli, method: str) -> TaskSummary:
     cli("squad", "add", "dev", "core", "scout", "--as", "kay")
     cli.tick_all()
     with Peer.open(home=str(cli.home), name="scout") as scout:
-        task = Tasks(scout).do("Sort the invoices.", method=method, options=TaskOptions(on="core"))
+        task = do(scout.local, "Sort the invoices.", method=method, options=TaskOptions(on="core"))
 
         def is_finished() -> bool:
             cli("tick")
             scout.tick()
-            return Tasks(scout).task(task.id).state in ("done", "failed")
+            return get_task(scout.local, task.id).state in ("done", "failed")
 
         wait_until(is_finished)
-        return Tasks(scout).task(task.id)
+        return get_task(scout.local, task.id)
 
 
 @pytest.mark.parametrize(
@@ -124,7 +125,7 @@ def test_broken_skill_is_reported_everywhere_and_not_replaced(cli: PeerCli) -> N
     file = str(write_skill(cli, "research", BROKEN))
     assert file in cli("do", "--method", "research", "valves", code=2).stderr
     assert list_rows(cli)["research"]["file"] == file
-    for command in ("agent skills", "status", "status attention", "doctor"):
+    for command in ("agent engines", "status", "status attention", "doctor"):
         assert file in cli.run([*command.split(), "--json"]).stdout, command
 
 
@@ -163,7 +164,7 @@ def test_skills_in_the_directory_of_an_earlier_version_are_still_used(cli: PeerC
     (former / "sort").mkdir(parents=True)
     (former / "sort" / "SKILL.md").write_text("Sort.")
     assert "sort" in list_rows(cli)
-    assert Path(cli("agent", "skills", "--path", "--json").json["path"]) == former
+    assert Path(cli("agent", "engines", "--json").json["skills_folder"]) == former
 
 
 @pytest.mark.integration

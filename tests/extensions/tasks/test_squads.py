@@ -10,16 +10,18 @@ import pytest
 from peer import Peer
 from peer.extensions.engines.selection import rate_limits
 from peer.extensions.engines.selection.status import ALL_PAUSED_REASON
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.dispatch.select_engine import select_engine
 from peer.extensions.tasks.lifecycle.context_files import collect_context_files
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.operations.do import do
+from peer.extensions.tasks.operations.task import get_task, list_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.views import task_notes, tasks
 from peer.extensions.tasks.views.task_items import list_task_items
+from peer.extensions.tasks.waiting import wait_for_task
 from peer.extensions.tasks.worker.loop import recover_orphaned_tasks, run_slot
 from peer.kernel.base.config import settings
 from peer.kernel.mail.send import build_insight, send_items
@@ -121,14 +123,14 @@ def test_remote_task_prompt_quotes_the_text_and_includes_the_skill(tmp_path: Pat
     kay("charter", "value", "add", "consent", "Never read @mail.")
     kay("tick", "--all")
     with Peer.open(home=str(kay.home), name="core") as core:
-        task = Tasks(core).do("Tidy up.", method="tidy", options=TaskOptions(on="scout"))
+        task = do(core.local, "Tidy up.", method="tidy", options=TaskOptions(on="scout"))
         with Peer.open(home=str(kay.home), name="scout") as scout:
-            while not Tasks(scout).tasks(everything=True):
+            while not list_tasks(scout.local, everything=True):
                 kay("tick", "--as", "core")
                 kay("tick", "--as", "scout")
-            Tasks(scout).wait_for(Tasks(scout).tasks(everything=True)[0], 60)
+            wait_for_task(scout.local, list_tasks(scout.local, everything=True)[0].id, 60)
         kay("tick", "--as", "core")
-        prompt_text = Tasks(core).task(task.id).result or ""
+        prompt_text = get_task(core.local, task.id).result or ""
     assert prompt_text.startswith("core@lab ")
     assert "\n> Tidy up.\n" in prompt_text
     # PROMPT-1.

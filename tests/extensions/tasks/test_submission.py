@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.extensions.tasks.api import Tasks
-from peer.extensions.tasks.commands import do
+from peer.extensions.tasks.commands.do import command as do_command
+from peer.extensions.tasks.operations.do import do, submit_request
+from peer.extensions.tasks.operations.task import list_tasks
 from peer.extensions.tasks.policy import hooks as result_hooks
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -55,13 +56,13 @@ def core(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> P
 
 
 def count_tasks(api: Peer) -> int:
-    return len(Tasks(api).tasks())
+    return len(list_tasks(api.local))
 
 
 def use_command(api: Peer, *arguments: str, **options: str) -> str:
     flags = [f"--{name}={value}" for name, value in options.items()]
     with redirect_stderr(io.StringIO()) as notes:
-        do.command.main([*flags, *arguments], standalone_mode=False)
+        do_command.main([*flags, *arguments], standalone_mode=False)
     return notes.getvalue()
 
 
@@ -73,7 +74,7 @@ def use_plan(api: Peer, text: str, **options: str) -> str:
 
 def use_api(api: Peer, text: str, on: str = "", engine: str = "") -> str:
     warnings: list[str] = []
-    Tasks(api).do(text, options=TaskOptions(on=on, engine=engine), on_warning=warnings.append)
+    do(api.local, text, options=TaskOptions(on=on, engine=engine), on_warning=warnings.append)
     return "\n".join(warnings)
 
 
@@ -86,7 +87,7 @@ def use_session_tool(api: Peer, text: str, on: str = "", engine: str = "") -> st
 
 
 def use_task_tool(api: Peer, text: str, **options: str) -> str:
-    tools = AttemptTools(f"{Tasks(api).tasks()[0].id}:1", lambda: api)
+    tools = AttemptTools(f"{list_tasks(api.local)[0].id}:1", lambda: api)
     return "\n".join(tools.add_task(api, text, **options))
 
 
@@ -99,7 +100,7 @@ def use_a2a(api: Peer, text: str, on: str = "core") -> str:
 def use_telegram(api: Peer, text: str) -> str:
     from peer.extensions.chat import telegram  # noqa: PLC0415
 
-    return telegram._handle_text(api.local, text, "telegram:1", lambda: None)
+    return telegram._handle_text(api.local, text, "1", lambda: None)
 
 
 Interface = Callable[..., str]
@@ -168,7 +169,7 @@ def test_agent_of_another_peers_task_is_told_nothing_about_this_machine(
 def test_agent_cannot_leave_the_sandbox(core: Peer) -> None:
     request = NewTask(TEXT, options=TaskOptions(no_sandbox=True))
     with pytest.raises(HumanNeededError):
-        Tasks(core).submit_prepared(prepare.prepare_tasks(core.local, request, "agent"))
+        submit_request(core.local, prepare.prepare_tasks(core.local, request, "agent"))
 
 
 @pytest.mark.parametrize("options", [TaskOptions(repo="."), TaskOptions(check="true")])

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.extensions.tasks.operations.task import list_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.commands import submit_command
@@ -58,7 +58,7 @@ def test_answer_is_shown_before_the_coordinator_confirms_it() -> None:
     submit_command(core, task, "answer", "Vermilion.")
     submit_command(core, task, "tell", "Hurry.")
     api = Peer("", core.identity, local=core)
-    assert Tasks(api).tasks()[0].state == "needs_input"
+    assert list_tasks(api.local)[0].state == "needs_input"
     request = PageRequest({"state": "waiting"}, {})
     assert "Vermilion." in render_page(api, task_list.build_task_list_page, request)
 

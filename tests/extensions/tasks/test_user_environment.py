@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from peer.extensions.engines.sandbox.policy import open_sandbox
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.do import do
 from peer.extensions.tasks.storage.options import TaskOrigin
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.submit import add_account
@@ -141,7 +141,7 @@ def test_task_of_an_outside_client_leaves_the_record_unchanged(
     monkeypatch.setenv("CODEX_HOME", "/accounts/of-the-server")
     with Peer.open(name="core", home=str(shell.home)) as core:
         origin = TaskOrigin(by_agent=True)
-        Tasks(core).do("count", origin=origin, after=[gate])
+        do(core.local, "count", origin=origin, after=[gate])
         account = load_account(core.local, add_account(core.local, origin, "agent").account)
     assert account.variables["CODEX_HOME"] == "/accounts/new"
 

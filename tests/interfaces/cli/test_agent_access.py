@@ -74,7 +74,7 @@ def list_access(args: list[str]) -> list[str]:
                 ("memory", "knowledge import", _REFUSED),
                 ("sessions", "connect", _REFUSED),
                 ("sessions", "hook", _AS_AGENT),
-                ("tasks", "task attach, squad skill add", _REFUSED),
+                ("tasks", "task move, squad skill add", _REFUSED),
                 ("tasks", "do, status report, task list, task cancel", _AS_OWNER),
                 ("code", "task accept, task allow, task merge, task reject", _REFUSED),
                 ("code", "task diff", _AS_OWNER),

@@ -177,7 +177,7 @@ ONLY_FOR_WORK = (
     "peer.extensions.engines.selection",
     "peer.extensions.memory.embedding",
     "peer.extensions.sessions.connect",
-    "peer.extensions.tasks.api",
+    "peer.extensions.tasks.syncing",
     "peer.extensions.tasks.dispatch",
     "peer.extensions.tasks.lifecycle",
     "peer.extensions.tasks.storage.rows",

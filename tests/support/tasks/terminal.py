@@ -50,8 +50,8 @@ class RunningTask:
 
     @contextmanager
     def attach(self, **variables: str) -> Iterator[Terminal]:
-        """Run `peer task attach` in a terminal, which is itself a tmux session."""
-        arguments = self._cli.build_argv("task", "attach", self.id, "--as", "core")
+        """Run `peer task log --follow` in a terminal, which is itself a tmux session."""
+        arguments = self._cli.build_argv("task", "log", "--follow", self.id, "--as", "core")
         environment = self._cli.environment | variables
         # tmux sometimes misses the exit status of a pane.
         command = ["sh", "-c", f'"$@"; echo "{_EXIT_MARKER}$?."', "sh", *map(str, arguments)]

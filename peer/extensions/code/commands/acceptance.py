@@ -8,12 +8,11 @@ from contextlib import suppress
 
 import click
 
-from peer.extensions.code.api import Code
+from peer.extensions.code.merging.diff import read_file_diff
 from peer.extensions.code.merging.gate import list_findings
 from peer.extensions.code.merging.hooks import MergeHooks
 from peer.extensions.code.merging.merge import list_mergeable_tasks, list_unaffected_tasks
 from peer.extensions.code.views.diff import format_patches
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.findings import (
     format_accept_command,
     format_findings,
@@ -21,11 +20,13 @@ from peer.extensions.tasks.formatting.findings import (
 )
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import list_changed_tests
+from peer.extensions.tasks.operations.task import accept_results
 from peer.extensions.tasks.policy.acceptance import Finding, encode_path, record_shown
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.interfaces.api.peer import Peer
+from peer.extensions.tasks.syncing import refresh_results
 from peer.interfaces.formatting import output
 from peer.kernel.base.caller import get_agent_name
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import quote_argument
@@ -37,7 +38,7 @@ _MAX_PREVIEW_CHARS = 4_000
 
 
 def ask_about_findings(
-    peer: Peer, ids: Sequence[str], into: str = "", *, pull_request: bool = False
+    peer: LocalPeer, ids: Sequence[str], into: str = "", *, pull_request: bool = False
 ) -> None:
     """At a terminal, ask about each finding that would hold back a merge of some tasks.
 
@@ -46,19 +47,17 @@ def ask_about_findings(
     """
     if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)) or get_agent_name(peer.caller):
         return
-    Tasks(peer).refresh_results()
+    refresh_results(peer)
     if pull_request:
         tasks = [
-            task
-            for hooks in list_hooks(MergeHooks)
-            for task in hooks.list_publishable(peer.local, ids)
+            task for hooks in list_hooks(MergeHooks) for task in hooks.list_publishable(peer, ids)
         ]
     else:
-        tasks = list_mergeable_tasks(peer.local, ids, into)
+        tasks = list_mergeable_tasks(peer, ids, into)
     for task in tasks:
         findings = []
         with suppress(SomaError):  # The merge reports the error.
-            findings = list_findings(peer.local, [task])
+            findings = list_findings(peer, [task])
         if not (shown := [finding for finding in findings if not finding.is_accepted]):
             continue
         title = output.sanitize_line(one_line(task.text, 70))
@@ -66,17 +65,19 @@ def ask_about_findings(
         if not all(_confirm_finding(peer, finding) for finding in shown):
             return
         paths = [encode_path(finding.path) for finding in shown if finding.path]
-        Tasks(peer).accept_results([task.id], paths, shown=[finding.digest for finding in shown])
+        accept_results(peer, [task.id], paths, shown=[finding.digest for finding in shown])
 
 
-def _confirm_finding(peer: Peer, finding: Finding) -> bool:
+def _confirm_finding(peer: LocalPeer, finding: Finding) -> bool:
     if not finding.path:
         detail = " (no check has run on this result)" if finding.reason == "unchecked" else ""
         if paths := list_changed_tests(peer.home[TaskStore].get(finding.task)):
             names = output.sanitize_line(format_paths(paths))
             output.print_line(f"Changed tests or their setup: {names}", err=True)
         return click.confirm(f"Evidence: {finding.description}{detail}. Accept?", err=True)
-    lines = list(format_patches(Code(peer).task_diff(finding.task, path=finding.path)))
+    lines = list(
+        format_patches(read_file_diff(peer, peer.home[TaskStore].get(finding.task), finding.path))
+    )
     if len(lines) > _MAX_PREVIEW_LINES or sum(map(len, lines)) > _MAX_PREVIEW_CHARS:
         command = format_task_command("diff", [finding.task], [finding.path])
         lines = [lines[0], "the change is long; read it with:", command]
@@ -84,15 +85,15 @@ def _confirm_finding(peer: Peer, finding: Finding) -> bool:
     return click.confirm(f"This file {finding.description}. Accept?", err=True)
 
 
-def print_refusal(peer: Peer, findings: Sequence[Finding]) -> None:
+def print_refusal(peer: LocalPeer, findings: Sequence[Finding]) -> None:
     """Print findings and the command that accepts exactly these, on stderr."""
-    record_shown(peer.local, {finding.task for finding in findings}, findings)
+    record_shown(peer, {finding.task for finding in findings}, findings)
     for line in (*format_findings(findings), *format_accept_command(findings)):
         click.echo(line, err=True)
 
 
 def suggest_alternatives(
-    peer: Peer, ids: Sequence[str], findings: Sequence[Finding], into: str = ""
+    peer: LocalPeer, ids: Sequence[str], findings: Sequence[Finding], into: str = ""
 ) -> None:
     """Print the alternatives to accepting: reject or cancel a task, or merge only the others."""
     held = {finding.task for finding in findings}
@@ -103,7 +104,7 @@ def suggest_alternatives(
             f" or discard it with `peer task cancel {short_id}`",
             err=True,
         )
-    if others := list_unaffected_tasks(peer.local, ids, held, into):
+    if others := list_unaffected_tasks(peer, ids, held, into):
         command = format_task_command("merge", [task.id for task in others])
         # Without the same options, such as --pr, the command would do something else.
         command = " ".join([command, *_list_given_options()])

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from peer.extensions.code.merging.outcome import MergeOutcome, Publication
+from peer.extensions.code.merging.unmerged import list_tasks_elsewhere
+from peer.extensions.tasks.lifecycle.states import is_ready
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.formatting.output import (
     ID_CHARS,
     sanitize_line,
 )
 from peer.interfaces.formatting.terminal import truncate_line
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import (
     format_count,
     one_line,
@@ -54,3 +60,26 @@ def _format_publication(publication: Publication) -> Iterator[str]:
     if publication.omitted_commits:
         count = format_count(publication.omitted_commits, "local commit")
         yield f"left out {count} that {publication.base} does not have"
+
+
+def list_other_repositories(peer: LocalPeer) -> Iterator[str]:
+    """Yield the number of unmerged tasks in each repository other than the current one."""
+    counts = Counter(
+        peer.home[MergeQueueStore].get(task.code.queue).path
+        for task in list_tasks_elsewhere(peer)
+        if is_ready(task) and task.code.landed and not task.origin.is_handoff
+    )
+    for path, count in counts.items():
+        yield f"left out: {format_count(count, 'unmerged task')} in {sanitize_line(path)}"
+
+
+def list_omitted_tasks(peer: LocalPeer) -> Iterator[str]:
+    """Yield a line for the results that a merge of all tasks leaves out without an error."""
+    # After a cancellation, results that were ready are checked again.
+    for task in peer.home[TaskStore].list_by_state(("merging",)):
+        if task.is_own and task.code.queue:
+            yield f"{task.id[:ID_CHARS]} was left out: it is still being checked"
+    for task in peer.home[TaskStore].list_handoffs():
+        if task.is_open_handoff and task.state == "done":
+            yield f"a handoff was left out: run `peer handoff back {task.id[:ID_CHARS]}`"
+    yield from list_other_repositories(peer)

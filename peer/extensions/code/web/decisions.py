@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from peer.extensions.code.merging.commit_message import list_commit_messages
 from peer.extensions.code.merging.gate import list_findings
 from peer.extensions.code.merging.unmerged import describe_target
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.findings import escape_path, format_task_command
 from peer.extensions.tasks.lifecycle.merge_records import get_target
+from peer.extensions.tasks.operations.task import accept_results
 from peer.extensions.tasks.policy.acceptance import Finding, encode_path
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
@@ -103,7 +103,7 @@ def accept_findings(peer: Peer, task_ids: Sequence[str], findings: Sequence[Find
     """Accept some tasks with exactly these findings, and return the equivalent command."""
     paths = [finding.path for finding in findings if finding.path]
     names = list(map(encode_path, paths))
-    Tasks(peer).accept_results(task_ids, names, shown=[finding.digest for finding in findings])
+    accept_results(peer.local, task_ids, names, shown=[finding.digest for finding in findings])
     return format_task_command("accept", task_ids, paths).strip()
 
 

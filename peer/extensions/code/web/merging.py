@@ -15,18 +15,19 @@ from collections.abc import Sequence
 from threading import Thread
 from typing import NamedTuple
 
-from peer.extensions.code.api import Code
 from peer.extensions.code.merging.commit_message import MessageOptions
 from peer.extensions.code.merging.errors import MergeError, QueueFailure
 from peer.extensions.code.merging.merge import list_unaffected_tasks, select_tasks
 from peer.extensions.code.merging.outcome import MergeOutcome
+from peer.extensions.code.operations.task import merge_tasks, rebase_tasks
 from peer.extensions.code.state_keys import WEB_MERGE
 from peer.extensions.code.web import decisions
 from peer.extensions.code.web.changes import build_changes
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.syncing import refresh_results
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
+from peer.extensions.tasks.web.tasks import join_sentences
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
 from peer.kernel.base.clock import SystemEntropy
@@ -127,7 +128,7 @@ def build_merge_page(peer: Peer, request: PageRequest) -> Page:
     if run and run.state == "running":
         title = f"Merging {format_count(len(run.selection.split()), 'task')}…"
         return Page("merge.html", "Tasks", title, values | {"run": run})
-    Tasks(peer).refresh_results()
+    refresh_results(peer.local)
     values |= _review_tasks(peer, request.query.get("tasks", "").split())
     if run and not _is_worth_showing(peer, run, request):
         run = None
@@ -217,7 +218,8 @@ def _run_merge(folder: str, identity: Identity, run: MergeRun) -> None:
     with Peer(folder, identity) as peer:
         ended = run._replace(state="failed", message=_INTERRUPTED)
         try:
-            outcome = Code(peer).merge_tasks(
+            outcome = merge_tasks(
+                peer.local,
                 list(reviewed),
                 into=options.get("into", ""),
                 recheck="no_recheck" not in options,
@@ -266,31 +268,16 @@ def _describe_outcome(outcome: MergeOutcome) -> str:
     return message
 
 
-def rebase_tasks(peer: Peer, form: Form) -> FormResult:
-    """Handle the form that rebases the unmerged tasks, like `peer task rebase`.
-
-    The optional field `task` limits this to the branch of one task, and `into` names a new branch.
-    """
+def start_rebase(peer: Peer, form: Form) -> FormResult:
+    """Handle the form of `peer task rebase`, whose optional fields are `task` and `into`."""
     task_id = peer.home[TaskStore].get(form["task"]).id if form.get("task") else ""
-    notes: list[str] = []
     into = form.get("into", "")
-    failures: list[QueueFailure] = []
-    tasks = Code(peer).rebase_tasks(task_id, into=into, failures=failures, log=notes.append)
-    notes += [failure.describe() for failure in failures]
+    result = rebase_tasks.run(peer.local, {"id": task_id, "into": into}, "form")
     run = load_merge_run(peer)
     if run and run.state == "failed":  # The failure no longer applies to the rebased tasks.
-        others = _decode_selection(run.selection).keys() - {task.id for task in tasks}
+        others = _decode_selection(run.selection).keys() - {task.id for task in result.value}
         _store_merge_run(peer, run._replace(selection=_narrow_selection(run.selection, [*others])))
-    base = "latest commit"
-    if task_id and peer.home[TaskStore].get(task_id).options.uncommitted:
-        base = "working tree"
-    message = "No task was rebased." if notes else f"The tasks are already based on your {base}."
-    if any(task.pending_action for task in tasks):
-        message = f"Your {base} was sent to the coordinator."
-    elif tasks:
-        message = f"The tasks will be checked again on your {base}."
-    if notes:
-        message += f" Note: {'; '.join(map(str.strip, notes))}."
-    path = f"/tasks/{task_id}" if task_id else "/tasks"
+    message = join_sentences([next(iter(result.lines)), *result.warnings, str(result.error or "")])
     option = f" --into {quote_argument(into)}" if into else ""
-    return FormResult(path, message, f"peer task rebase {task_id[:8]}".rstrip() + option)
+    command = f"peer task rebase {task_id[:8]}".rstrip() + option
+    return FormResult(f"/tasks/{task_id}" if task_id else "/tasks", message, command)

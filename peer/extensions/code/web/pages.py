@@ -32,7 +32,7 @@ PAGES = Pages(
     },
     forms={
         "/merge": merging.start_merge,
-        "/rebase": merging.rebase_tasks,
+        "/rebase": merging.start_rebase,
         "/tasks/{id}/{action}": review.control_task,
     },
     files={"/changes/{key}/{side}": changes.read_preview},

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import re
 
-from peer.extensions.code.api import Code
-from peer.extensions.code.merging.diff import FileDiff
+from peer.extensions.code.merging.diff import FileDiff, read_task_diff
 from peer.extensions.code.web import decisions, merging
 from peer.extensions.code.web.changes import build_changes, index_files
 from peer.extensions.code.web.patches import parse_patch
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.findings import escape_path
+from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.web import tasks
@@ -30,7 +29,7 @@ _COMMENT_FIELD = re.compile(r"comment-([0-9a-f]+)-([0-9]{1,9})")
 def build_review_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of one task, together with its check, its findings and its diff."""
     result_id = tasks.identify_result(peer, request.path["id"])
-    task = Tasks(peer).review_task(request.path["id"])
+    task = get_task(peer.local, request.path["id"], for_review=True)
     page = tasks.describe_task(peer, task, result_id)
     is_being_merged = merging.is_being_merged(peer, task.id)
     buttons = () if is_being_merged else page.values["buttons"]
@@ -85,7 +84,7 @@ def compose_feedback(peer: Peer, task_id: str, form: Form) -> str:
     ]
     if not comments:
         return require_form_text(form)
-    diff = Code(peer).task_diff(task_id, is_review=False)
+    diff = read_task_diff(peer.local, peer.home[TaskStore].get(task_id))
     if form.get("commit") != (diff.commit or ""):
         raise UsageError("the task has changed since the page was loaded; review it again")
     paragraphs = [require_form_text(form) if form.get("text", "").strip() else "See the comments."]

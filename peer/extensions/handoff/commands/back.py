@@ -11,7 +11,7 @@ from peer.extensions.code.commands.acceptance import print_refusal
 from peer.extensions.code.merging.gate import AcceptanceNeededError
 from peer.extensions.code.views.diff import format_diff
 from peer.extensions.handoff import take_back
-from peer.extensions.handoff.api import Handoffs
+from peer.extensions.handoff.actions import take_back_handoff
 from peer.extensions.handoff.commands import group
 from peer.extensions.tasks.formatting.findings import escape_path
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
@@ -29,7 +29,7 @@ from soma_protocol.records import replace
 @click.option("--markers", is_flag=True, help="Write conflicts into your files, as git merge does")
 @click.option("--no-wait", is_flag=True, help="Take the last work that has arrived")
 @YES_OPTION
-def take_back_handoff(
+def back(
     invocation: Invocation, id: str, *, worktree: str, markers: bool, no_wait: bool, yes: bool
 ) -> None:
     """Take back the files and the turns of a handoff.
@@ -37,9 +37,10 @@ def take_back_handoff(
     Its agent is stopped, and its work is merged with your later edits as uncommitted changes. You
     confirm the diff first. After a conflict, nothing changes unless you add --markers.
     """
-    peer = invocation.open_peer()
+    peer = invocation.open_context()
     try:
-        result = Handoffs(peer).take_back_handoff(
+        result = take_back_handoff(
+            peer,
             id,
             confirm=lambda plan: _confirm_plan(plan, yes=yes),
             worktree=worktree,

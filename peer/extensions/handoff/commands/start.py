@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import click
 
-from peer.extensions.handoff.api import Handoffs
+from peer.extensions.handoff.actions import submit_prepared_handoff
 from peer.extensions.handoff.commands import group
 from peer.extensions.handoff.prepare import prepare_handoff
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.cli.start import (
     TIMEOUT_OPTION,
     WAIT_START_OPTION,
@@ -20,6 +19,7 @@ from peer.extensions.tasks.cli.submission import (
     print_run_details,
 )
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.waiting import wait_for_start
 from peer.interfaces.cli.confirmation import confirm_changes
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import allow_secret_option
@@ -69,17 +69,17 @@ def start(
     waiting = WaitOptions(validate_timeout(timeout), for_start=wait_start)
     if not text and " " in on:
         on, text = "", on
-    peer = invocation.open_peer()
+    peer = invocation.open_context()
     options = TaskOptions(on=on, engine=engine, check=check, send_copies=send_copies)
-    handoff = prepare_handoff(peer.local, text, options, "interactive", session=session)
+    handoff = prepare_handoff(peer, text, options, "interactive", session=session)
     if handoff.steps:
         confirm_changes(handoff.steps, handoff.warnings, yes=yes, default=True)
-    task, is_new = Handoffs(peer).submit_handoff(handoff, output.print_note)
+    task, is_new = submit_prepared_handoff(peer, handoff, output.print_note)
     if is_new and not invocation.json:
         print_run_details(peer, [task])
     if wait_start is None and peer.caller.is_agent:
         # A session's shell has no terminal at which the user could skip a longer wait.
-        Tasks(peer).wait_for_start([task.id], min(waiting.timeout_s, _SESSION_WAIT_S))
+        wait_for_start(peer, [task.id], min(waiting.timeout_s, _SESSION_WAIT_S))
     report_start(
         invocation,
         peer,

@@ -8,12 +8,11 @@ from collections.abc import Iterator
 import click
 from click.core import ParameterSource
 
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.cli.start import (
     WaitOptions,
-    offer_remedy,
     report_start,
     require_baseline,
+    wait_with_progress,
 )
 from peer.extensions.tasks.cli.submission import (
     confirm_and_submit,
@@ -22,17 +21,18 @@ from peer.extensions.tasks.cli.submission import (
     print_run_details,
     publish_results,
 )
-from peer.extensions.tasks.formatting.tasks import describe_task_state, format_task_details
+from peer.extensions.tasks.formatting.tasks import describe_task_state
+from peer.extensions.tasks.operations.task import accept_plan, get_task, show_task
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission.drafts import record_shown
 from peer.extensions.tasks.submission.plan_file import TASK_KEYS, read_plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES
-from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.cli.progress import Progress
+from peer.interfaces.cli.operation_commands import print_operation_result
 from peer.interfaces.formatting import output
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
@@ -81,16 +81,14 @@ def run_plan(
         SomaError: The plan is invalid, or has ended with a failed or cancelled task.
     """
     plan = read_plan(path, options)
-    peer = invocation.open_peer()
-    prepared = prepare_tasks(
-        peer.local, plan, "interactive", key=key, use_current_repository=not no_repo
-    )
+    peer = invocation.open_context()
+    prepared = prepare_tasks(peer, plan, "interactive", key=key, use_current_repository=not no_repo)
     tasks, is_new = confirm_and_submit(invocation, peer, prepared)
     if not is_new:
         output.print_note("this plan was already submitted; to run it again, add --key NEW_NAME")
     error = None
     if waiting.for_result:
-        tasks = _wait_with_progress(invocation, peer, tasks, waiting.timeout_s)
+        tasks = wait_with_progress(invocation, peer, tasks, waiting.timeout_s)
         tasks, error = publish_results(peer, tasks)
         output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
         require_baseline(peer, tasks)
@@ -109,38 +107,31 @@ def run_plan(
         raise error
 
 
-def print_task(invocation: Invocation, peer: Peer, task: TaskSummary) -> None:
-    """Print a task's details. If they include a draft, the user may accept that text afterwards."""
-    output.print_result(invocation, task, lambda: format_task_details(task))
-    if draft := task.details.get("draft"):
-        record_shown(peer.local, task.id, draft["hash"])
-
-
-def accept_plan(invocation: Invocation, peer: Peer, id: str) -> None:
+def accept_shown_plan(invocation: Invocation, peer: LocalPeer, id: str) -> None:
     """Submit a draft and print its tasks. If the user has not seen it, show it and ask first.
 
     Raises:
         HumanNeededError: The user has not confirmed the text, or a task needs an approval.
         SomaError: The draft is invalid, or its tasks have failed.
     """
-    Tasks(peer).sync_tasks()
-    task = Tasks(peer).task(id)
+    sync_tasks(peer)
+    task = get_task(peer, id)
     draft = task.details.get("draft")
     shown_hash = None
     if draft and not (draft["was_shown"] or invocation.json):
-        print_task(invocation, peer, task)
+        print_operation_result(invocation, show_task.run(peer, {"id": task.id}))
         shown_hash = draft["hash"]
         can_ask = is_terminal(sys.stdin) and is_terminal(sys.stdout)
         if not (draft["error"] or (can_ask and click.confirm("Start these tasks?"))):
             raise HumanNeededError(
                 f"nothing was submitted; to accept the plan above: `peer task accept {task.id[:8]}`"
             )
-    tasks, is_new = Tasks(peer).accept_plan(id, shown_hash, output.print_note)
+    tasks, is_new = accept_plan(peer, id, shown_hash, output.print_note)
     if not is_new:
         output.print_note("this plan was already accepted; no task was added")
     elif not invocation.json:
         print_run_details(peer, tasks)
-    document = Tasks(peer).task(id).to_json() | {"tasks": tasks}
+    document = get_task(peer, id).to_json() | {"tasks": tasks}
     has_ended = all(planned.state in FINISHED_STATES for planned in tasks)
     tasks = report_start(invocation, peer, tasks, _format_tasks(tasks), lambda _: document)
     _report_next_step(invocation, tasks, has_ended=has_ended)
@@ -159,23 +150,6 @@ def _report_next_step(invocation: Invocation, tasks: list[TaskSummary], *, has_e
     elif not invocation.json:
         short_id = tasks[0].id[: output.ID_CHARS]
         output.print_note(f"`peer task list` · `peer task cancel {short_id} --plan`")
-
-
-def _wait_with_progress(
-    invocation: Invocation, peer: Peer, tasks: list[TaskSummary], timeout_s: float
-) -> list[TaskSummary]:
-    with Progress() as progress:
-        try:
-            while True:
-                progress.update(f"waiting for {format_count(len(tasks), 'task')}")
-                tasks = Tasks(peer, output.print_warning).wait_for_plan(tasks, timeout_s)
-                progress.clear()
-                if not offer_remedy(invocation, peer, tasks, timeout_s):
-                    return tasks
-        except KeyboardInterrupt:
-            raise KeyboardInterrupt(
-                "the plan continues in the background; see `peer task list`"
-            ) from None
 
 
 def _format_tasks(tasks: list[TaskSummary]) -> Iterator[str]:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn, cast
 
 import click
 
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.launcher import start_worker
+from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_repair
+from peer.extensions.tasks.operations.task import retry_task
 from peer.extensions.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
 from peer.extensions.tasks.repository.network_access import decide_access, list_access_requests
 from peer.extensions.tasks.repository.repository_data import name_repository
@@ -20,19 +21,23 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tool_servers.approvals import list_task_requests
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
+from peer.extensions.tasks.waiting import wait_for_start, wait_for_tasks
 from peer.extensions.tasks.worker.tool_servers import decide_tool_request
-from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.errors import print_error
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.operation_commands import build_command
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
-from peer.kernel.base.text import Row
+from peer.interfaces.operation import Operation
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row, one_line
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.terminal import is_foreground, is_terminal, poll_enter_key
 from soma_protocol.errors import HumanNeededError, SomaError, TimedOutError
 
 DEFAULT_TIMEOUT_S = 3600.0
 _OUTPUT_LINES = 15
+_PROGRESS_COLUMNS = 77  # This leaves room for the echo of Ctrl-C.
 _STATUS_HINT = "check with `peer status`"
 
 WAIT_START_OPTION = click.option(
@@ -63,9 +68,28 @@ def is_interactive(invocation: Invocation) -> bool:
     return is_attended and not invocation.json and is_foreground()
 
 
+def build_queueing_command(
+    operation: Operation[LocalPeer, ..., list[TaskSummary]],
+) -> click.Command:
+    """Return the command of an operation that queues tasks, which also reports their start."""
+
+    def run(invocation: Invocation, /, **arguments: object) -> None:
+        peer = invocation.open_context()
+        result = operation.run(peer, arguments)
+        for warning in result.warnings:
+            output.print_warning(warning)
+        waiting = WaitOptions(for_start=False if result.error else None)
+        document = cast("Row", result.json)
+        report_start(invocation, peer, result.value, result.lines, lambda _: document, waiting)
+        if result.error:
+            raise result.error
+
+    return build_command(operation, run)
+
+
 def report_start(
     invocation: Invocation,
-    peer: Peer,
+    peer: LocalPeer,
     tasks: Sequence[TaskSummary],
     lines: Iterable[str],
     build_document: Callable[[list[TaskSummary]], Row],
@@ -100,12 +124,12 @@ def report_start(
         waits = can_ask and (is_remote or any(option.repo for option in options))
     if not invocation.json:
         output.print_committed(invocation, None, lambda: lines)
-    status = assess_start(peer.local, ids)
+    status = assess_start(peer, ids)
     try:
         if waits:
             status = _wait(peer, ids, waiting.timeout_s, can_ask=can_ask)
     except KeyboardInterrupt:
-        status = assess_start(peer.local, ids)
+        status = assess_start(peer, ids)
         if waiting.for_start:  # The caller takes the exit code 0 as a confirmation.
             raise KeyboardInterrupt(
                 f"{status.summary}; nothing is cancelled; {_STATUS_HINT}"
@@ -114,7 +138,7 @@ def report_start(
         _print_status(peer, status)
         raise click.exceptions.Exit from None
     if waits:
-        tasks = [summarize_task(peer.local, peer.home[TaskStore].get(task_id)) for task_id in ids]
+        tasks = [summarize_task(peer, peer.home[TaskStore].get(task_id)) for task_id in ids]
     start, notes = _describe_start(peer, ids, status)
     if invocation.json:
         document = build_document([*tasks])
@@ -131,39 +155,40 @@ def report_start(
     return [*tasks]
 
 
-def _describe_start(peer: Peer, ids: Sequence[str], status: StartStatus) -> tuple[Row, list[str]]:
+def _describe_start(
+    peer: LocalPeer, ids: Sequence[str], status: StartStatus
+) -> tuple[Row, list[str]]:
     """Return the JSON fields about the start of tasks, and the notes of other extensions."""
     tasks = [*map(peer.home[TaskStore].get, ids)]
     fields: Row = {"may_sleep": status.may_sleep, "start": status}
-    is_confirmed = not (status.is_pending or status.is_stopped)
     notes = []
     is_confirmed = not (status.is_pending or status.is_stopped)
     for hooks in list_hooks(TaskHooks):
-        more_fields, more_notes = hooks.describe_start(peer.local, tasks, is_confirmed=is_confirmed)
+        more_fields, more_notes = hooks.describe_start(peer, tasks, is_confirmed=is_confirmed)
         fields |= more_fields
         notes += more_notes
     return fields, notes
 
 
-def _print_assurances(peer: Peer, ids: Sequence[str], notes: Sequence[str]) -> None:
+def _print_assurances(peer: LocalPeer, ids: Sequence[str], notes: Sequence[str]) -> None:
     """Say whether the baseline of the awaited tasks has passed, and print further notes."""
     rows = [row for row in map(peer.home[TaskStore].get, ids) if row.code.queue]
-    if rows and all(has_passed_baseline(peer.local, row) for row in rows):
+    if rows and all(has_passed_baseline(peer, row) for row in rows):
         output.print_note("the baseline passed on your commit")
     for line in notes:
         output.print_note(line)
 
 
-def require_baseline(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
+def require_baseline(peer: LocalPeer, tasks: Sequence[TaskSummary]) -> None:
     """End the command with the output and the remedy if a baseline of these tasks has failed."""
-    status = assess_start(peer.local, [task.id for task in tasks])
+    status = assess_start(peer, [task.id for task in tasks])
     if status.stage == "baseline_failed":
         _print_output(peer, status)
         _exit_with_remedy(status)
 
 
-def offer_remedy(
-    invocation: Invocation, peer: Peer, tasks: Sequence[TaskSummary], timeout_s: float
+def _offer_remedy(
+    invocation: Invocation, peer: LocalPeer, tasks: Sequence[TaskSummary], timeout_s: float
 ) -> bool:
     """At a terminal, offer the repair or the approval that has stopped a wait for results.
 
@@ -177,7 +202,7 @@ def offer_remedy(
     """
     if not is_interactive(invocation) or peer.caller.is_agent:
         return False
-    status = assess_start(peer.local, [task.id for task in tasks])
+    status = assess_start(peer, [task.id for task in tasks])
     if status.stage != "baseline_failed":
         return status.is_stopped and _offer_approval(peer, status)
     _print_output(peer, status)
@@ -186,7 +211,7 @@ def offer_remedy(
         _exit_with_remedy(status)
     with Progress() as progress:
         progress.update("waiting for the repair")
-        repair = Tasks(peer, output.print_warning).wait_for(repair, timeout_s)
+        repair = wait_for_tasks(peer, [repair.id], timeout_s, on_stall=output.print_warning)[0]
     if repair.state != "done":
         raise HumanNeededError(
             "the check is not repaired, so the work keeps waiting",
@@ -195,7 +220,37 @@ def offer_remedy(
     return True
 
 
-def _wait(peer: Peer, ids: list[str], timeout_s: float, *, can_ask: bool) -> StartStatus:
+def wait_with_progress(
+    invocation: Invocation, peer: LocalPeer, tasks: list[TaskSummary], timeout_s: float
+) -> list[TaskSummary]:
+    """Wait for the results of a task or a plan, showing a progress line at a terminal."""
+    ids = [task.id for task in tasks]
+    subject, command = "the plan", "`peer task list`"
+    if not tasks[0].plan:
+        subject, command = f"task {ids[0][:8]}", f"`peer task log --follow {ids[0][:8]}`"
+
+    def show(task: TaskSummary) -> None:
+        state = " ".join(filter(None, [task.name, describe_task_state(task)]))
+        progress.update(f"{one_line(state, _PROGRESS_COLUMNS - len(command) - 3)} · {command}")
+
+    with Progress() as progress:
+        on_change = show if progress.enabled else None
+        try:
+            while True:
+                tasks = wait_for_tasks(
+                    peer, ids, timeout_s, on_change=on_change, on_stall=output.print_warning
+                )
+                progress.clear()
+                if not _offer_remedy(invocation, peer, tasks, timeout_s):
+                    return tasks
+        except KeyboardInterrupt:
+            progress.update(" " * (_PROGRESS_COLUMNS + len("^C")))
+            raise KeyboardInterrupt(
+                f"{subject} continues in the background; see {command}"
+            ) from None
+
+
+def _wait(peer: LocalPeer, ids: list[str], timeout_s: float, *, can_ask: bool) -> StartStatus:
     """Wait with a progress line, also after each remedy that the user has accepted.
 
     Raises:
@@ -209,11 +264,11 @@ def _wait(peer: Peer, ids: list[str], timeout_s: float, *, can_ask: bool) -> Sta
         if can_ask and poll_enter_key():
             raise KeyboardInterrupt
 
-    if can_ask and assess_start(peer.local, ids).is_pending:
+    if can_ask and assess_start(peer, ids).is_pending:
         output.print_note(output.dim("waiting for the work to start; press Enter to skip"))
     while True:
         with progress:
-            status = Tasks(peer).wait_for_start(ids, timeout_s, show_progress)
+            status = wait_for_start(peer, ids, timeout_s, show_progress)
         if not (can_ask and status.is_stopped):
             return status
         _print_output(peer, status)
@@ -223,20 +278,20 @@ def _wait(peer: Peer, ids: list[str], timeout_s: float, *, can_ask: bool) -> Sta
             return status
 
 
-def _offer_repair(peer: Peer, status: StartStatus) -> TaskSummary | None:
+def _offer_repair(peer: LocalPeer, status: StartStatus) -> TaskSummary | None:
     task = peer.home[TaskStore].get(status.task)
-    if status.stage != "baseline_failed" or not can_repair(peer.local, task):
+    if status.stage != "baseline_failed" or not can_repair(peer, task):
         return None
     output.print_note(MISSING_FILE_HINT)
     question = "The check already fails on your commit. Have an agent repair it first?"
     if not click.confirm(question, default=True, err=True):
         return None
-    repair = Tasks(peer).repair_baseline(task.id)
+    [repair] = retry_task(peer, task.id, repair=True)
     output.print_note(f"{repair.id[: output.ID_CHARS]}  repairs the check first")
     return repair
 
 
-def _offer_approval(peer: Peer, status: StartStatus) -> bool:
+def _offer_approval(peer: LocalPeer, status: StartStatus) -> bool:
     """Ask for the approvals that a task lacks on this machine, and return whether it got them."""
     task = peer.home[TaskStore].get(status.task)
     queue = peer.home[MergeQueueStore].find(task.code.queue)
@@ -245,7 +300,7 @@ def _offer_approval(peer: Peer, status: StartStatus) -> bool:
         return False
     requests = [
         request
-        for request in list_access_requests(peer.local)
+        for request in list_access_requests(peer)
         if request.key == name_repository(queue) and not request.is_approved
     ]
     for request in requests:
@@ -253,16 +308,16 @@ def _offer_approval(peer: Peer, status: StartStatus) -> bool:
         output.print_line(output.sanitize_line(text), err=True)
         if not click.confirm("Allow this for its tasks on this machine?", err=True):
             return False
-        decide_access(peer.local, request.id, is_approved=True)
-    servers = list_task_requests(peer.local, task) if task.runs_here else []
+        decide_access(peer, request.id, is_approved=True)
+    servers = list_task_requests(peer, task) if task.runs_here else []
     servers = [server for server in servers if server.definition and not server.is_approved]
     for server in servers:
         for line in server.describe():
             output.print_line(output.sanitize_line(line), err=True)
         if not click.confirm("Allow its tools for this repository's tasks here?", err=True):
             return False
-        decide_tool_request(peer.local, server, (), is_approved=True)
-    start_worker(peer.local)
+        decide_tool_request(peer, server, (), is_approved=True)
+    start_worker(peer)
     return bool(requests or servers)
 
 
@@ -270,7 +325,7 @@ def _describe(status: StartStatus) -> str:
     return output.sanitize_line(": ".join(filter(None, [status.summary, status.detail])))
 
 
-def _print_status(peer: Peer, status: StartStatus) -> None:
+def _print_status(peer: LocalPeer, status: StartStatus) -> None:
     if status.standby_summary and not status.is_stopped:
         output.print_note(status.standby_summary)
     if status.is_pending or status.is_stopped:
@@ -282,7 +337,7 @@ def _print_status(peer: Peer, status: StartStatus) -> None:
         output.print_note(status.summary)
 
 
-def _print_output(peer: Peer, status: StartStatus) -> None:
+def _print_output(peer: LocalPeer, status: StartStatus) -> None:
     check = peer.home[TaskStore].get(status.task).result_metadata.check
     if check is not None and check.status and check.output:
         for line in check.output.splitlines()[-_OUTPUT_LINES:]:

@@ -6,12 +6,13 @@ from collections.abc import Sequence
 
 import click
 
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.cli.start import is_interactive
 from peer.extensions.tasks.formatting.equipment import describe_lacks, describe_model
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle.merge_records import get_target
 from peer.extensions.tasks.lifecycle.methods import uses_agent
+from peer.extensions.tasks.operations.do import submit_request
+from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.overlap import (
     describe_overlaps,
     find_overlaps_before_submission,
@@ -20,10 +21,10 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks
 from peer.extensions.tasks.views.models import TaskSummary
-from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row
 from peer.kernel.extension_points import list_hooks
 from soma_protocol.errors import SomaError
@@ -36,14 +37,14 @@ SEND_COPIES_OPTION = click.option(
 
 
 def confirm_and_submit(
-    invocation: Invocation, peer: Peer, prepared: PreparedTasks
+    invocation: Invocation, peer: LocalPeer, prepared: PreparedTasks
 ) -> tuple[list[TaskSummary], bool]:
-    """Call `Tasks.submit_prepared`. At a terminal, ask first if the tasks overlap other work.
+    """Call `submit_request`. At a terminal, ask first if the tasks overlap other work.
 
     Raises:
         SomaError: The user declined, or the request was refused.
     """
-    overlaps = find_overlaps_before_submission(peer.local, prepared)
+    overlaps = find_overlaps_before_submission(peer, prepared)
     for name, matches in overlaps.items():
         subject = f"task {name}" if name else "this task"
         lines = [f"{subject} may overlap other work", *describe_overlaps(matches)]
@@ -53,14 +54,14 @@ def confirm_and_submit(
         raise SomaError(
             "nothing was submitted; see what the others are doing with `peer member list`"
         )
-    tasks, is_new = Tasks(peer).submit_prepared(prepared, output.print_note)
+    tasks, is_new = submit_request(peer, prepared, output.print_note)
     if is_new and not invocation.json:
         print_run_details(peer, tasks)
     return tasks, is_new
 
 
 def publish_results(
-    peer: Peer, tasks: Sequence[TaskSummary]
+    peer: LocalPeer, tasks: Sequence[TaskSummary]
 ) -> tuple[list[TaskSummary], SomaError | None]:
     """Open the pull requests that finished tasks were submitted for.
 
@@ -68,8 +69,8 @@ def publish_results(
         The tasks, and the error to raise after printing them if one is left unpublished.
     """
     ids = [task.id for task in tasks]
-    errors = [hooks.publish_results(peer.local, ids) for hooks in list_hooks(TaskHooks)]
-    updated = [Tasks(peer).task(task.id) if task.awaited_pull_request else task for task in tasks]
+    errors = [hooks.publish_results(peer, ids) for hooks in list_hooks(TaskHooks)]
+    updated = [get_task(peer, task.id) if task.awaited_pull_request else task for task in tasks]
     return updated, next(filter(None, errors), None)
 
 
@@ -81,20 +82,20 @@ def describe_publication(task: TaskSummary) -> str:
     return request.url or f"pushed {request.branch}; open the request on your host's web site"
 
 
-def print_run_details(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
+def print_run_details(peer: LocalPeer, tasks: Sequence[TaskSummary]) -> None:
     """Print the detected commands and the models of new tasks, and the equipment that they lack."""
     details = []
     for task in tasks:
         stored = peer.home[TaskStore].get(task.id)
         if stored.options.pull_request and stored.code.queue:
-            base = get_target(peer.local, stored)
+            base = get_target(peer, stored)
             details.append(("base", f"{base} on the remote, without your unpushed changes"))
         commands = _get_commands(peer, task)
         if commands and commands["detected"]:
             tools = ", ".join(commands["detected"])
             details.append(("project", f"{tools} (detected; `peer task init` writes .peer.toml)"))
             details += [(name, commands[name]) for name in ("setup", "check") if commands[name]]
-    agent_tasks = [task for task in tasks if uses_agent(peer.local, task.method)]
+    agent_tasks = [task for task in tasks if uses_agent(peer, task.method)]
     details += [("model", describe_model(task)) for task in agent_tasks]
     details += [("lacks", line) for line in describe_lacks(agent_tasks)]
     columns = output.get_terminal_width(err=True)
@@ -104,7 +105,7 @@ def print_run_details(peer: Peer, tasks: Sequence[TaskSummary]) -> None:
         click.echo(output.dim(f"  {label}".ljust(_LABEL_COLUMNS)) + body, err=True)
 
 
-def _get_commands(peer: Peer, task: TaskSummary) -> Row | None:
+def _get_commands(peer: LocalPeer, task: TaskSummary) -> Row | None:
     """Return the `setup` and `check` of a task's repository, and the tools that were `detected`."""
     queue = peer.home[MergeQueueStore].find(peer.home[TaskStore].get(task.id).code.queue)
     if queue is None:
@@ -113,14 +114,6 @@ def _get_commands(peer: Peer, task: TaskSummary) -> Row | None:
     return {"setup": config.setup, "check": config.check, "detected": list(config.detected)}
 
 
-def dump_submitted_task(peer: Peer, task: TaskSummary) -> Row:
+def dump_submitted_task(peer: LocalPeer, task: TaskSummary) -> Row:
     """Return the JSON of a new task, with the `commands` of its repository."""
     return task.to_json() | {"commands": _get_commands(peer, task)}
-
-
-def open_synced_peer(invocation: Invocation) -> Peer:
-    """Open the peer and receive its tasks' results. A merge does not, so it adds no unseen work."""
-    peer = invocation.open_peer()
-    Tasks(peer).sync_tasks()
-    output.print_warning(peer.warning)
-    return peer

@@ -12,16 +12,16 @@ from functools import partial
 
 import click
 
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.live_tasks import LiveTask, format_live_table
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.syncing import refresh_results, sync_tasks
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.views.models import TaskSummary
-from peer.extensions.tasks.views.tasks import summarize_task
-from peer.interfaces.api.peer import Peer
+from peer.extensions.tasks.views.tasks import select_tasks, summarize_task
 from peer.kernel.base.clock import sleep_ms
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.screen import open_screen
 from peer.kernel.platform.terminal import is_output_closed
@@ -42,11 +42,10 @@ _MAX_ACTIVITY_CHARS = 300
 class TaskWatch:
     """The tasks that match some filters. A task that ends while it is watched stays in the list."""
 
-    def __init__(self, peer: Peer, *, everything: bool, label: str, limit: int) -> None:
+    def __init__(self, peer: LocalPeer, *, everything: bool, label: str, limit: int) -> None:
         self.peer = peer
-        self._list_tasks = partial(
-            Tasks(peer).tasks, everything=everything, label=label, limit=limit
-        )
+        self.warning: str | None = None
+        self._select_tasks = partial(select_tasks, peer, everything, label, limit)
         self._limit = limit
         self._tasks: list[TaskSummary] = []
         self._peer_names: dict[str, str] = {}
@@ -56,23 +55,26 @@ class TaskWatch:
 
     def poll(self) -> list[LiveTask]:
         """Return the current tasks, after doing whichever reading is due."""
-        self._run_if_due(Tasks(self.peer).sync_tasks, _SYNC_INTERVAL_MS)
+        self._run_if_due(self._sync, _SYNC_INTERVAL_MS)
         self._run_if_due(self._refresh_merges, _MERGE_INTERVAL_MS)
         self._run_if_due(self._force_reload, _RELOAD_INTERVAL_MS)
         self._run_if_due(self._read_tasks, _LOG_INTERVAL_MS)
         return self._live_tasks
 
     def _run_if_due(self, step: Callable[[], None], interval_ms: int) -> None:
-        clock = self.peer.local.clock
+        clock = self.peer.clock
         started_ms = clock.monotonic_ms()
         if started_ms >= self._due_ms.get(step.__name__, started_ms):
             step()
             wait_ms = min(_WAIT_PER_STEP_MS * (clock.monotonic_ms() - started_ms), 10_000)
             self._due_ms[step.__name__] = started_ms + max(interval_ms, wait_ms)
 
+    def _sync(self) -> None:
+        self.warning = sync_tasks(self.peer)
+
     def _refresh_merges(self) -> None:
         with suppress(SomaError):  # The tasks are shown even if a repository is gone.
-            Tasks(self.peer).refresh_results()
+            refresh_results(self.peer)
 
     def _force_reload(self) -> None:
         self._stamp = None
@@ -81,12 +83,12 @@ class TaskWatch:
         stamp = self.peer.home.db.get_change_stamp("task", "agent_run", "neighbour")
         if stamp != self._stamp:
             self._stamp = stamp
-            tasks = {task.id: task for task in self._list_tasks()}
+            tasks = {task.id: summarize_task(self.peer, task) for task in self._select_tasks()}
             for task in self._tasks:
                 if task.id not in tasks:
                     with suppress(NotFoundError):
                         stored = self.peer.home[TaskStore].get(task.id)
-                        tasks[task.id] = summarize_task(self.peer.local, stored)
+                        tasks[task.id] = summarize_task(self.peer, stored)
             self._tasks = [*tasks.values()][: self._limit]
             self._peer_names = {task.id: self._name_peer(task) for task in self._tasks}
         self._live_tasks = [
@@ -104,8 +106,8 @@ class TaskWatch:
             return task.worker
         options = self.peer.home[TaskStore].get(task.id).options
         if options.on:
-            return self.peer.local.short_name(options.on)
-        return describe_squad(self.peer.local, options.squad) if options.squad else self.peer.name
+            return self.peer.short_name(options.on)
+        return describe_squad(self.peer, options.squad) if options.squad else self.peer.name
 
     def _find_activity(self, task: TaskSummary) -> str:
         if task.progress.is_troubled:
@@ -114,9 +116,7 @@ class TaskWatch:
             # A list may stay open all night, so it requests no live output from other peers.
             is_local = task.worker == self.peer.name
             if is_local and task.lifecycle not in ("stuck", "dead"):
-                tail = read_log_tail(
-                    get_task_dir(self.peer.local, task.id), _LOG_TAIL_BYTES
-                ).strip()
+                tail = read_log_tail(get_task_dir(self.peer, task.id), _LOG_TAIL_BYTES).strip()
                 return tail.splitlines()[-1] if tail else ""
         if task.question is not None:
             return f"asks: {task.question}"
@@ -128,7 +128,7 @@ class TaskWatch:
 def draw_table(watch: TaskWatch) -> None:
     """Redraw the table in place until Ctrl-C is pressed or the terminal is closed."""
     has_colour = click.get_current_context().color is not False
-    clock = watch.peer.local.clock
+    clock = watch.peer.clock
     drawn = None
     lines: list[str] = []
     with suppress(KeyboardInterrupt), open_screen() as screen:
@@ -137,7 +137,7 @@ def draw_table(watch: TaskWatch) -> None:
             inputs = (tasks, screen.get_size(), clock.wall_ms() // 1000 * 1000)
             if inputs != drawn:
                 drawn = inputs
-                lines = format_live_table(*inputs, watch.peer.warning or "")
+                lines = format_live_table(*inputs, watch.warning or "")
                 lines = lines if has_colour else [click.unstyle(line) for line in lines]
             screen.draw(lines)
             sleep_ms(_FRAME_MS)

@@ -9,16 +9,15 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
-from peer.extensions.tasks.cli.plans import print_task, reject_task_options, run_plan
+from peer.extensions.tasks.cli.plans import reject_task_options, run_plan
 from peer.extensions.tasks.cli.start import (
     TIMEOUT_OPTION,
     WAIT_START_OPTION,
     WaitOptions,
-    offer_remedy,
     report_start,
     require_baseline,
+    wait_with_progress,
 )
 from peer.extensions.tasks.cli.submission import (
     SEND_COPIES_OPTION,
@@ -29,6 +28,7 @@ from peer.extensions.tasks.cli.submission import (
 )
 from peer.extensions.tasks.formatting.tasks import SANDBOX_MODES, describe_task_state
 from peer.extensions.tasks.lifecycle.evidence import describe_result
+from peer.extensions.tasks.operations.task import get_task, show_task
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
@@ -37,24 +37,21 @@ from peer.extensions.tasks.turns.tasks import add_task
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.questions import describe_early_acceptance
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
-from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.arguments import TextCommand, number_option, parse_path, text_options
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.operation_commands import print_operation_result
 from peer.interfaces.cli.options import allow_secret_option
-from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.caller import TURN_PROGRAM, Caller, get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
 from peer.kernel.base.validation import validate_timeout
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 _USER_OPTIONS = ("plan_path", "wait", "priority", "after", "key", "attach")
 # An extension passes one of these if its option supplies the task instead of TEXT.
 _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
-_PROGRESS_COLUMNS = 77  # This leaves room for the echo of Ctrl-C.
 
 
 @click.command(
@@ -129,12 +126,6 @@ _PROGRESS_COLUMNS = 77  # This leaves room for the echo of Ctrl-C.
 @click.option("--terminal", is_flag=True, help="Run the agent in a tmux session that you can join")
 @click.option("--review", is_flag=True, help="Hold the result until you accept or reject it")
 @click.option(
-    "--reviewer",
-    default="",
-    metavar="PEER",
-    help="Peer whose agent reviews the result",
-)
-@click.option(
     "--label",
     "labels",
     multiple=True,
@@ -207,8 +198,8 @@ def command(
     if prepare is None:
         run_task(invocation, request, key, waiting, no_repo=no_repo)
     else:
-        peer = invocation.open_peer()
-        _run_prepared(invocation, peer, prepare(peer.local, request), waiting)
+        peer = invocation.open_context()
+        _run_prepared(invocation, peer, prepare(peer, request), waiting)
 
 
 def reject_in_turn(names: list[str]) -> None:
@@ -247,23 +238,23 @@ def run_task(
     no_repo: bool,
 ) -> None:
     """Submit one task, print its warnings, and wait for it if asked to."""
-    peer = invocation.open_peer()
+    peer = invocation.open_context()
     prepared = prepare_tasks(
-        peer.local, request, "interactive", key=key, use_current_repository=not no_repo
+        peer, request, "interactive", key=key, use_current_repository=not no_repo
     )
     _run_prepared(invocation, peer, prepared, waiting)
 
 
 def _run_prepared(
-    invocation: Invocation, peer: Peer, prepared: PreparedTasks, waiting: WaitOptions
+    invocation: Invocation, peer: LocalPeer, prepared: PreparedTasks, waiting: WaitOptions
 ) -> None:
     [task], _ = confirm_and_submit(invocation, peer, prepared)
     assignee = prepared.runners[""]
     if waiting.for_result:
-        task = _wait_with_progress(invocation, peer, task, waiting.timeout_s)
+        [task] = wait_with_progress(invocation, peer, [task], waiting.timeout_s)
         _report_remote_sandbox(peer, task, prepared.tasks[""].options)
         if task.method == PLAN and task.state == "review":
-            print_task(invocation, peer, Tasks(peer).task(task.id))
+            print_operation_result(invocation, show_task.run(peer, {"id": task.id}))
         else:
             [task], error = publish_results(peer, [task])
             _print_result(invocation, peer, task)
@@ -293,41 +284,11 @@ def _print_next_step(
         output.print_note(_format_submission(task, assignee))
 
 
-def _wait_with_progress(
-    invocation: Invocation, peer: Peer, task: TaskSummary, timeout_s: float
-) -> TaskSummary:
-    """Wait for a task to finish, showing a progress line at a terminal."""
-    short_id = task.id[: output.ID_CHARS]
-
-    def show(current: TaskSummary) -> None:
-        hint = f" · `peer task {'attach' if current.terminal else 'log --follow'} {short_id}`"
-        progress.update(
-            one_line(describe_task_state(current), _PROGRESS_COLUMNS - len(hint)) + hint
-        )
-
-    with Progress() as progress:
-        try:
-            while True:
-                task = Tasks(peer, output.print_warning).wait_for(
-                    task, timeout_s, on_change=show if progress.enabled else None
-                )
-                progress.clear()
-                if not offer_remedy(invocation, peer, [task], timeout_s):
-                    return task
-                task = Tasks(peer).task(task.id)
-        except KeyboardInterrupt:
-            progress.update(" " * (_PROGRESS_COLUMNS + len("^C")))
-            raise KeyboardInterrupt(
-                f"task {short_id} continues in the background; see `peer task log --follow "
-                f"{short_id}`"
-            ) from None
-
-
-def _report_remote_sandbox(peer: Peer, task: TaskSummary, options: TaskOptions) -> None:
+def _report_remote_sandbox(peer: LocalPeer, task: TaskSummary, options: TaskOptions) -> None:
     """Tell the submitter if another peer ran the task without a sandbox."""
     if not options.is_remote:
         return
-    mode = Tasks(peer).task(task.id).details["result_metadata"].get("sandbox")
+    mode = get_task(peer, task.id).details["result_metadata"].get("sandbox")
     if mode in SANDBOX_MODES:
         output.print_note(
             f"the sandbox on {output.sanitize_line(task.runner)} is {SANDBOX_MODES[mode]}"
@@ -342,9 +303,7 @@ def _format_submission(task: TaskSummary, assignee: str | None) -> str:
         return f"{assignee} will draft a plan; then read it with `peer task show {short_id}`"
     parts = [
         f"{assignee} will run it" if assignee and is_starting else describe_task_state(task),
-        f"`peer task attach {short_id}`"
-        if task.terminal
-        else f"`peer task log --follow {short_id}`",
+        f"`peer task log --follow {short_id}`",
     ]
     return " · ".join([*parts, f"`peer task tell {short_id} TEXT`"] if assignee else parts)
 
@@ -367,7 +326,7 @@ def _list_result_notes(task: TaskSummary) -> Iterator[str]:
         yield f"`peer task accept {short_id}` · `peer task reject {short_id} WHY`"
 
 
-def _print_result(invocation: Invocation, peer: Peer, task: TaskSummary) -> None:
+def _print_result(invocation: Invocation, peer: LocalPeer, task: TaskSummary) -> None:
     """Print a finished task's result, or raise the error that explains why it has none."""
     short_id = task.id[: output.ID_CHARS]
     if invocation.json:

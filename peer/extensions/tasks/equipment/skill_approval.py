@@ -92,7 +92,7 @@ def withdraw_skill(signing: SigningSession, squad: str, name: str) -> None:
     """
     if not _replace_skill(signing, squad, name, None):
         raise NotFoundError(
-            f"the squad {squad[:40]} has no skill {name[:80]}; see `peer squad skill list`"
+            f"the squad {squad[:40]} has no skill {name[:80]}; `peer agent engines` lists them"
         )
 
 

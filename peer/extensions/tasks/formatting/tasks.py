@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 
 _RUNNER_CHARS = 24
 _COLUMNS = 80
+_MAX_QUESTION_CHARS = 300
 # The commands to suggest in each state, with a placeholder for the ID.
 _ACTIONS_BY_STATE = {
     "submitted": ("peer task log --follow {}", "peer task cancel {}"),
@@ -181,6 +182,36 @@ def _describe_waiting(task: TaskSummary, start_time: str) -> str:
     if task.reason:
         return f"{sanitize_line(task.reason).rstrip('.')}; next try at {start_time}"
     return f"starts at {start_time}"
+
+
+def format_task_list(
+    tasks: Sequence[TaskSummary], total: int, *, everything: bool
+) -> Iterator[str]:
+    """Yield the task table, the reason for each waiting task, questions and hints."""
+    if not tasks:
+        yield "No tasks; `peer do TEXT` adds one" if everything else "No unfinished tasks"
+        return
+    yield from format_task_table(tasks)
+    yield from format_obstacles(tasks)
+    yield from format_weak_evidence(tasks)
+    for task in tasks:
+        is_explained = task.state == "waiting" or task.pending_action not in (None, "merged")
+        if task.question is not None and task.is_own and not is_explained:
+            short_id = task.id[:ID_CHARS]
+            yield f"{short_id} has a question; answer with `peer task answer {short_id} TEXT`"
+            yield from format_quoted_text(one_line(task.question, _MAX_QUESTION_CHARS))
+    for task in tasks:
+        if (request := task.pull_request) and request.url and request.state == "open":
+            yield f"{task.id[:ID_CHARS]} is in {sanitize_line(request.url)}"
+    if any(task.handoff == "open" for task in tasks):
+        yield "take a handoff's work back with `peer handoff back`"
+    unmerged = [task for task in tasks if task.is_unmerged and task.is_own]
+    if any(not (task.pull_request or task.handoff) for task in unmerged):
+        yield "review with `peer task diff`, then run `peer task merge`"
+    if any(task.needs_acceptance and not task.is_unmerged for task in tasks):
+        yield "read a result with `peer task show ID`, then run `peer task accept ID`"
+    if total > len(tasks):
+        yield f"and {total - len(tasks)} more; --limit shows them"
 
 
 def format_task_table(tasks: Sequence[TaskSummary]) -> list[str]:
@@ -545,8 +576,6 @@ def _format_next_actions(task: TaskSummary) -> Iterator[str]:
         actions = ()  # The user has decided, and the coordinator has yet to confirm it.
     elif task.state == "review" and task.details["options"].get("repo"):
         actions = ("peer task diff {}", *actions)
-    elif task.terminal and task.state == "running":
-        actions = ("peer task attach {}", *actions[1:])
     actions = (task.merge_command, *actions[:1]) if task.handoff == "open" else actions
     commands = [action.format(short_id) for action in actions if action]
     if commands:

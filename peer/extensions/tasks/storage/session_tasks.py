@@ -11,6 +11,7 @@ from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.storage.database import Store
 
 if TYPE_CHECKING:
+    from peer.extensions.tasks.storage.rows import Task
     from peer.kernel.base.local_peer import LocalPeer
 
 # `Update.cause` for a row of the table `task`.
@@ -102,3 +103,9 @@ def mark_tasks_seen(peer: LocalPeer, session_id: int, task_ids: Container[str]) 
     if tasks:
         with peer.home.db.atomic():
             peer.home[SessionTaskStore].mark_tasks_seen(tasks)
+
+
+def mark_seen_by_caller(peer: LocalPeer, tasks: Iterable[Task]) -> None:
+    """Record that the calling session, if there is one, needs no notice of the tasks that ended."""
+    if peer.caller.session_id:
+        mark_tasks_seen(peer, peer.caller.session_id, {task.id for task in tasks})

@@ -64,7 +64,7 @@ def submit_command(
             `final` is True if a forge has merged the task, whatever its state. For
             `retry`, `baseline` is False to skip the baseline, and `budget` or `plan_budget` is a
             new limit in millionths of a dollar. With text from a forge, `forge` is the dumped
-            `ForgeOrigin`.
+            `ForgeOrigin`. A command with the same `chat_message` is applied only once.
 
     Raises:
         UsageError: The command does not apply to the task, or the task belongs to another peer.
@@ -109,6 +109,9 @@ def stage_command(
     if task.is_foreign:
         _apply_to_foreign_task(peer, task, action, text, sender)
         return
+    message_id = data.get("chat_message", "")
+    if task.is_coordinated_here and not record_chat_message(peer, task, message_id):
+        return
     _check_draft(peer, task, action)
     task = restrict_for_command(peer, task, data)
     _set_budgets(peer, task, data)
@@ -123,17 +126,30 @@ def stage_command(
     elif is_unaccepted(task):
         _apply_to_unaccepted_task(peer, task, action)
     else:
-        _check_remote_command(peer, task, action, data)
-        if action == "reject":  # The coordinator's record keeps the outcome of a finished attempt.
-            peer.home[TaskStore].record_verdict(task, "rejected")
-        if action == "merged":
-            merge_state.mark_merged(peer, task, is_merged=data.get("merged") is not False)
-        if "queue" in data:  # Later submissions and takeovers start from this commit.
-            state = wire.trusted(MergeQueueState, data["queue"])
-            path = peer.home[MergeQueueStore].get(state.id).path
-            submissions.store_own_queue(peer, task.coordinator, state, path)
-        submissions.queue_command(peer, task, action, text, data, files)
-        peer.home.problems.resolve("denied_command", peer.clock.wall_ms(), task.id[:8])
+        _queue_command(peer, task, action, text, data, files=files)
+
+
+def _queue_command(
+    peer: LocalPeer,
+    task: Task,
+    action: str,
+    text: str,
+    data: dict[str, Any],
+    *,
+    files: tuple[Attachment, ...],
+) -> None:
+    """Queue a command for another coordinator, and store the part that only the submitter knows."""
+    _check_remote_command(peer, task, action, data)
+    if action == "reject":  # The coordinator's record keeps the outcome of a finished attempt.
+        peer.home[TaskStore].record_verdict(task, "rejected")
+    if action == "merged":
+        merge_state.mark_merged(peer, task, is_merged=data.get("merged") is not False)
+    if "queue" in data:  # Later submissions and takeovers start from this commit.
+        state = wire.trusted(MergeQueueState, data["queue"])
+        path = peer.home[MergeQueueStore].get(state.id).path
+        submissions.store_own_queue(peer, task.coordinator, state, path)
+    submissions.queue_command(peer, task, action, text, data, files)
+    peer.home.problems.resolve("denied_command", peer.clock.wall_ms(), task.id[:8])
 
 
 def _check_draft(peer: LocalPeer, task: Task, action: str) -> None:

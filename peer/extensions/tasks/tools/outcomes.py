@@ -13,10 +13,11 @@ from contextlib import suppress
 from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS, PREVIEW_CHARS, InboxReader
 from peer.extensions.sessions.tools.results import ResultReader
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import format_task_outcome
+from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.storage.session_tasks import mark_tasks_seen
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
@@ -41,7 +42,7 @@ class OutcomeFormatter:
 
     def format(self, peer: Peer, task_id: str, start: int, max_chars: int) -> list[str]:
         """Format a task as `format_task_outcome` does, and mark its end as seen if it has ended."""
-        task = Tasks(peer).task(task_id)
+        task = get_task(peer.local, task_id)
         final = next(filter(None, (each(peer, task, start) for each in self.overrides)), None)
         lines = final or format_task_outcome(task, start, max_chars)
         if final or task.state in SETTLED_STATES:
@@ -80,8 +81,7 @@ class TaskResultReader(ResultReader):
         if task_id is None:
             return super().has_result(peer, prefix)
         peer.inbox()  # Receives halts.
-        Tasks(peer).sync_tasks()
-        self._warning = peer.warning
+        self._warning = sync_tasks(peer.local)
         return _has_ended(peer, task_id)
 
     def format_result(self, peer: Peer, prefix: str, start: int) -> Iterable[str]:
@@ -110,7 +110,7 @@ def _has_ended(peer: Peer, task_id: str) -> bool:
 
 
 def format_sync_warning(warning: str | None) -> Iterator[str]:
-    """Yield the warning of `Tasks.sync_tasks`, quoted because it can name files of any member."""
+    """Yield the warning of `sync_tasks`, quoted because it can name files of any member."""
     if warning:
         yield "Tell your user that this may be out of date, because syncing failed:"
         yield from format_quoted_text(warning)

@@ -14,11 +14,12 @@ from click import unstyle
 
 from peer.extensions.sessions.runtime.registry import is_woken
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import describe_task_state
+from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.syncing import refresh_results, sync_tasks
 from peer.extensions.tasks.tools.outcomes import format_sync_warning
 from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
@@ -26,7 +27,7 @@ from peer.extensions.tasks.transfer.live_output import describe_delay, request_o
 from peer.extensions.tasks.views.action_kinds import get_task_id
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.results import list_open_results
-from peer.extensions.tasks.views.tasks import list_tasks, summarize_task
+from peer.extensions.tasks.views.tasks import select_tasks, summarize_task
 from peer.extensions.tasks.wire.tasks import State
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import format_quoted_text
@@ -68,8 +69,7 @@ class TaskViewer:
         check_range("hours", hours, 1, _MAX_HOURS)
         if id and view in ("report", "list"):
             raise UsageError(f"the {view} takes no `id`; use read_result, or the view diff or log")
-        Tasks(peer).sync_tasks()
-        yield from format_sync_warning(peer.warning)
+        yield from format_sync_warning(sync_tasks(peer.local))
         if is_woken(peer.local) and not id:
             yield "Only this session's tasks are shown, because your user did not start this turn."
         elif view in ("report", "list") and (status := assess_start(peer.local)).stage != "idle":
@@ -78,7 +78,7 @@ class TaskViewer:
         if view == "log":
             yield from self._format_log(peer, id, start)
             return
-        Tasks(peer).refresh_results()
+        refresh_results(peer.local)
         if view == "report":
             yield from self._format_report(peer, hours, start)
         elif view == "list":
@@ -133,7 +133,7 @@ class TaskViewer:
 
     def _format_list(self, peer: Peer, start: int) -> Iterator[str]:
         """Yield the unfinished, failed and unmerged tasks, then the others, each newest first."""
-        current_ids = {task.id for task in list_tasks(peer.local, False, "", _MAX_START)}
+        current_ids = {task.id for task in select_tasks(peer.local, False, "", _MAX_START)}
         tasks = sorted(self._list_readable(peer), key=lambda task: task.id not in current_ids)
         end = start + MAX_ITEMS
         yield f"{format_count(len(tasks), 'task')} in all"
@@ -151,7 +151,7 @@ class TaskViewer:
     def _format_log(self, peer: Peer, prefix: str, start: int) -> Iterator[str]:
         """Yield the part of a task's log that ends `start` bytes before its end."""
         stored = self._access.get_task(peer.local, prefix, with_code=True)
-        task = Tasks(peer).task(stored.id)
+        task = get_task(peer.local, stored.id)
         yield f"{task.id[:ID_CHARS]}  {describe_task_state(replace(task, reason=None))}"
         if not request_output(peer.local, stored):
             yield f"This is not live yet: {describe_delay(peer.local, stored)}. Call again later."

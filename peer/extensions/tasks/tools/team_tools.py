@@ -14,13 +14,14 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from typing import ClassVar, Literal
 
 from peer.extensions.engines.settings import WORK
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.formatting.tasks import describe_task_state
+from peer.extensions.tasks.operations.do import submit_request
+from peer.extensions.tasks.operations.task import answer_task, cancel_task, tell_task
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.policy.permissions import list_shared_squads
 from peer.extensions.tasks.progress.assess import has_unsent_messages_for
@@ -34,6 +35,7 @@ from peer.extensions.tasks.submission.checkout_warnings import (
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.tools.outcomes import TaskInboxReader, TaskResultReader
 from peer.extensions.tasks.tools.overlap import OverlapGuard
 from peer.extensions.tasks.tools.task_access import NO_REPOSITORY, TaskAccess
@@ -137,18 +139,13 @@ class TaskController:
         text: str = "",
     ) -> Iterator[str]:
         """Steer (tell), answer or cancel a task."""
-        Tasks(peer).sync_tasks()
+        sync_tasks(peer.local)
         # A task can be told to put its repository's files into its result.
         task_id = self._access.get_task(peer.local, id, with_code=action in ("tell", "answer")).id
-        if action == "cancel_plan":
-            tasks = Tasks(peer).cancel_plan(task_id, text)
+        if action in ("tell", "answer"):
+            tasks = [(tell_task if action == "tell" else answer_task)(peer.local, task_id, text)]
         else:
-            change: dict[str, Callable[[str, str], TaskSummary]] = {
-                "tell": Tasks(peer).tell_task,
-                "answer": Tasks(peer).answer_task,
-                "cancel": Tasks(peer).cancel_task,
-            }
-            tasks = [change[action](task_id, text)]
+            tasks = cancel_task(peer.local, task_id, reason=text, plan=action == "cancel_plan")
         yield from map(format_state, tasks)
         if action == "tell":
             is_asking = tasks[0].question is not None
@@ -202,7 +199,7 @@ class TaskController:
             repository = prepared.open_repository(options.repo)
             notes += list_missing_file_warnings(repository, options, texts)
             notes += list_config_warnings(repository, options)
-        tasks, is_new = Tasks(peer).submit_prepared(prepared, notes.append)
+        tasks, is_new = submit_request(peer.local, prepared, notes.append)
         yield from map(format_state, tasks)
         if not is_new:
             yield (

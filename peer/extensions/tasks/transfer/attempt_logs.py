@@ -13,6 +13,7 @@ from __future__ import annotations
 import json
 import os
 import re
+from collections import deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
@@ -191,6 +192,17 @@ def load_preview(task_folder: str) -> Preview | None:
         return None
     latest = max(map(_parse_name, _load_index(task_folder)), default=(0, 0))
     return preview if latest < (preview.term, preview.attempt) else None
+
+
+def read_last_lines(folder: str, max_lines: int) -> list[str]:
+    """Return up to `max_lines` lines from the end of the log and live output in a task's folder."""
+    lines = deque[str](maxlen=max_lines)
+    path = os.path.join(folder, LOG)
+    with suppress(FileNotFoundError), open(path, encoding="utf-8", errors="replace") as file:
+        lines.extend(file)
+    if preview := load_preview(folder):
+        lines.extend(preview.log.splitlines())
+    return [line.rstrip("\n") for line in lines]
 
 
 def read_log_tail(task_folder: str, max_bytes: int, *, skip_bytes: int = 0) -> str:

@@ -67,7 +67,7 @@ class TaskSummary(JsonModel):
         awaiting_approval: Whether it is waiting for a steward's approval, here or on its worker.
         terminal: Whether its agent runs in a detached tmux session.
         cost: The cost of all attempts, in US dollars.
-        details: Details that only `Tasks.task` fills in: `options`, `origin`, `attempts`, `check`,
+        details: Details that only `get_task` fills in: `options`, `origin`, `attempts`, `check`,
             `notes`, `result_metadata` and the `folder` with its files and log.
         runner: A label for the past, current or planned runner: an agent, a peer or a squad.
             It is not part of the JSON.

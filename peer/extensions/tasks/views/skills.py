@@ -1,4 +1,4 @@
-"""Report a peer's skills and their problems, for `peer agent skills` and the health checks."""
+"""Report a peer's skills and their problems, for `peer agent engines` and the health checks."""
 
 from __future__ import annotations
 
@@ -34,6 +34,7 @@ def _describe_skill(peer: LocalPeer, source: SkillSource) -> Row:
         "source": "squad" if source.squad else "own",
         "squad": source.squad or None,
         "file": _make_printable(source.file) or None,
+        "text": source.text or None,
         "description": "",
         "problem": None,
         "remedy": None,

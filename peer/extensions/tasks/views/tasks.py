@@ -145,7 +145,7 @@ def describe_agent(peer: LocalPeer, task: Task) -> str | None:
     return f"{ran} on {peer.short_name(worker)}" if "@" in worker else str(ran)
 
 
-def list_tasks(peer: LocalPeer, everything: bool, label: str, limit: int) -> list[Task]:
+def select_tasks(peer: LocalPeer, everything: bool, label: str, limit: int) -> list[Task]:
     """Return the unfinished, failed and unmerged tasks, newest first.
 
     Args:
@@ -162,6 +162,15 @@ def list_tasks(peer: LocalPeer, everything: bool, label: str, limit: int) -> lis
         tasks += [task for task in handoffs if task.is_open_handoff and task not in tasks]
     tasks = [task for task in tasks if not is_hidden_task(peer, task)]
     return sorted(tasks, key=lambda task: -task.row_id)[:limit]
+
+
+def count_tasks(peer: LocalPeer, everything: bool, label: str) -> int:
+    """Return the number of tasks from which `select_tasks` chooses."""
+    counts = peer.home[TaskStore].count_by_state(parse_label(label))
+    if everything:
+        return sum(counts.values())
+    unfinished = sum(count for state, count in counts.items() if state not in HIDDEN_STATES)
+    return unfinished + len(list_open_results(peer, label))
 
 
 def is_hidden_task(peer: LocalPeer, task: Task) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.task import accept_plan, get_task
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.web.phases import classify_task, describe_state
@@ -61,7 +61,7 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
 def _build_draft_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of a drafted plan, or of its task if the draft is not open."""
     try:
-        task = Tasks(peer).task(request.path["id"])
+        task = get_task(peer.local, request.path["id"])
     except (NotFoundError, UsageError):
         task = None
     if task is None or task.method != PLAN:
@@ -86,7 +86,7 @@ def _build_draft_page(peer: Peer, request: PageRequest) -> Page:
 def accept_draft(peer: Peer, form: Form, id: str) -> FormResult:
     """Handle the form that accepts the draft with the form's `hash`, like `peer task accept`."""
     warnings: list[str] = []
-    tasks, is_new = Tasks(peer).accept_plan(id, form.get("hash", ""), warnings.append)
+    tasks, is_new = accept_plan(peer.local, id, form.get("hash", ""), warnings.append)
     message = "The plan was accepted." if is_new else "The plan had already been accepted."
     warnings.append(assess_start(peer.local, [task.id for task in tasks]).summary)
     message += f" Note: {'; '.join(warnings)}."

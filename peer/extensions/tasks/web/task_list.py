@@ -12,7 +12,7 @@ from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence, 
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
-from peer.extensions.tasks.views.tasks import list_tasks, summarize_task
+from peer.extensions.tasks.views.tasks import select_tasks, summarize_task
 from peer.extensions.tasks.web.phases import classify_task
 from peer.extensions.tasks.web.tasks import list_targets
 from peer.extensions.tasks.wire.task_messages import ChangeStat
@@ -68,8 +68,8 @@ def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
         request.query.get(name, "")[:_MAX_FILTER_CHARS] for name in TaskFilter._fields
     )
     # Finished tasks must not push the others off the page.
-    current = list_tasks(peer.local, False, "", MAX_SEARCHED_TASKS)
-    recent = list_tasks(peer.local, True, "", MAX_SEARCHED_TASKS)
+    current = select_tasks(peer.local, False, "", MAX_SEARCHED_TASKS)
+    recent = select_tasks(peer.local, True, "", MAX_SEARCHED_TASKS)
     tasks = list({task.id: task for task in current + recent}.values())
     matches = _filter_tasks(peer, tasks, query)
     rows = list(islice(matches, MAX_LISTED_TASKS))

@@ -2,16 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import cast
+from typing import Any, cast
+
+from click import unstyle
 
 from peer.extensions.engines.base.transcript import parse_entries, read_transcript
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.wire import Level
-from peer.extensions.tasks.api import Tasks
 from peer.extensions.tasks.dispatch.assignee import holds_attempt
 from peer.extensions.tasks.lifecycle.methods import uses_agent
+from peer.extensions.tasks.operations.do import submit_request
+from peer.extensions.tasks.operations.task import (
+    accept_results,
+    answer_task,
+    cancel_task,
+    format_change,
+    get_task,
+    reject_task,
+    retry_task,
+    tell_task,
+)
 from peer.extensions.tasks.overlap import find_overlaps_before_submission
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.progress.start import assess_start
@@ -24,6 +36,7 @@ from peer.extensions.tasks.transfer.live_output import describe_delay
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.web.phases import classify_task
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.operation import Operation
 from peer.interfaces.views.models import Neighbour
 from peer.interfaces.web import filters
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, require_form_text
@@ -54,15 +67,17 @@ _BUTTONS = {
     "waiting": ("tell", "stop"),
     "scheduled": ("stop",),
 }
-_ACTION_MESSAGES = {
-    "answer": "The agent will continue with your answer.",
-    "tell": "The note will be delivered to the agent.",
-    "reject": "The result was returned to the agent.",
-    "stop": "The task was cancelled.",
-    "retry": "The task was restarted.",
-    "start": "The task will start without a working baseline.",
-    "repair": "An agent will repair the check first.",
-    "accept": "The result was accepted.",
+
+
+# The operation of each button, with the flags that it sets.
+_ACTIONS: dict[str, tuple[Operation[Any, ..., Any], tuple[str, ...]]] = {
+    "answer": (answer_task, ()),
+    "tell": (tell_task, ()),
+    "reject": (reject_task, ()),
+    "stop": (cancel_task, ()),
+    "retry": (retry_task, ()),
+    "repair": (retry_task, ("repair",)),
+    "start": (retry_task, ("no_baseline",)),
 }
 
 
@@ -86,7 +101,7 @@ def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str,
 def build_task_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of one task, with its question, result and transcript."""
     result_id = identify_result(peer, request.path["id"])
-    return describe_task(peer, Tasks(peer).review_task(request.path["id"]), result_id)
+    return describe_task(peer, get_task(peer.local, request.path["id"], for_review=True), result_id)
 
 
 def describe_task(peer: Peer, task: TaskSummary, result_id: str) -> Page:
@@ -160,7 +175,7 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
     if "allow_overlap" not in form:
         _refuse_overlap(peer, prepared)
     warnings: list[str] = []
-    [task], _ = Tasks(peer).submit_prepared(prepared, warnings.append)
+    [task], _ = submit_request(peer.local, prepared, warnings.append)
     message = (
         "The task was added, but has to wait."
         if prepared.blockers
@@ -185,7 +200,7 @@ def _refuse_overlap(peer: Peer, prepared: PreparedTasks) -> None:
 def _accept_result(peer: Peer, task_id: str, form: Form) -> str:
     """Accept the result that a form names, but none of its findings. Return the command."""
     require_shown_result(peer, task_id, form)
-    Tasks(peer).accept_results([task_id], shown=())
+    accept_results(peer.local, [task_id], shown=())
     return f"peer task accept {task_id[:8]}"
 
 
@@ -203,42 +218,34 @@ def control_task(
         form: The submitted fields. `text` is the answer, the note, or the reason for returning a
             result.
         id: The task's id.
-        action: "answer", "tell", "stop", "retry", "accept", "reject", "repair", or "start" for a
-            retry that skips the baseline.
+        action: "accept", or a key of `_ACTIONS`.
         accept: Accepts a result, and returns the equivalent command.
     """
-    if action not in _ACTION_MESSAGES:
-        raise NotFoundError(
-            f"unknown task action {action[:20]!r}; choose from {', '.join(_ACTION_MESSAGES)}"
-        )
-    verb = {"reject": "reject", "stop": "cancel"}.get(action, action)
-    command = f"peer task {verb} {id[:8]}"
-    match action:
-        case "answer":
-            task = Tasks(peer).answer_task(id, require_form_text(form))
-        case "tell":
-            task = Tasks(peer).tell_task(id, require_form_text(form))
-        case "reject":
-            task = Tasks(peer).reject_task(id, require_form_text(form))
-        case "stop":
-            task = Tasks(peer).cancel_task(id)
-            command = f"peer task cancel {id[:8]}"
-        case "retry":
-            task = Tasks(peer).retry_task(id)
-        case "repair":
-            task = Tasks(peer).repair_baseline(id)
-            command = f"peer task retry {id[:8]} --repair"
-        case "start":
-            task = Tasks(peer).retry_task(id, baseline=False)
-            command = f"peer task retry {id[:8]} --no-baseline"
-        case _:
-            command = accept(peer, peer.home[TaskStore].get(id).id, form)
-            task = Tasks(peer).task(id)
-    message = _ACTION_MESSAGES[action]
-    if task.pending_action:
-        message = f"The command was sent to {task.coordinator}, which coordinates the task."
-    text = " TEXT" if action in ("answer", "tell", "reject") else ""
-    return FormResult(f"/tasks/{id}", message, command + text)
+    if action == "accept":
+        command = accept(peer, peer.home[TaskStore].get(id).id, form)
+        line = format_change(get_task(peer.local, id), "the result was accepted")
+    elif action in _ACTIONS:
+        operation, flags = _ACTIONS[action]
+        arguments: Row = {"id": id} | dict.fromkeys(flags, True)
+        words = [
+            "peer",
+            operation.words,
+            id[:8],
+            *(f"--{name.replace('_', '-')}" for name in flags),
+        ]
+        if any(parameter.name == "text" for parameter in operation.parameters):
+            arguments["text"] = require_form_text(form)
+            words.append("TEXT")
+        line, *_ = operation.run(peer.local, arguments, "form").lines
+        command = " ".join(words)
+    else:
+        raise NotFoundError(f"unknown task action {action[:20]!r}; reload the page")
+    return FormResult(f"/tasks/{id}", f"Task {unstyle(line).replace('  ', ': ', 1)}.", command)
+
+
+def join_sentences(clauses: Iterable[str | None]) -> str:
+    """Join the lines of a result to the message of a form."""
+    return "; ".join(clause.strip() for clause in clauses if clause) + "."
 
 
 def build_transcript(task: TaskSummary) -> Row:

@@ -153,7 +153,7 @@ class Attempt:
             return str(error)
         return (
             f"the skill {method} cannot be used on {self.peer.name}: {error.cause}; run "
-            "`peer agent skills` there"
+            "`peer agent engines` there"
         )
 
     @cached_property

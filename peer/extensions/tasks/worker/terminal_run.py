@@ -348,7 +348,7 @@ class _InterfaceRun:
         has_code = self._attempt.task.options.repo and not self._attempt.task.discards_changes
         return AttemptOutcome(
             question="The agent is waiting for input and has not finished; answer, and join it "
-            f"with `peer task attach {short_id}`. Its last output:\n\n"
+            f"with `peer task log --follow {short_id}`. Its last output:\n\n"
             f"{last_words[-_MAX_QUOTED_CHARS:]}",
             metadata=ResultMetadata(unfinished="question" if has_code else None),
         )

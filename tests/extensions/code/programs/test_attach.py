@@ -1,4 +1,4 @@
-"""`peer task attach` and `peer do --terminal` with the interfaces of Claude Code and Codex."""
+"""Joining a task from `peer do --terminal`, with the interfaces of Claude Code and Codex."""
 
 from __future__ import annotations
 

@@ -12,9 +12,11 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.do import do
+from peer.extensions.tasks.operations.task import get_task, list_tasks, reject_task
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.waiting import wait_for_task
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.proxy import run_proxy
@@ -96,14 +98,14 @@ def run_remote_task(
     account("config", "set", "work.normal", agent, "--as", "scout")
     account("tick", "--all")
     with open_core_peer(account, script) as peer:
-        task = Tasks(peer).do(text, options=TaskOptions(on="scout", **options))  # type: ignore[arg-type]
+        task = do(peer.local, text, options=TaskOptions(on="scout", **options))  # type: ignore[arg-type]
         deadline = time.monotonic() + HANG_TIMEOUT_S
-        while Tasks(peer).task(task.id).state not in ("done", "failed", "review"):
-            assert time.monotonic() < deadline, Tasks(peer).task(task.id)
+        while get_task(peer.local, task.id).state not in ("done", "failed", "review"):
+            assert time.monotonic() < deadline, get_task(peer.local, task.id)
             account("tick", "--all")
             time.sleep(1)
-        return Tasks(peer).task(
-            Tasks(peer).wait_for(task, HANG_TIMEOUT_S).id
+        return get_task(
+            peer.local, wait_for_task(peer.local, task.id, HANG_TIMEOUT_S).id
         )  # This updates the branch.
 
 
@@ -285,9 +287,14 @@ def test_git_filter_planted_by_an_agent_never_runs_outside_the_sandbox(
 
     with open_core_peer(account, script) as peer:
         options = TaskOptions(engine=agent, repo=str(repository), review=True)
-        task = Tasks(peer).do("Change the file.", options=options, wait=HANG_TIMEOUT_S)
-        task = Tasks(peer).wait_for(Tasks(peer).reject_task(task.id, "Once more."), HANG_TIMEOUT_S)
-        assert (task.state, Tasks(peer).task(task.id).details["result_metadata"]["changed"]) == (
+        task = do(peer.local, "Change the file.", options=options, wait=HANG_TIMEOUT_S)
+        task = wait_for_task(
+            peer.local, reject_task(peer.local, task.id, "Once more.").id, HANG_TIMEOUT_S
+        )
+        assert (
+            task.state,
+            get_task(peer.local, task.id).details["result_metadata"]["changed"],
+        ) == (
             "review",
             ["file"],
         )
@@ -318,7 +325,7 @@ def test_local_task_can_read_the_users_files_only_with_the_sandbox_disabled(
     script = Script({"read": shell_call(agent, f"cat {diary}")})
     with open_core_peer(account, script) as peer:
         options = TaskOptions(engine=agent, no_sandbox=no_sandbox)
-        assert Tasks(peer).do("Read it.", options=options, wait=HANG_TIMEOUT_S).state == "done"
+        assert do(peer.local, "Read it.", options=options, wait=HANG_TIMEOUT_S).state == "done"
     assert (SECRET in script.outputs["read"]) == no_sandbox
 
 
@@ -336,14 +343,17 @@ def test_subtask_of_an_unconfined_task_runs_in_the_sandbox(
         return parent(request) if "Delegate." in request.user else child(request)
 
     with open_core_peer(account, route) as peer:
-        Tasks(peer).do(
-            "Delegate.", options=TaskOptions(engine=agent, no_sandbox=True), wait=HANG_TIMEOUT_S
+        do(
+            peer.local,
+            "Delegate.",
+            options=TaskOptions(engine=agent, no_sandbox=True),
+            wait=HANG_TIMEOUT_S,
         )
         with Peer.open(name="core") as reader:
             assert (
-                Tasks(reader)
-                .wait_for(Tasks(reader).tasks(everything=True)[0], HANG_TIMEOUT_S)
-                .state
+                wait_for_task(
+                    reader.local, list_tasks(reader.local, everything=True)[0].id, HANG_TIMEOUT_S
+                ).state
                 == "done"
             )
     assert "ran-2" in child.outputs["read"]

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.do import do
+from peer.extensions.tasks.operations.task import answer_task, get_task
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.waiting import wait_for_task
 from peer.extensions.tasks.wire.tasks import PLAN
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
@@ -43,12 +45,20 @@ def test_planner_reads_asks_and_corrects_its_draft(
 
     options = TaskOptions(engine=agent, repo=str(repo))
     with open_core_peer(account, script) as peer:
-        task = Tasks(peer).do(
-            "Add codes.", method=PLAN, options=options, attach=[str(spec)], wait=HANG_TIMEOUT_S
+        task = do(
+            peer.local,
+            "Add codes.",
+            method=PLAN,
+            options=options,
+            attach=[str(spec)],
+            wait=HANG_TIMEOUT_S,
         )
         assert task.question == "Can codes be combined?"
-        task = Tasks(peer).task(
-            Tasks(peer).wait_for(Tasks(peer).answer_task(task.id, "Never."), HANG_TIMEOUT_S).id
+        task = get_task(
+            peer.local,
+            wait_for_task(
+                peer.local, answer_task(peer.local, task.id, "Never.").id, HANG_TIMEOUT_S
+            ).id,
         )
     assert (task.state, task.result, task.commit) == ("review", DRAFT, None)
     assert task.details["draft"]["error"] is None

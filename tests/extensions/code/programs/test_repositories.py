@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.task import get_task
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import for_each_agent, open_core_peer, shell_call
@@ -33,7 +33,7 @@ def test_task_result_that_fails_its_check_returns_to_the_same_agent_session_for_
 
     with open_core_peer(account, script) as peer:
         task = run_task(peer, "Fix it.", engine=agent, repo=str(shop), check="sh test.sh")
-        details = Tasks(peer).task(task.id).details
+        details = get_task(peer.local, task.id).details
     first, second = details["attempts"]
     assert (task.state, task.result) == ("done", "Fixed.")
     assert (first["outcome"], second["outcome"]) == ("check_failed", "landed")

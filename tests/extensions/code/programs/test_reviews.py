@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.task import get_task
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import for_each_agent, open_core_peer, shell_call
@@ -38,7 +38,7 @@ def test_reviewer_reads_the_diff_and_the_author_continues_its_session(
     account("config", "set", "work.normal", agent, "--as", "core")
     with open_core_peer(account, script) as peer:
         task = run_task(peer, "Fix the price.", engine=author, repo=str(repo), reviewer="core")
-        details = Tasks(peer).task(task.id).details
+        details = get_task(peer.local, task.id).details
     assert [attempt["outcome"] for attempt in details["attempts"]] == ["rejected", "landed"]
     assert run_git(repo, "ls-tree", "--name-only", task.commit or "").split() == ["price.txt"]
     assert run_git(repo, "show", f"{task.commit}:price.txt").strip() == "right"

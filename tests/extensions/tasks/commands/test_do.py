@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.task import cancel_task
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.waiting import wait_for_tasks
 from peer.interfaces.api.peer import Peer
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.repositories import finish_with_output, run_git
@@ -156,12 +157,11 @@ def test_waiting_reports_each_change_of_the_task(peer: PeerCli) -> None:
         def cancel_once(task: TaskSummary) -> None:
             states.append(task.state)
             if len(states) == 1:
-                Tasks(api).cancel_task(task.id)
+                cancel_task(api.local, task.id)
 
-        Tasks(api).wait_for(
-            Tasks(api).task(peer("do", "--json", "noop").json["id"]), 120, on_change=cancel_once
-        )
-    assert states[1:] == ["cancelled"]
+        task_id = peer("do", "--json", "noop").json["id"]
+        [task] = wait_for_tasks(api.local, [task_id], 120, on_change=cancel_once)
+    assert (len(states), task.state) == (1, "cancelled")
 
 
 def test_waiting_for_a_plan_ends_at_a_review_or_a_cancellation(peer: PeerCli) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer import Peer
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.do import do
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.views.models import TaskSummary
 from tests.extensions.engines.programs.support import HANG_TIMEOUT_S
@@ -11,4 +11,4 @@ from tests.extensions.engines.programs.support import HANG_TIMEOUT_S
 
 def run_task(peer: Peer, text: str, **options: str | bool) -> TaskSummary:
     """Submit a task, and return it once it has finished or is awaiting review."""
-    return Tasks(peer).do(text, options=TaskOptions(**options), wait=HANG_TIMEOUT_S)  # type: ignore[arg-type]
+    return do(peer.local, text, options=TaskOptions(**options), wait=HANG_TIMEOUT_S)  # type: ignore[arg-type]

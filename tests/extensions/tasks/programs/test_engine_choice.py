@@ -5,7 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks import waiting
+from peer.extensions.tasks.operations.do import do
 from peer.extensions.tasks.storage.options import TaskOptions
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import HANG_TIMEOUT_S, open_core_peer
@@ -27,13 +28,13 @@ def test_scheduled_claude_code_reaches_the_endpoint_of_the_submitting_shell(
 ) -> None:
     with open_core_peer(account, lambda request: "Done.") as peer:
         gate = run_task(peer, "echo gate", review=True)
-        task = Tasks(peer).do(
-            "Count the files.", options=TaskOptions(engine="claude"), after=[gate.id]
+        task = do(
+            peer.local, "Count the files.", options=TaskOptions(engine="claude"), after=[gate.id]
         )
         environment = {name: account.environment[name] for name in ("HOME", "ANTHROPIC_API_KEY")}
         command = [sys.executable, "-m", "peer", "task", "accept", gate.id, "--as", "core"]
         subprocess.run([*command, "--home", str(account.home)], env=environment, check=True)
-        assert Tasks(peer).wait_for(task, HANG_TIMEOUT_S).result == "Done."
+        assert waiting.wait_for_task(peer.local, task.id, HANG_TIMEOUT_S).result == "Done."
 
 
 def test_task_names_the_model_that_codex_took_from_its_settings(account: AgentAccount) -> None:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.task import get_task
+from peer.extensions.tasks.waiting import wait_for_task
 from peer.extensions.tasks.web.tasks import build_transcript
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
@@ -39,7 +40,7 @@ def test_answer_resumes_the_session_and_the_task_page_shows_both_turns(
         task = run_task(peer, "Paint it.", engine=agent)
         assert (task.state, task.question, task.result) == ("needs_input", "Which colour?", None)
         account("task", "answer", task.id, "Cobalt blue.", "--as", "core")
-        task = Tasks(peer).task(Tasks(peer).wait_for(task, HANG_TIMEOUT_S).id)
+        task = get_task(peer.local, wait_for_task(peer.local, task.id, HANG_TIMEOUT_S).id)
         page = ParsedPage(WebClient(account, "core").log_in().get(f"/tasks/{task.id}")).text
     assert (task.state, task.result, task.details["failed_attempts"]) == ("done", "It is blue.", 0)
     assert "Cobalt blue." in requests[3].user

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.task import get_task
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import (
@@ -34,6 +34,6 @@ def test_host_that_an_agents_command_was_refused_is_named(
         return poll_running_command(request) or "Done."
 
     with open_core_peer(account, script) as peer:
-        task = Tasks(peer).task(run_task(peer, "Download it.", engine=agent).id)
+        task = get_task(peer.local, run_task(peer, "Download it.", engine=agent).id)
     refusals = task.details["result_metadata"].get("refusals", ())
     assert [(item["kind"], item["subject"]) for item in refusals] == [("host", "packages.invalid")]

@@ -12,8 +12,16 @@ from threading import Event
 import pytest
 
 from peer import Peer
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.do import do
+from peer.extensions.tasks.operations.task import (
+    accept_results,
+    get_task,
+    list_tasks,
+    reject_task,
+    tell_task,
+)
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.waiting import wait_for_task
 from tests.extensions.engines.programs.model import (
     ErrorResponse,
     ModelRequest,
@@ -78,10 +86,10 @@ def test_agent_killed_mid_turn_resumes_its_session(account: AgentAccount, agent:
         return "Both steps are done."
 
     with open_core_peer(account, script) as peer:
-        task = Tasks(peer).do("Do two steps.", options=TaskOptions(engine=agent))
+        task = do(peer.local, "Do two steps.", options=TaskOptions(engine=agent))
         assert killed.wait(HANG_TIMEOUT_S)
         account("tick", "--as", "core")  # The scheduler would do this.
-        task = Tasks(peer).wait_for(task, HANG_TIMEOUT_S)
+        task = wait_for_task(peer.local, task.id, HANG_TIMEOUT_S)
     assert task.result == "Both steps are done."
     assert "You were interrupted." in requests[-1].user
     assert (account.get_peer_dir("core") / "tasks" / task.id / "work/steps").read_text() == "one\n"
@@ -96,8 +104,8 @@ def test_note_added_to_a_task_reaches_the_agent_that_is_running_it(
             return "Bonjour."
         if not request.tool_results:
             with Peer.open(name="core") as thread_peer:  # The script runs in another thread.
-                [task] = Tasks(thread_peer).tasks()
-                Tasks(thread_peer).tell_task(task.id, "In French, please.")
+                [task] = list_tasks(thread_peer.local)
+                tell_task(thread_peer.local, task.id, "In French, please.")
             return shell_call(agent, "sleep 2")
         return "Hello."
 
@@ -115,12 +123,13 @@ def test_task_result_sent_back_by_reviewer_is_revised_in_the_same_agent_session(
     with open_core_peer(account, script) as peer:
         task = run_task(peer, "Write it up.", engine=agent, review=True)
         assert (task.state, task.result) == ("review", "Two pages.")
-        task = Tasks(peer).wait_for(
-            Tasks(peer).reject_task(task.id, "shorten the essay"), HANG_TIMEOUT_S
+        task = wait_for_task(
+            peer.local, reject_task(peer.local, task.id, "shorten the essay").id, HANG_TIMEOUT_S
         )
         assert (task.state, task.result) == ("review", "One page.")
-        assert Tasks(peer).accept_task(task.id).state == "done"
-        first, second = Tasks(peer).task(task.id).details["attempts"]
+        accept_results(peer.local, [task.id])
+        assert get_task(peer.local, task.id).state == "done"
+        first, second = get_task(peer.local, task.id).details["attempts"]
         assert first["session_id"] == second["session_id"]
 
 
@@ -138,7 +147,7 @@ def test_agent_with_login_error_is_paused_and_the_next_agent_takes_over(
         start = time.monotonic()
         task = run_task(peer, "Do it.", engine="claude codex")
         elapsed_s = time.monotonic() - start
-        details = Tasks(peer).task(task.id).details
+        details = get_task(peer.local, task.id).details
     first, second = details["attempts"]
     assert (task.result, details["failed_attempts"]) == ("Done by Codex.", 0)
     assert (first["engine"], second["engine"]) == ("claude", "codex")
@@ -155,13 +164,13 @@ def test_login_error_or_rate_limit_notice_suggests_a_command(
 ) -> None:
     answers: list[ModelResponse] = [ErrorResponse(status)]
     with open_core_peer(account, lambda request: answers[-1]) as peer:
-        task = Tasks(peer).do("Do it.", options=TaskOptions(engine=agent))
-        while not (task := Tasks(peer).task(task.id)).reason:
+        task = do(peer.local, "Do it.", options=TaskOptions(engine=agent))
+        while not (task := get_task(peer.local, task.id)).reason:
             time.sleep(0.2)
         attention = account("status", "attention", "--as", "core").stdout
         answers.append("Done.")
         account("agent", "engines", "--retry", "--as", "core")
-        assert Tasks(peer).wait_for(task, HANG_TIMEOUT_S).result == "Done."
+        assert wait_for_task(peer.local, task.id, HANG_TIMEOUT_S).result == "Done."
     assert task.lifecycle == "paused", task
     assert command in attention
 
@@ -269,14 +278,14 @@ def test_agent_of_remote_task_is_confined_to_its_directory(
     account("config", "set", "work.normal", agent, "--as", "scout")
     account("tick", "--all")
     with open_core_peer(account, script) as peer:
-        task = Tasks(peer).do("Write the report.", options=TaskOptions(on="scout"))
-        while not (received := Tasks(Peer.open(name="scout")).tasks(everything=True)):
+        task = do(peer.local, "Write the report.", options=TaskOptions(on="scout"))
+        while not (received := list_tasks(Peer.open(name="scout").local, everything=True)):
             account("tick", "--as", "core")
             account("tick", "--as", "scout")
         with Peer.open(name="scout") as scout:
-            done = Tasks(scout).wait_for(received[0], HANG_TIMEOUT_S)
-        task = Tasks(peer).wait_for(
-            task, HANG_TIMEOUT_S
+            done = wait_for_task(scout.local, received[0].id, HANG_TIMEOUT_S)
+        task = wait_for_task(
+            peer.local, task.id, HANG_TIMEOUT_S
         )  # The coordinator publishes a moment later.
         assert (done.state, task.result) == ("done", "See the report."), requests
     assert "core@lab" in requests[0].user

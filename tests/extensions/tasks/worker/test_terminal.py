@@ -1,4 +1,4 @@
-"""`peer task attach` and `peer do --terminal`, with real tmux and a stand-in for the agent."""
+"""Tasks from `peer do --terminal`, with real tmux and a stand-in for the agent."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from peer import Peer
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.terminal.keyboard import REMINDER
@@ -95,14 +95,11 @@ def test_stop_or_halt_ends_the_interface(cli: PeerCli, action: str) -> None:
     task.wait_until(lambda: task.run("show")["state"] in states)
 
 
-def test_attach_is_refused_where_it_cannot_work(cli: PeerCli) -> None:
+def test_agent_follows_the_log_instead_of_joining_the_session(cli: PeerCli) -> None:
     """ENGINE-6."""
     local = start_terminal_task(cli)
-    cli("task", "attach", local.id, "--as", "core", code=2)
     with local.attach(PEER_AGENT="core") as terminal:
-        assert wait_for_exit(terminal) == 6
-    with RunningTask(cli, "--no-repo", "sleep 600 seconds").attach() as terminal:
-        assert wait_for_exit(terminal) == 2
+        terminal.wait_for_text("Ctrl-C stops watching")
 
 
 def test_terminal_task_gets_notes_without_typing_them_and_waits_for_its_user(cli: PeerCli) -> None:
@@ -170,7 +167,7 @@ def test_idle_terminal_agent_is_reminded_once_and_then_waits_with_a_question(
         task = submit.add_task(peer.local, "Paint", options=options)
         run_worker(peer.local, make_task_runner)
         shortened.result()
-        assert Tasks(peer).task(task.id).state == "needs_input"
+        assert get_task(peer.local, task.id).state == "needs_input"
     typed = cli.get_peer_dir("core") / "tasks" / task.id / "work/typed"
     assert typed.read_text().count(REMINDER) == 1
 

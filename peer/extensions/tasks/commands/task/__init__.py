@@ -14,5 +14,4 @@ group = PackageGroup(
         "peer task diff",
         "peer task merge",
     ],
-    main_module="actions",
 )

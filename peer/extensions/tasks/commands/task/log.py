@@ -1,47 +1,61 @@
-"""Read or follow a task's log, and forward typed lines to its agent."""
+"""`peer task log`: read a task's log, follow it, or join the task's tmux session."""
 
 from __future__ import annotations
 
-import os
 import sys
-from collections import deque
-from contextlib import suppress
 from itertools import count
 from queue import SimpleQueue
 from threading import Thread
 
 import click
 
-from peer.extensions.tasks.api import Tasks
+from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.formatting.tasks import describe_task_state
+from peer.extensions.tasks.operations.task import format_change, get_task, read_log, tell_task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.task_paths import LOG
+from peer.extensions.tasks.submission.attach import attach_task
+from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.transfer import live_output
-from peer.extensions.tasks.transfer.attempt_logs import LogFollower, load_preview
+from peer.extensions.tasks.transfer.attempt_logs import LogFollower
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
-from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.operation_commands import build_command, print_operation_result
 from peer.interfaces.formatting import output
+from peer.interfaces.parameters import parse_id
 from peer.kernel.base.clock import sleep_ms
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.terminal import is_terminal
+from soma_protocol.errors import UsageError
 
 _INITIAL_LINES = 20
 _POLL_INTERVAL_MS = 250
 _POLLS_PER_SYNC = 8
 
 
-def read_last_lines(folder: str, max_lines: int) -> list[str]:
-    """Return up to `max_lines` lines from the end of the log and live output in a task's folder."""
-    lines = deque[str](maxlen=max_lines)
-    path = os.path.join(folder, LOG)
-    with suppress(FileNotFoundError), open(path, encoding="utf-8", errors="replace") as file:
-        lines.extend(file)
-    if preview := load_preview(folder):
-        lines.extend(preview.log.splitlines())
-    return [line.rstrip("\n") for line in lines]
+@click.option("--follow", is_flag=True, help="Keep printing the output until the task ends")
+def _show_log(invocation: Invocation, id: str, *, lines: int | None, follow: bool) -> None:
+    peer = invocation.open_context()
+    if not follow:
+        result = read_log.run(peer, {"id": id, "lines": lines})
+        print_operation_result(invocation, result, is_query=True)
+    elif lines is not None:
+        raise UsageError("-n cannot be combined with --follow; remove one of them")
+    elif invocation.json or not attach_task(peer, peer.home[TaskStore].get(parse_id(id))):
+        follow_task(invocation, peer, parse_id(id))
+    else:
+        task = get_task(peer, parse_id(id))
+        state = describe_task_state(task)
+        if task.state == "running" and task.result is not None:
+            state = "has a result, which is being submitted"
+        elif task.state == "running" and task.lifecycle != "dead":
+            state = "continues in the background"
+        output.print_result(invocation, task, lambda: [format_change(task, state)])
 
 
-def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
+group.add_command(build_command(read_log, _show_log))
+
+
+def follow_task(invocation: Invocation, peer: LocalPeer, task_id: str) -> None:
     """Print a task's log live until the task finishes, needs review or Ctrl-C is pressed.
 
     Lines typed at a terminal are sent to the task's agent as notes.
@@ -51,7 +65,7 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
         peer: The peer that stores the task.
         task_id: The task's ID or a prefix of it.
     """
-    task = Tasks(peer).task(task_id)
+    task = get_task(peer, task_id)
     log = LogFollower(task.details["folder"])
     input_lines = _start_stdin_reader()
     if is_terminal(sys.stdin) and task.state == "running" and task.agent:
@@ -59,13 +73,15 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
             "lines that you type are sent to the agent; Ctrl-C stops watching, not the task"
         )
     last_state = ""
+    warning = None
     was_current = True
     try:
         for poll in count():
             if poll % _POLLS_PER_SYNC == 0:
-                _sync_tasks(peer)
+                previous, warning = warning, sync_tasks(peer)
+                output.print_warning(warning if warning != previous else None)
                 was_current = _request_output(peer, task.id, was_current=was_current)
-            task = Tasks(peer).task(task.id)
+            task = get_task(peer, task.id)
             lines = log.read_lines()
             for line in lines if poll else lines[-_INITIAL_LINES:]:
                 if not invocation.json:
@@ -77,7 +93,7 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
                 output.print_note(f"{task.id[: output.ID_CHARS]}  {state}")
             while not input_lines.empty():
                 if text := input_lines.get().strip():
-                    Tasks(peer).tell_task(task.id, text)
+                    tell_task(peer, task.id, text)
             sleep_ms(_POLL_INTERVAL_MS)
     except KeyboardInterrupt:
         output.print_note(f"{task.id[: output.ID_CHARS]} continues in the background")
@@ -92,20 +108,12 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
     )
 
 
-def _sync_tasks(peer: Peer) -> None:
-    """Receive the state of tasks on other peers, and print a warning only when it is new."""
-    previous_warning = peer.warning
-    Tasks(peer).sync_tasks()
-    if peer.warning != previous_warning:
-        output.print_warning(peer.warning)
-
-
-def _request_output(peer: Peer, task_id: str, *, was_current: bool) -> bool:
+def _request_output(peer: LocalPeer, task_id: str, *, was_current: bool) -> bool:
     """Keep another peer's output coming, and return whether it does. Say so when it stops."""
     task = peer.home[TaskStore].get(task_id)
-    is_current = live_output.request_output(peer.local, task)
+    is_current = live_output.request_output(peer, task)
     if was_current and not is_current:
-        output.print_note(live_output.describe_delay(peer.local, task))
+        output.print_note(live_output.describe_delay(peer, task))
     return is_current
 
 

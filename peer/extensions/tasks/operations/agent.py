@@ -1,40 +1,44 @@
-"""`peer agent engines`: show which agent engines can run tasks on this machine."""
+"""`peer agent engines`: show which engines and skills can run tasks on this machine."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
-import click
-
 from peer.extensions.engines.selection.login_exposure import format_opt_in
+from peer.extensions.tasks.task_paths import get_skills_dir
 from peer.extensions.tasks.terminal.tmux import describe_tmux
 from peer.extensions.tasks.views.engines import (
     clear_cooldowns,
     describe_engines,
     select_engines_by_level,
 )
-from peer.interfaces.cli.commands.agent import group
-from peer.interfaces.cli.invocation import Invocation
+from peer.extensions.tasks.views.skills import describe_skills
 from peer.interfaces.formatting import output
-from peer.kernel.base.text import format_minute
+from peer.interfaces.operation import Result, operation
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row, format_minute, one_line
+from peer.kernel.storage.paths import make_private_folder
 from peer.service.environment import load_account, record_user_environment
+from peer.trust.governance.refresh import read_local_documents
 
 Json = dict[str, Any]
+_DESCRIPTION_CHARS = 48
 
 
-@group.command(
-    "engines",
-    short_help="Show which agent engines can run tasks on this machine.",
-    examples=["peer agent engines", "peer agent engines --as core --json"],
-)
-@click.option("--retry", is_flag=True, help="End pauses, release the reserve and retry tasks")
-def command(invocation: Invocation, retry: bool) -> None:
-    """Show which agent engines are ready, and which one runs each difficulty level.
+@operation("agent engines", examples=["peer agent engines", "peer agent engines --json"])
+def show_engines(peer: LocalPeer, *, retry: bool = False) -> Result[Json]:
+    """Show the engines and skills that can run tasks on this machine.
 
     Add another program as an engine with `peer config set engines.NAME COMMAND`.
+
+    A skill is a folder with a SKILL.md in the Agent Skills format, which Claude Code and Codex also
+    use. Run one with `peer do --method NAME TEXT`.
+
+    Args:
+        retry: End pauses, release the reserve and retry tasks.
     """
-    peer = invocation.open_peer().local
+    read_local_documents(peer)  # Pick up a skill that was signed since the last tick.
     record_user_environment(peer)  # Scheduled work must find the engines that are shown as ready.
     if retry:
         clear_cooldowns(peer)
@@ -42,11 +46,14 @@ def command(invocation: Invocation, retry: bool) -> None:
     account = load_account(peer, "")
     value["account"] = {"variables": account.variables, "secrets": sorted(account.secrets)}
     value["terminal"] = describe_tmux()
+    value["skills"] = describe_skills(peer)
+    value["skills_folder"] = get_skills_dir(peer.folder or "")
+    make_private_folder(value["skills_folder"])
     restricted = [
         row["name"] for row in value["engines"] if row["installed"] and row["own_tasks_only"]
     ]
     opt_in = format_opt_in(peer, restricted) if restricted else ""
-    output.print_result(invocation, value, lambda: _format_engines(value, opt_in))
+    return Result(value, _format_engines(value, opt_in))
 
 
 def _format_engines(summary: Json, opt_in: str) -> Iterator[str]:
@@ -84,6 +91,9 @@ def _format_engines(summary: Json, opt_in: str) -> Iterator[str]:
         yield from (f"  {name}={output.sanitize_line(value)}" for name, value in variables.items())
     yield ""
     yield from _format_levels(summary)
+    yield ""
+    yield from _format_skills(summary["skills"])
+    yield output.dim(f"add your own skills to {output.sanitize_line(summary['skills_folder'])}")
 
 
 def _format_levels(summary: Json) -> Iterator[str]:
@@ -114,3 +124,20 @@ def _format_usage(engine: Json) -> Iterator[str]:
         model = output.sanitize_line(pause["model"]) or "the default model"
         yield f"          {model} is paused until {format_minute(pause['paused_until'])} UTC:"
         yield f"          {output.sanitize_line(pause['reason'])}"
+
+
+def _format_skills(rows: Sequence[Row]) -> Iterator[str]:
+    cells = [
+        (
+            row["name"],
+            f"squad {row['squad']}" if row["squad"] else row["source"],
+            one_line(row["description"] or "cannot be used", _DESCRIPTION_CHARS),
+        )
+        for row in rows
+    ]
+    yield from output.format_table(("SKILL", "FROM", "DESCRIPTION"), cells)
+    for row in rows:
+        if row["problem"]:
+            yield output.sanitize_line(f"{row['problem']}; {row['remedy']}")
+        for warning in row["warnings"]:
+            yield output.sanitize_line(f"{row['name']} works, but {warning}")

@@ -1,0 +1,1 @@
+"""The operations on the code of tasks, which are also their Python API."""

@@ -1,0 +1,1 @@
+"""The operations on forges, which are also their Python API."""

@@ -1,0 +1,1 @@
+"""The operations on tasks, which are also their Python API."""
