@@ -108,6 +108,10 @@ class ServiceHooks:
         """Return JSON fields for `peer join`, and lines that replace its advice on what to do."""
         return {}, ()
 
+    def describe_trusted_member(self, *, is_coordinator: bool) -> Iterable[str]:
+        """Return sentences on what else an invited machine or colleague will be able to do."""
+        return ()
+
     def hand_back_work(self, peer: LocalPeer) -> None:
         """Pass unfinished work to other peers, before this one shuts down, leaves or is removed."""
 

@@ -97,7 +97,7 @@ def fetch_summaries(peer: LocalPeer, *, retry: bool = False) -> None:
         if roster is None or not list_bridge_links(peer, bridge):
             continue
         digest = state.get(state_keys.ANNOUNCED_BUNDLE_HASH[bridge])
-        stamp = f"{digest}/{roster.version}/{len(roster.tickets or ())}"
+        stamp = f"{digest}/{roster.version}/{len(roster.invitations)}"
         last_stamp, due_tick, delay = (state.get(BUNDLE_FETCH[bridge]) or "- 0 0").split()
         if last_stamp != stamp:
             delay = "0"

@@ -8,23 +8,19 @@ from typing import Any
 
 import click
 
-from peer.extensions.pools import signing as pools
 from peer.interfaces.cli.arguments import parse_name
-from peer.interfaces.cli.commands.member.invite import open_reachable_network
+from peer.interfaces.cli.commands.member.invite import issue, print_ticket
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import ExtraOptions
 from peer.interfaces.formatting import output
-from peer.kernel.base.text import format_count, format_timestamp
+from peer.kernel.base.text import format_count
 from peer.kernel.base.validation import parse_duration_ms
 from peer.kernel.platform.terminal import is_world_readable_file
-from peer.service.ticks.joins import expect_workers
-from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.squads import (
-    check_squad_name,
-    include_invited,
-    load_draft_roster,
-)
+from soma_protocol import limits
 from soma_protocol.errors import UsageError
+from soma_protocol.governance.documents import PoolTerms
+
+_MIN_LEASE_MS = 600_000  # Several heartbeats must fit into half of a lease.
 
 
 @click.command(cls=ExtraOptions, examples=["peer member invite ci --workers 20 > token"])
@@ -47,54 +43,43 @@ def options(
     if workers is None and not lease:
         invite_member(invocation, **values)
         return
-    name, squad = parse_name(values["name"]), values["squad"]
-    if values["cancel"]:
-        raise UsageError("the other options apply only to a new code; remove them or --cancel")
-    if squad is not None:
-        check_squad_name(squad)  # Check before the network is moved.
-    lifetime_ms = parse_duration_ms(values["time"] or "30d", "--for")
-    lease_ms = parse_duration_ms(lease, "--lease") if lease else pools.DEFAULT_LEASE_MS
     if workers is None:
         raise UsageError("--lease applies only to a pool; add --workers")
-    if values["mine"] or values["admitter"]:
-        raise UsageError("--mine and --admitter do not apply to a pool; remove them")
-    pools.check_pool_options(name, workers, lease_ms)
-    signing = open_reachable_network(invocation, name, values["move_to"], values["passphrase_file"])
-    _invite_workers(invocation, signing, name, workers, lifetime_ms, lease_ms, squad)
-
-
-def _invite_workers(
-    invocation: Invocation,
-    signing: SigningSession,
-    name: str,
-    size: int,
-    lifetime_ms: int,
-    lease_ms: int,
-    squad: str | None,
-) -> None:
-    """Create a pool, and print only its token to standard output."""
-    token = pools.create_pool(signing, name, size, lifetime_ms, lease_ms, squad)
-    roster = include_invited(load_draft_roster(signing))
-    coordinator = roster.get_squad_coordinator(squad or signing.identity.name)
-    assert coordinator is not None
-    expect_workers(invocation.home, coordinator)
-    until = format_timestamp(token.code.expires_ms)
-    tasks = f"the tasks of squad {squad}" if squad else "your tasks"
-    output.print_note(
-        f"up to {format_count(size, 'worker')} at a time can run {tasks} until {until}\n"
-        f"{coordinator} admits and coordinates them, so that machine should stay on\n"
-        "keep the token secret: its holder receives those tasks and their code\n"
-        "save it in a file, and start each worker with `peer run --token-file FILE`"
+    if values["mine"] or values["admitter"] or values["link"] or values["require_endorsement"]:
+        raise UsageError("--mine, --link and --admitter do not apply to a pool; remove them")
+    name, squad = parse_name(values["name"]), values["squad"]
+    terms = PoolTerms(size=workers, lease_ms=parse_duration_ms(lease or "8h", "--lease"))
+    _check_terms(name, terms)
+    issued = issue(
+        invocation,
+        name,
+        values["time"] or "30d",
+        move_to=values["move_to"],
+        passphrase_file=values["passphrase_file"],
+        squad=squad,
+        mine=not squad,
+        pool=terms,
     )
+    token = str(issued.code)
+    value = {"token": token, "workers": workers, "lease_ms": terms.lease_ms, "squad": squad}
+    tasks = f"the tasks of squad {squad}" if squad else "your tasks"
+    notes = [
+        "Save this token in a file, and start each worker with `peer run --token-file FILE`.",
+        f"Up to {format_count(workers, 'worker')} at a time can run {tasks}, until {issued.until}.",
+        "Keep it secret: its holder receives those tasks, their code and their insights.",
+        f"{issued.admitter} admits and coordinates the workers, so that machine should stay on.",
+    ]
+    print_ticket(invocation, issued, token, value | {"coordinator": issued.admitter}, notes)
     if is_world_readable_file(sys.stdout):
         output.print_warning("the token's file is world-readable; run `chmod 600` on it")
-    value = {
-        "name": name,
-        "token": str(token),
-        "until": until,
-        "workers": size,
-        "lease_ms": lease_ms,
-        "squad": squad,
-        "coordinator": coordinator,
-    }
-    output.print_committed(invocation, value, lambda: [output.Verbatim(str(token))])
+
+
+def _check_terms(name: str, terms: PoolTerms) -> None:
+    if len(name) > limits.pool_name_chars_max:
+        raise UsageError(
+            "the pool's name is too long", f"use at most {limits.pool_name_chars_max} characters"
+        )
+    if not 1 <= terms.size <= limits.pool_workers_max:
+        raise UsageError("--workers is out of range", f"choose 1 to {limits.pool_workers_max}")
+    if terms.lease_ms < _MIN_LEASE_MS:
+        raise UsageError("--lease is too short", f"choose at least {_MIN_LEASE_MS // 60_000}m")

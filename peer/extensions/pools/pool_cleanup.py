@@ -33,7 +33,7 @@ def remove_departed_workers(peer: LocalPeer) -> None:
     assert roster is not None
     state = peer.home.state
     now_ms = peer.clock.wall_ms()
-    listed = roster.pools or ()
+    listed = roster.pools
     pools = {pool.key: pool for pool in listed if now_ms < pool.until}
     lists = filter(None, (load_lease_list(peer.home, pool) for pool in pools.values()))
     workers = {lease.name for lease_list in lists for lease in lease_list.leases}

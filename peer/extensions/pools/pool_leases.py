@@ -7,20 +7,20 @@ keeps its lease unless another needs its place, so an outage of the shared folde
 from __future__ import annotations
 
 from contextlib import suppress
+from itertools import islice
 
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.effective_documents import load_lease_list
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.heartbeat_age import measure_heartbeat_age_ms
-from peer.kernel.storage import state_keys
 from peer.trust.governance import admissions
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.membership.admitter import may_admit
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError
-from soma_protocol.governance.documents import Pool
+from soma_protocol.governance.documents import Ticket
 from soma_protocol.governance.pools import Lease, LeaseList
-from soma_protocol.governance.verify_tickets import sign_lease_list, verify_worker_request
+from soma_protocol.governance.verify_tickets import sign_lease_list
 from soma_protocol.records import replace
 from soma_registry import inbox, layout, ticket_files
 from soma_registry.batch import get_batching
@@ -41,7 +41,7 @@ def update_leases(peer: LocalPeer) -> None:
                 _update_pool(peer, pool)
 
 
-def _update_pool(peer: LocalPeer, pool: Pool) -> None:
+def _update_pool(peer: LocalPeer, pool: Ticket) -> None:
     now_ms = peer.clock.wall_ms()
     until = min(now_ms + pool.lease_ms, pool.until)
     previous = load_lease_list(peer.home, pool)
@@ -49,10 +49,12 @@ def _update_pool(peer: LocalPeer, pool: Pool) -> None:
     active = get_authorization(peer).active_members
     leases = [lease for lease in former if lease.name in active and not _has_finished(peer, lease)]
     silent = [lease for lease in leases if _is_silent(peer, pool, lease)]
-    requests = _read_requests(peer, pool, pool.size - len(leases) + len(silent))
-    for data in requests.values():
+    places = max(pool.size - len(leases) + len(silent), 0)
+    requests = list(islice(admissions.iter_requests(peer, [pool]), places))
+    for _, request, data in requests:
         lease = Lease(request=canonical.decode(data), since=now_ms, until=until)
-        if _is_new_worker(peer, lease, [*former, *leases]):
+        is_known = any(other.name == lease.name for other in (*former, *leases))
+        if not is_known and admissions.has_new_keys(peer, request):
             if len(leases) >= pool.size:
                 leases.remove(silent.pop(0))
             leases.append(lease)
@@ -70,43 +72,12 @@ def _update_pool(peer: LocalPeer, pool: Pool) -> None:
         admissions.store_lease_list(
             peer, pool, lease_list, sign_lease_list(lease_list, peer.signer)
         )
-    for path in (*_publish_list(peer, pool), *requests):
+    for path in (*_publish_list(peer, pool), *(path for path, _, _ in requests)):
         with suppress(ShareError):  # The file may belong to another account.
             peer.share.remove(path)
 
 
-def _read_requests(peer: LocalPeer, pool: Pool, count: int) -> dict[str, bytes]:
-    """Return at most `count` verified requests for a pool, by path."""
-    roster = get_authorization(peer).roster
-    assert roster is not None
-    requests: dict[str, bytes] = {}
-    tick = peer.home.state.get(state_keys.TICK)
-    for path in ticket_files.list_paths(peer.share, "request", [pool.key], tick):
-        if len(requests) >= count:
-            break
-        file = admissions.read_ticket_file(peer, path, verify_worker_request, roster)
-        if file is not None and file[0].ticket == pool.key:
-            requests[path] = file[1]
-    return requests
-
-
-def _is_new_worker(peer: LocalPeer, lease: Lease, known: list[Lease]) -> bool:
-    """Return whether a request's name and keys are neither in use nor revoked."""
-    auth = get_authorization(peer)
-    assert auth.roster is not None
-    request = lease.request["signed"]
-    return not (
-        any(other.name == lease.name for other in known)
-        or auth.trust.is_revoked(request["key"], peer.full_address(lease.name))
-        or any(
-            request["key"] == entry.key or request["encryption"] == entry.encryption
-            for member in auth.roster.members
-            for entry in member.keys
-        )
-    )
-
-
-def _publish_list(peer: LocalPeer, pool: Pool) -> list[str]:
+def _publish_list(peer: LocalPeer, pool: Ticket) -> list[str]:
     """Write the stored list unless the folder has an intact copy; return the obsolete paths."""
     for stored in peer.home.documents.list_admissions([pool.key]):
         current = layout.ticket_file_path("admission", pool.key, stored.data)
@@ -116,7 +87,7 @@ def _publish_list(peer: LocalPeer, pool: Pool) -> list[str]:
     return []
 
 
-def _is_silent(peer: LocalPeer, pool: Pool, lease: Lease) -> bool:
+def _is_silent(peer: LocalPeer, pool: Ticket, lease: Lease) -> bool:
     """Return whether a worker has missed several heartbeats, or has not written its first."""
     neighbour = peer.home.neighbours.all().get(lease.name)
     if neighbour is None:

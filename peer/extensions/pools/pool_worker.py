@@ -9,52 +9,38 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Literal
 
-from peer.extensions.pools.signing import parse_token
 from peer.extensions.pools.state_keys import LEASE_REQUEST
 from peer.kernel.base.clock import Clock, Entropy
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
+from peer.kernel.storage import open_home_in, state_keys
+from peer.kernel.storage.join_files import REQUEST_FILE, remove_mark
 from peer.kernel.storage.paths import Identity
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
+from peer.trust.governance.ticket_codes import parse_code
 from peer.trust.membership.join import (
-    create_database,
-    ensure_identity,
     leave_network,
+    redeem_ticket,
     verify_network,
 )
-from peer.trust.membership.tickets import build_request, publish_request, withdraw_request
+from peer.trust.membership.pending_join import JoinRefusedError, load_request
+from peer.trust.membership.tickets import publish_request, withdraw_request
 from soma_protocol import canonical, limits, names
-from soma_protocol.errors import HumanNeededError
-from soma_protocol.governance.documents import Pool, Roster
+from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.verify_tickets import derive_worker_name
 from soma_protocol.signing import Signer
 from soma_registry import layout, peer_folder
 from soma_registry.batch import get_batching
 
 LeaseState = Literal["admitted", "waiting", "full"]
-EndReason = Literal["expired", "cancelled", "ended"]
-_NEW_TOKEN = "ask a steward for a new one from `peer member invite NAME --workers N`"
 COORDINATOR_REMEDY = (
     "a standby neither admits nor renews workers, so check that the pool's coordinator is running,"
     " or name another with `peer squad coordinator SQUAD NAME`"
 )
-_MESSAGES: dict[EndReason, tuple[str, str]] = {
-    "expired": ("the worker token has expired", _NEW_TOKEN),
-    "cancelled": ("the worker token was cancelled, or is not valid yet", _NEW_TOKEN),
-    "ended": (
-        "this worker's admission to the pool has ended",
-        f"{COORDINATOR_REMEDY}; then start a new worker",
-    ),
-}
 
 
 class LeaseEndedError(HumanNeededError):
-    """A worker has no lease and will not get one, for the cause in `reason`."""
-
-    def __init__(self, reason: EndReason) -> None:
-        super().__init__(*_MESSAGES[reason])
-        self.reason = reason
+    """A worker has lost its lease, and will not get another."""
 
 
 def join_pool(home: str, text: str, clock: Clock, entropy: Entropy) -> tuple[str, Identity]:
@@ -71,36 +57,24 @@ def join_pool(home: str, text: str, clock: Clock, entropy: Entropy) -> tuple[str
 
     Raises:
         UsageError: The token is malformed.
-        LeaseEndedError: The token has expired or was cancelled.
+        JoinRefusedError: The token has expired or was cancelled.
         ShareError: The shared folder is unavailable, or holds another network.
     """
-    token = parse_token(text)
-    code = token.code
-    if clock.wall_ms() >= code.expires_ms:
-        raise LeaseEndedError("expired")
+    code = parse_code(text)
+    if not code.share:
+        raise UsageError(
+            "this is not a worker token",
+            "use the whole line that `peer member invite NAME --workers N` prints",
+        )
     seed = entropy.random_bytes(limits.seed_bytes)
-    signer = Signer(seed)
-    name = derive_worker_name(code.name, code.signer.key, signer.key)
-    network = verify_network(home, token.share, name, code.root, clock, entropy)
-    _require_pool(network.roster, code.signer.key, clock.wall_ms())
-    identity, folder = ensure_identity(home, network, entropy, seed, for_link=False)
-    request = build_request(code, identity, signer)
-    with (
-        closing(create_database(folder, network, clock, entropy)) as database,
-        database.transaction(),
-    ):
-        database.state.put(LEASE_REQUEST, request)
+    name = derive_worker_name(code.name, code.signer.key, Signer(seed).key)
+    network = verify_network(home, code.share, name, code.root, clock, entropy)
+    identity, folder, _ = redeem_ticket(home, network, code, "pool", clock, entropy, seed=seed)
+    # The request outlives the admission, and `check_lease` follows it instead of the tick.
+    with closing(open_home_in(folder)) as database, database.transaction():
+        database.state.put(LEASE_REQUEST, load_request(folder))
+        remove_mark(folder, REQUEST_FILE)
     return folder, identity
-
-
-def _require_pool(roster: Roster | None, key: str, now_ms: int) -> Pool:
-    pools = roster.pools if roster else None
-    pool = next((pool for pool in pools or () if pool.key == key), None)
-    if pool is None:
-        raise LeaseEndedError("cancelled")
-    if now_ms >= pool.until:
-        raise LeaseEndedError("expired")
-    return pool
 
 
 def _load_request(peer: LocalPeer) -> bytes:
@@ -116,7 +90,8 @@ def check_lease(peer: LocalPeer) -> LeaseState:
     The shared folder is not accessed while a worker that has ticked has a lease.
 
     Raises:
-        LeaseEndedError: The worker must stop.
+        JoinRefusedError: The token has expired or was cancelled.
+        LeaseEndedError: The worker has lost its lease.
         ShareError: The shared folder is unavailable.
     """
     has_worked = peer.home.state.has(state_keys.HEARTBEAT)
@@ -127,15 +102,22 @@ def check_lease(peer: LocalPeer) -> LeaseState:
     with get_batching(peer.share).snapshot():
         refresh_documents(peer)
     auth = get_authorization(peer)
-    pool_key = canonical.decode(request)["signed"]["ticket"]
-    pool = _require_pool(auth.roster, pool_key, peer.clock.wall_ms())
+    name = names.get_worker_pool(peer.name)
+    pool = auth.roster.get_pool(name) if auth.roster else None
+    if pool is None or pool.key != canonical.decode(request)["signed"]["ticket"]:
+        raise JoinRefusedError(name, "cancelled")
+    if peer.clock.wall_ms() >= pool.until:
+        raise JoinRefusedError(name, "expired")
     if auth.member is not None:
         with get_batching(peer.share).batch():
             peer_folder.ensure_peer_folders(peer.share, peer.name)
             withdraw_request(peer.share, request)
         return "admitted"
     if has_worked:
-        raise LeaseEndedError("ended")
+        raise LeaseEndedError(
+            "this worker's admission to the pool has ended",
+            f"{COORDINATOR_REMEDY}; then start a new worker",
+        )
     publish_request(peer.share, request)
     count = sum(names.get_worker_pool(name) == pool.name for name in auth.active_members)
     return "full" if count >= pool.size else "waiting"
@@ -150,7 +132,7 @@ def leave_pool(peer: LocalPeer) -> None:
     try:
         if check_lease(peer) == "admitted":
             leave_network(peer)
-    except LeaseEndedError:
+    except (JoinRefusedError, LeaseEndedError):
         peer.share.remove_many(layout.PEERS, [peer.name])
     finally:
         withdraw_request(peer.share, _load_request(peer))

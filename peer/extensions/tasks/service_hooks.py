@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -54,6 +54,11 @@ class TaskServiceHooks(ServiceHooks):
 
         readiness = describe_squad_readiness(peer)
         return {"work": readiness}, list(format_readiness(readiness)) if readiness else []
+
+    def describe_trusted_member(self, *, is_coordinator: bool) -> Iterable[str]:
+        yield "It can wake your sessions, run your tasks with their code, and give you tasks."
+        if is_coordinator:
+            yield "It will coordinate those tasks, so it should stay on."
 
     def hand_back_work(self, peer: LocalPeer) -> None:
         from peer.extensions.tasks.hand_back import hand_back_work

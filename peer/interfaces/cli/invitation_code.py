@@ -9,7 +9,7 @@ import click
 
 from peer.kernel.platform.encoding import decode_text
 from peer.kernel.platform.terminal import is_terminal
-from peer.trust.stewards.invitations import is_invitation_code
+from peer.trust.governance.ticket_codes import is_code
 from soma_protocol.errors import UsageError
 
 MAX_INPUT_BYTES = 16_384
@@ -36,7 +36,7 @@ def read_code(source: str) -> str:
         text = click.prompt("Invitation code (not shown)", hide_input=True, err=True)
     elif source == "-":
         text = decode_text(sys.stdin.buffer.readline(MAX_INPUT_BYTES), "ignore")
-    elif not is_invitation_code(source) and os.path.exists(source) and not os.path.isdir(source):
+    elif not is_code(source) and os.path.exists(source) and not os.path.isdir(source):
         try:
             with open(source, "rb") as file:
                 text = decode_text(file.read(MAX_INPUT_BYTES), "ignore")
@@ -44,4 +44,4 @@ def read_code(source: str) -> str:
             raise UsageError(
                 f"cannot read {source} ({error.strerror})", "check the path"
             ) from error
-    return next(filter(is_invitation_code, text.split()), text)
+    return next(filter(is_code, text.split()), text)

@@ -184,7 +184,6 @@ def _should_advance_joins() -> bool:
     return not (
         os.environ.get("PEER_TASK")
         or matches_command(command_path, _COMMANDS_THAT_SKIP_JOINS + list_commands_with("urgent"))
-        or (command_path == "member invite" and context.params["cancel"])
         or (command_path == "halt" and not context.params["scope"])
     )
 

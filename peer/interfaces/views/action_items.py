@@ -242,5 +242,4 @@ def _make_applicant_item(peer: LocalPeer, applicant: Applicant) -> ActionItem:
         remedy = f"run `{applicant.command}`"
     elif not applicant.member:
         text = f"{applicant.name} is waiting to be admitted with the key {applicant.fingerprint}"
-        remedy += "; for a link, run the `peer network link add --code` line from its owner"
     return make_action_item(peer, "admission", applicant.name, text, remedy, applicant.at)

@@ -56,12 +56,10 @@ def list_names_to_review(
 
 
 def _list_access(catalog: DocumentCatalog, cluster: str) -> dict[str, str]:
-    """Return the name of each active member key, ticket key and pool key."""
+    """Return the name of each active member key and ticket key."""
     if (roster := _load_roster(catalog, cluster)) is None:
         return {}
-    pools = {pool.key: pool.name for pool in roster.pools or ()}
-    invitations = pools | {ticket.key: ticket.name for ticket in roster.tickets or ()}
-    return invitations | {
+    return {ticket.key: ticket.name for ticket in roster.tickets or ()} | {
         entry.key: member.name
         for member in roster.members
         for entry in member.keys

@@ -190,5 +190,5 @@ def describe_invitations(peer: LocalPeer) -> list[str]:
 
 def _list_unexpired_tickets(peer: LocalPeer) -> list[Ticket]:
     roster = get_authorization(peer).roster
-    tickets = (roster and roster.tickets) or ()
+    tickets = roster.invitations if roster else ()
     return [ticket for ticket in tickets if peer.clock.wall_ms() < ticket.until]

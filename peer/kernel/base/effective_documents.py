@@ -17,8 +17,8 @@ from soma_protocol.errors import HomeError
 from soma_protocol.governance.documents import (
     ROSTER,
     Member,
-    Pool,
     Roster,
+    Ticket,
 )
 from soma_protocol.governance.effective import (
     DocumentSummary,
@@ -178,7 +178,7 @@ def load_roster_and_expiry(
     return home.documents.get_derived(f"roster:{cluster}", compute)
 
 
-def load_lease_list(home: Home, pool: Pool) -> LeaseList | None:
+def load_lease_list(home: Home, pool: Ticket) -> LeaseList | None:
     """Return a pool's stored lease list, which may include expired leases, or None."""
 
     def parse() -> LeaseList | None:
@@ -208,7 +208,7 @@ def load_signed_roster(home: Home, network: str, cluster: str) -> Roster | None:
 
 def load_admissions(home: Home, roster: Roster) -> list[Admission]:
     """Return the stored admissions for a signed roster's tickets."""
-    stored = home.documents.list_admissions(ticket.key for ticket in roster.tickets or ())
+    stored = home.documents.list_admissions(ticket.key for ticket in roster.invitations)
     return [parse_admission(entry.data) for entry in stored]
 
 

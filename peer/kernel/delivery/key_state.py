@@ -83,22 +83,10 @@ def format_admit_command(peer: LocalPeer) -> str:
     """Return the command with which a steward admits the local peer's key."""
     member = get_authorization(peer).find_member(peer.name)
     is_member = member is not None and member.active
-    for source in () if is_member else peer.home.state.list_suffixes(state_keys.PENDING_LINK):
-        if source_root := peer.home.state.get(state_keys.PENDING_LINK[source]):
-            return format_bridge_command(peer, source, source_root)
     fingerprint = format_fingerprint(
         compute_fingerprint((load_pending_key(peer) or peer.signer).public)
     )
     return f"peer member admit {peer.name}{' --rekey' * is_member} --fingerprint {fingerprint}"
-
-
-def format_bridge_command(peer: LocalPeer, source: str, source_root: str) -> str:
-    """Return the command that admits the local peer as a bridge from a cluster with that root."""
-    from peer.trust.governance.link_codes import format_link_command
-
-    key = (load_pending_key(peer) or peer.signer).key
-    root = get_authorization(peer).trust.hash
-    return format_link_command(peer.address, key, root, source, source_root)
 
 
 def rotate_key(peer: LocalPeer) -> None:

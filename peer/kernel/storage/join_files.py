@@ -10,7 +10,7 @@ import os
 from contextlib import suppress
 
 REQUEST_FILE = "join.json"  # The joiner's signed request. It does not contain the code.
-ADMITTER_FILE = "admitter"  # The wall-clock time in ms until which a ticket may await signatures.
+ADMITTER_FILE = "admitter"  # Empty. The peer is the admitter of an open invitation.
 
 
 def is_joining(folder: str | None) -> bool:

@@ -156,7 +156,6 @@ REMOTE_ROSTER_SOURCE = KeyFamily(TextKey, "remote_roster_source")  # By cluster:
 PUBLISHED_ROSTER = KeyFamily(TextKey, "published_roster")  # By cluster and linked cluster.
 
 # Owned by peer.knowledge.gossip. Families are by linked cluster.
-PENDING_LINK = KeyFamily(TextKey, "pending_link")  # Its root, until a steward approves.
 LINK_START_ROW_ID = KeyFamily(IntKey, "link_start_row_id")  # The last item before the link.
 LINK_CURSOR = KeyFamily(IntKey, "link_cursor")
 LINK_CURSOR_EPOCH = KeyFamily(TextKey, "link_cursor_epoch")

@@ -1,92 +1,182 @@
-"""Sign the stewards' part of a link that `status.create_link` has requested.
+"""Create the bridge of a link: one identity in each of two clusters, in the same home.
 
-A link has one bridge in each cluster. A steward of each cluster admits that bridge and pins the
-other cluster's root, in one roster.
+Each cluster admits its identity and pins the other cluster's root. If the home has a steward's key
+for the cluster, that steward signs both at once. Otherwise the identity redeems a bridge's ticket.
+Either way the cluster's root is known beforehand, so a link never trusts a folder on first use.
 """
 
 from __future__ import annotations
 
-from peer.trust.governance.link_codes import LinkCode
-from peer.trust.stewards.admission import (
-    LinkRequest,
-    add_linked_root,
-    admit_peer,
-    fetch_applicant_card,
-    sign_next_roster,
-)
-from peer.trust.stewards.describe import format_key_fingerprint
-from peer.trust.stewards.signing import SigningSession, get_roster_and_draft
-from soma_protocol.errors import HumanNeededError, NotFoundError
-from soma_protocol.governance.documents import Roster
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import AbstractContextManager, closing, suppress
+from itertools import count
+
+from peer.kernel.base.agent_config import find_host_folder
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.shared_folder import fetch_marker
+from peer.kernel.storage.paths import Identity, get_home_root, get_identity_dir
+from peer.knowledge.gossip.status import list_source_clusters, open_link_peers
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.refresh import refresh_documents
+from peer.trust.governance.ticket_codes import parse_code
+from peer.trust.governance.verify_documents import verify_network_marker
+from peer.trust.membership.join import join_by_code, join_network
+from peer.trust.stewards.admission import link_cluster, make_link_role
+from peer.trust.stewards.signing import SigningSession, load_admitted_roster
+from soma_protocol.errors import HumanNeededError, ShareError, UsageError
+from soma_protocol.file_encryption import derive_decryption_key
+from soma_protocol.governance.documents import LinkedCluster, Member, MemberKey, Roster
+from soma_protocol.signing import root_fingerprint
+
+OpenSteward = Callable[[], AbstractContextManager[SigningSession]]
 
 
-def admit_bridge(signing: SigningSession, code: LinkCode, *, endorsement: bool | None) -> None:
-    """Admit the bridge that a code names, and pin the root of its source. Idempotent.
+def choose_bridge_name(cluster: str, roster: Roster, reusable: Collection[str] = ()) -> str:
+    """Return a free name for a bridge from `cluster`, or else one of the `reusable` names."""
+    taken = {member.name for member in roster.members}.difference(reusable)
+    taken.update(ticket.name for ticket in roster.tickets or () if ticket.link != cluster)
+    label = cluster.partition(".")[0]
+    names = (f"{label}-link{number}" if number else label for number in count())
+    return next(name for name in names if name not in taken)
+
+
+def create_link(
+    host: LocalPeer,
+    path: str,
+    codes: Sequence[str],
+    stewards: Mapping[str, OpenSteward | None],
+    endorsement: bool | None,
+) -> tuple[str, list[str]]:
+    """Give a home a bridge between a peer's cluster and another one. Idempotent.
 
     Args:
-        signing: The session of a steward of `code.cluster`.
-        code: The bridge's request.
-        endorsement: Whether the link requires endorsements, or None to leave that unchanged.
+        host: The user's peer. If its steward is in the home, it is the bridge itself, unless it is
+            a mailbox, which no charter binds.
+        path: The shared folder of the other cluster.
+        codes: A ticket's code for each cluster whose steward is not in the home.
+        stewards: For both shared folders, a function that opens its steward's session, or None.
+        endorsement: Whether the host's cluster requires endorsements, or None for no change.
+
+    Returns:
+        The other cluster's name, and any warnings.
 
     Raises:
-        HumanNeededError: The code is mistyped, the bridge's key or the local root is another, or
-            the roster pins another root for its source.
-        NotFoundError: The bridge's request to join has not arrived in the shared folder.
+        UsageError: The clusters cannot be linked, or a code is malformed or for something else.
+        HumanNeededError: A code is missing or was refused.
     """
-    try:
-        key = fetch_applicant_card(signing, code.bridge).key
-    except NotFoundError as error:
-        raise NotFoundError(
-            f"the shared folder of {code.cluster} has no valid request of the bridge {code.bridge}",
-            "try again once the folder has synced, or have `peer network link add DIR` repeated",
-        ) from error
-    if code.digest != code.compute_digest(key, signing.load_catalog().trust.hash):
-        raise HumanNeededError(
-            f"the code does not match the key of {code.bridge} or the root of {code.cluster}",
-            "copy it again from `peer network link` on the bridge's machine. If it still fails, "
-            "the shared folder was tampered with, and the other side must remove the link",
+    assert host.folder is not None
+    local = host.identity
+    cluster = _check_linkable(host, path)
+    with suppress(ShareError):
+        refresh_documents(host, fail_fast=True)
+    roster = get_authorization(host).roster
+    own_keys = {ticket.key for ticket in (roster and roster.tickets) or ()}
+    by_side = {parse_code(code).signer.key in own_keys: code for code in codes}
+    ends = (
+        _End(host, cluster, path, local.cluster, by_side.get(False), stewards[path]),
+        _End(host, local.cluster, local.share, cluster, by_side.get(True), stewards[local.share]),
+    )
+    root = root_fingerprint(get_authorization(host).trust.hash)
+    is_encrypted = {}
+    for end, choice in zip(ends, (None, endorsement), strict=True):
+        with closing((bridge := end.join(root, choice)).home):
+            root = root_fingerprint(get_authorization(bridge).trust.hash)
+            is_encrypted[bridge.is_encrypted] = end.cluster
+    warnings = [end.warning for end in ends if end.warning]
+    if len(is_encrypted) > 1:
+        warnings.append(
+            f"{is_encrypted[False]} is not encrypted, so the host of its shared folder can read "
+            f"the knowledge that {is_encrypted[True]} shares with it; direct messages stay encrypted"
         )
+    return cluster, warnings
 
-    def attempt() -> tuple[Roster, bool]:
-        _, draft = get_roster_and_draft(signing, signing.load_catalog())
-        if draft.get_linked_root(code.source) not in (None, code.source_root):
+
+def _check_linkable(host: LocalPeer, path: str) -> str:
+    """Return the cluster in a shared folder, or raise `UsageError` if it cannot be linked."""
+    assert host.folder is not None
+    local = host.identity
+    if find_host_folder(host.folder):
+        raise UsageError("an agent cannot be a bridge", "leave out --as, and one is created")
+    cluster, root = verify_network_marker(fetch_marker(path, get_home_root(host.folder)), None)
+    if (cluster, root.hash) == (local.cluster, local.network):
+        raise UsageError(f"{path} is your own cluster", "give the other cluster's shared folder")
+    if cluster == local.cluster:
+        raise UsageError(
+            f"the cluster in {path} and the cluster of {local.name} are both called {cluster}, but "
+            "a link needs two different names; recreate one with `peer init DIR --cluster NAME`"
+        )
+    make_link_role(cluster, local.cluster)
+    make_link_role(local.cluster, cluster)
+    return cluster
+
+
+class _End:
+    """The bridge's identity in `cluster`, which forwards from `source`.
+
+    Creating it changes nothing, and raises `HumanNeededError` if there is no way to join.
+    """
+
+    def __init__(
+        self,
+        host: LocalPeer,
+        cluster: str,
+        share: str,
+        source: str,
+        code: str | None,
+        steward: OpenSteward | None,
+    ) -> None:
+        assert host.folder is not None
+        self.cluster = cluster
+        self.warning: str | None = None
+        self._host = host
+        self._home = get_home_root(host.folder)
+        self._share = share
+        self._source = source
+        self._code = code
+        self._steward = steward
+        with open_link_peers(self._home, cluster) as peers:
+            bridges = [peer.identity for peer in peers if source in list_source_clusters(peer)]
+            self._reusable = [peer.name for peer in peers if peer.identity.for_link]
+        self._existing = next(iter(bridges), None)
+        if not (self._existing or code or steward):
             raise HumanNeededError(
-                f"the code names another root than that of the existing link with {code.source}, "
-                "so its sender could pose as that cluster",
-                f"if a steward of {code.source} confirms the code, first run `peer network link "
-                f"remove {code.source}`",
+                f"{cluster} has not invited a bridge from {source}",
+                f"ask a steward of {cluster} for the code from `peer member invite {source} "
+                "--link`, and add it with --code",
             )
-        return admit_peer(
-            signing,
-            code.bridge,
-            format_key_fingerprint(key),
-            reuse=False,
-            confirm=lambda _: False,
-            link=LinkRequest(code.source, code.source_root, endorsement),
+
+    def join(self, source_root: str, endorsement: bool | None) -> LocalPeer:
+        """Return the opened identity, which is admitted or waits for its ticket's admitter."""
+        host = self._host
+        if self._steward is None or (self._code and not self._existing):
+            link = LinkedCluster(cluster=self._source, root=source_root)
+            if self._existing:
+                return self._open(self._existing)
+            joined = join_by_code(
+                self._home, self._share, self._code or "", host.clock, host.entropy, link=link
+            )
+            self.warning = joined.warning
+            return self._open(joined.identity)
+        with self._steward() as signing:
+            peer = self._open(self._existing or self._choose_identity(signing))
+            key = MemberKey(key=peer.signer.key, encryption=derive_decryption_key(peer.signer).key)
+            bridge = Member(name=peer.name, keys=(key,))
+            link_cluster(signing, bridge, self._source, source_root, endorsement)
+        refresh_documents(peer)
+        return peer
+
+    def _choose_identity(self, signing: SigningSession) -> Identity:
+        host = self._host
+        if host.identity.cluster == self.cluster and not get_authorization(host).is_mailbox:
+            return host.identity
+        name = choose_bridge_name(self._source, load_admitted_roster(signing), self._reusable)
+        root = signing.load_catalog().trust.hash
+        joined = join_network(
+            self._home, self._share, name, root, host.clock, host.entropy, for_link=True
         )
+        self.warning = joined.warning
+        return joined.identity
 
-    signing.retry_on_conflict(attempt)
-
-
-def set_endorsement(signing: SigningSession, cluster: str, *, is_required: bool) -> None:
-    """Sign whether a linked cluster's insights reach agents only after an endorsement.
-
-    Raises:
-        NotFoundError: The roster has no such link.
-    """
-
-    def attempt() -> tuple[None, bool]:
-        current, draft = get_roster_and_draft(signing, signing.load_catalog())
-        root = draft.get_linked_root(cluster)
-        if root is None:
-            raise NotFoundError(
-                f"{draft.cluster} has no link with {cluster}", "list them with `peer network link`"
-            )
-        linked = add_linked_root(draft, cluster, root, is_required)
-        assert isinstance(current.body, Roster)
-        is_changed = linked != current.body.linked
-        if is_changed:
-            sign_next_roster(signing, current, draft, linked=linked)
-        return None, is_changed
-
-    signing.retry_on_conflict(attempt)
+    def _open(self, identity: Identity) -> LocalPeer:
+        folder = get_identity_dir(self._home, "peers", identity.address, identity.network)
+        return open_peer(folder, identity)

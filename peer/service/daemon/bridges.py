@@ -12,6 +12,7 @@ from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
 from peer.kernel.base.shared_folder import DeadlineShare, get_extra_time_ms
 from peer.kernel.storage import state_keys
+from peer.kernel.storage.join_files import is_joining
 from peer.service.daemon.alerts import AlertScanner
 from peer.service.daemon.watcher import FolderScanner
 from peer.service.ticks.hosted_bridges import open_bridge
@@ -41,8 +42,7 @@ class _BridgeEnd:
         """Tick the identity if it is due or has news. Raise `SomaError` if that fails."""
         peer = self.peer
         state = peer.home.state
-        is_requested = state.list_suffixes(state_keys.PENDING_LINK)
-        is_bridge = is_requested or get_authorization(peer).linked_clusters
+        is_bridge = is_joining(peer.folder) or get_authorization(peer).linked_clusters
         if not is_bridge or state.has(state_keys.HAS_LEFT):
             return
         if not self._has_watchdog:

@@ -204,7 +204,7 @@ def _check_name(host: LocalPeer, roster: Roster, name: str, folder: str) -> None
             problem = f"{name} is a member that is not an agent"
     elif is_own:
         return
-    elif roster.get_ticket(name) or roster.get_pool(name):
+    elif roster.get_ticket(name):
         problem = f"an open invitation has the name {name}"
     elif os.path.exists(os.path.join(folder, "identity.json")):
         problem = f"another peer on this machine has the name {name}"

@@ -30,11 +30,11 @@ from peer.kernel.storage.location import check_home_location
 from peer.kernel.storage.paths import Identity
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
+from peer.trust.governance.ticket_codes import parse_code
 from peer.trust.governance.verify_documents import verify_network_marker
 from peer.trust.membership.join import create_network_with_mailbox, join_by_code, join_network
 from peer.trust.membership.pending_join import list_refused_peers
 from peer.trust.stewards.create_network import check_not_a_network, find_marker
-from peer.trust.stewards.invitations import parse_code
 from peer.trust.stewards.steward_keys import discard_unused_entry, list_keychain_entries
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, ShareError, UsageError, WrongShareError

@@ -17,7 +17,6 @@ from peer.kernel.storage.paths import (
     Identity,
     list_identities,
     read_identity,
-    read_private,
     write_private,
 )
 from peer.service.scheduling import service
@@ -25,51 +24,34 @@ from peer.service.ticks.runner import announce_next_tick, run_monitored_tick
 from peer.trust.governance.admissions import (
     describe_new_member,
     has_open_tickets,
-    list_coordinated_pools,
 )
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.membership.admitter import admit_joiners
 from peer.trust.membership.pending_join import check_join
 from soma_protocol.errors import SomaError
-from soma_protocol.governance.documents import Ticket
 
 _SERVICE_START_TIMEOUT_MS = 10_000
 
 
-def expect_joiner(home: str, steward: Identity, ticket: Ticket) -> None:
+def expect_joiners(home: str, steward: Identity, admitter: str) -> None:
     """Prepare the admitter of a new ticket, if it is in the home, to answer within seconds.
 
     Args:
         home: The `PEER_HOME` directory.
         steward: The steward that has signed the ticket.
-        ticket: The ticket.
+        admitter: The name of the ticket's admitter, or of its pool's coordinator.
     """
-    for folder, identity in list_identities(home, "peers", ticket.admitter, errors=[]):
+    for folder, identity in list_identities(home, "peers", admitter, errors=[]):
         if (identity.network, identity.cluster) != (steward.network, steward.cluster):
             continue
         with suppress(SomaError), _open_local_peer(folder) as peer:
             read_local_documents(peer)
-            is_open = has_open_tickets(peer)
-            keep_until_ms = 0 if is_open else ticket.until
-            write_private(os.path.join(folder, ADMITTER_FILE), b"%d" % keep_until_ms)
-            if is_open:
-                _start_service(folder)
-
-
-def expect_workers(home: str, coordinator: str) -> None:
-    """Start the service of a new pool's coordinator, given by name, if it is in the home."""
-    for folder, _ in list_identities(home, "peers", coordinator, errors=[]):
-        with suppress(SomaError), _open_local_peer(folder) as peer:
-            read_local_documents(peer)
-            if list_coordinated_pools(peer):
-                _start_service(folder)
-
-
-def _start_service(folder: str) -> None:
-    if service.is_service_on_demand(folder):
-        service.set_service_demand(folder, is_needed=True)
-        if not lock.is_held(folder, lock.DAEMON_LOCK):
-            service.wait_for_service(folder, _SERVICE_START_TIMEOUT_MS)
+            if has_open_tickets(peer):
+                write_private(os.path.join(folder, ADMITTER_FILE), b"")
+            if service.is_service_on_demand(folder):
+                service.set_service_demand(folder, is_needed=True)
+                if not lock.is_held(folder, lock.DAEMON_LOCK):
+                    service.wait_for_service(folder, _SERVICE_START_TIMEOUT_MS)
 
 
 def advance_joins(admitter_folders: list[str], joiner_folders: list[str]) -> list[str]:
@@ -86,9 +68,7 @@ def advance_joins(admitter_folders: list[str], joiner_folders: list[str]) -> lis
     for folder in admitter_folders:
         with suppress(SomaError, OSError), _open_local_peer(folder) as peer:
             joiners += admit_joiners(_add_deadline(peer))
-            mark = read_private(os.path.join(folder, ADMITTER_FILE))
-            awaits_signatures = mark.isdigit() and peer.clock.wall_ms() < int(mark)
-            if not (awaits_signatures or has_open_tickets(peer)):
+            if not has_open_tickets(peer):
                 remove_mark(folder, ADMITTER_FILE)
     for folder in joiner_folders:
         with suppress(SomaError, OSError):

@@ -6,7 +6,7 @@ roster has absorbed it, so that its ticket stays used if an earlier roster takes
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
@@ -20,10 +20,14 @@ from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits
 from soma_protocol.errors import MissingError, RuleError, ShareDeniedError, SpecialFileError
-from soma_protocol.governance.documents import Pool, Roster, Ticket
+from soma_protocol.governance.documents import Roster, Ticket
 from soma_protocol.governance.pools import LeaseList
-from soma_protocol.governance.tickets import Admission
-from soma_protocol.governance.verify_tickets import verify_admission, verify_lease_list
+from soma_protocol.governance.tickets import Admission, JoinRequest
+from soma_protocol.governance.verify_tickets import (
+    verify_admission,
+    verify_lease_list,
+    verify_request,
+)
 from soma_protocol.signing import compute_fingerprint, format_fingerprint
 from soma_registry import layout, ticket_files
 
@@ -40,9 +44,9 @@ def get_signed_roster(peer: LocalPeer) -> Roster | None:
 def sync_admissions(peer: LocalPeer) -> None:
     """Store the new admissions in the shared folder, and write back missing or damaged ones."""
     roster = get_signed_roster(peer)
-    if roster is None or not roster.tickets:
+    if roster is None or not roster.invitations:
         return
-    ticket_keys = [ticket.key for ticket in roster.tickets]
+    ticket_keys = [ticket.key for ticket in roster.invitations]
     stored = {
         layout.ticket_file_path("admission", entry.ticket, entry.data): entry.data
         for entry in peer.home.documents.list_admissions(ticket_keys)
@@ -50,7 +54,7 @@ def sync_admissions(peer: LocalPeer) -> None:
     tick = peer.home.state.get(state_keys.TICK)
     paths = ticket_files.list_paths(peer.share, "admission", ticket_keys, tick)
     for path in paths:
-        if path not in stored and (file := read_ticket_file(peer, path, verify_admission, roster)):
+        if path not in stored and (file := _read_ticket_file(peer, path, verify_admission, roster)):
             _store_if_new(peer, roster, *file)
     auth = get_authorization(peer)
     if auth.member is not None and not auth.withheld_orders:
@@ -60,7 +64,7 @@ def sync_admissions(peer: LocalPeer) -> None:
                 ticket_files.publish_file(peer.share, path, stored[path])
 
 
-def read_ticket_file(
+def _read_ticket_file(
     peer: LocalPeer, path: str, verify: Callable[[bytes, Roster], T], roster: Roster
 ) -> tuple[T, bytes] | None:
     """Return a verified request or admission and its bytes, or None. Invalid ones are quarantined.
@@ -82,6 +86,35 @@ def read_ticket_file(
             now_ms = peer.clock.wall_ms()
             peer.home.quarantine.add_unless_incomplete(path, data, error, tick, now_ms, None)
         return None
+
+
+def iter_requests(
+    peer: LocalPeer, tickets: Sequence[Ticket]
+) -> Iterator[tuple[str, JoinRequest, bytes]]:
+    """Yield the path, content and bytes of each valid request for some tickets, read on demand."""
+    roster = get_signed_roster(peer)
+    assert roster is not None
+    keys = [ticket.key for ticket in tickets]
+    tick = peer.home.state.get(state_keys.TICK)
+    for path in ticket_files.list_paths(peer.share, "request", keys, tick):
+        file = _read_ticket_file(peer, path, verify_request, roster)
+        if file is not None and file[0].ticket in keys:
+            yield path, *file
+
+
+def has_new_keys(peer: LocalPeer, request: JoinRequest) -> bool:
+    """Return whether the keys in a request are neither listed nor revoked (TICKET-5)."""
+    auth = get_authorization(peer)
+    assert auth.roster is not None
+    return not (
+        auth.trust.is_revoked(request.key, peer.full_address(request.name))
+        or any(request.key == ticket.key for ticket in auth.roster.tickets or ())
+        or any(
+            request.key == entry.key or request.encryption == entry.encryption
+            for member in auth.roster.members
+            for entry in member.keys
+        )
+    )
 
 
 def _store_if_new(peer: LocalPeer, roster: Roster, admission: Admission, data: bytes) -> None:
@@ -122,13 +155,13 @@ def _lacks_current_key(roster: Roster, admissions: list[Admission]) -> bool:
 def list_open_tickets(peer: LocalPeer) -> list[Ticket]:
     """Return the unused, unexpired tickets on which the local peer may decide (TICKET-5)."""
     roster = get_authorization(peer).roster
-    if roster is None or not roster.tickets:
+    if roster is None or not roster.invitations:
         return []
     state = peer.home.state
     now_ms = max(peer.clock.wall_ms(), state.get(state_keys.LAST_WALL_MS))
     return [
         ticket
-        for ticket in roster.tickets
+        for ticket in roster.invitations
         if (ticket.admitter_key, ticket.admitter_epoch) == (peer.signer.key, state.epoch)
         and now_ms < ticket.until
         and not peer.home.documents.list_admissions([ticket.key])
@@ -141,7 +174,7 @@ def list_outdated_admissions(peer: LocalPeer) -> list[Admission]:
     This happens if a steward rotates the key before seeing the admission.
     """
     roster = get_signed_roster(peer)
-    if roster is None or not roster.tickets:
+    if roster is None or not roster.invitations:
         return []
     by_name: dict[str, list[Admission]] = {}
     for admission in load_admissions(peer.home, roster):
@@ -164,7 +197,7 @@ def expects_joiners(peer: LocalPeer) -> bool:
     return has_open_tickets(peer) or bool(list_coordinated_pools(peer))
 
 
-def list_coordinated_pools(peer: LocalPeer) -> list[Pool]:
+def list_coordinated_pools(peer: LocalPeer) -> list[Ticket]:
     """Return the unexpired pools whose workers the local peer admits."""
     roster = get_authorization(peer).roster
     if roster is None or not roster.pools:
@@ -200,7 +233,7 @@ def read_lease_lists(peer: LocalPeer) -> None:
                     store_lease_list(peer, pool, lease_list, data)
 
 
-def store_lease_list(peer: LocalPeer, pool: Pool, lease_list: LeaseList, data: bytes) -> None:
+def store_lease_list(peer: LocalPeer, pool: Ticket, lease_list: LeaseList, data: bytes) -> None:
     """Replace a pool's stored list, unless its signer has signed that one later (POOL-5).
 
     Args:

@@ -118,7 +118,7 @@ def skip_void_file(home: Home, path: str) -> bool:
 def cache_roster_digest(peer: LocalPeer) -> None:
     """Store the effective roster's digest, so that listing messages need not evaluate documents.
 
-    The value is left empty if any key has been revoked or the roster has tickets or pools. Saving a
+    The value is left empty if any key has been revoked or the roster has tickets. Saving a
     new document clears it.
     """
     effective = get_effective_documents(peer)
@@ -126,7 +126,7 @@ def cache_roster_digest(peer: LocalPeer) -> None:
     signed = load_signed_roster(peer.home, peer.identity.network, peer.identity.cluster)
     value = (
         ""
-        if signed is None or signed.tickets or signed.pools or effective.trust.revoked
+        if signed is None or signed.tickets or effective.trust.revoked
         else f"{digest} {effective.recompute_at_ms or ''}"
     )
     if peer.home.state.get(state_keys.ROSTER_CACHE) != value:

@@ -93,7 +93,7 @@ def open_hosted_agent(host: LocalPeer, folder: str) -> LocalPeer:
 def list_bridge_folders(host: LocalPeer, *, include_remote: bool = False) -> list[str]:
     """Return the directories of the bridges that a peer's scheduled job and service tick.
 
-    A steward's own peer cannot forward, so it has a separate bridge in its cluster.
+    A user's peer that does not forward itself may have a separate bridge in its cluster.
 
     Args:
         host: The peer.
@@ -103,10 +103,13 @@ def list_bridge_folders(host: LocalPeer, *, include_remote: bool = False) -> lis
     roster = authorization.roster
     if host.folder is None or roster is None or not roster.linked:
         return []
-    if not (authorization.is_mailbox or authorization.linked_clusters):
+    member = authorization.member
+    is_bridge = bool(authorization.linked_clusters)
+    is_user = member is not None and not (member.host or host.identity.for_link or is_bridge)
+    if not (authorization.is_mailbox or is_user or is_bridge):
         return []
     clusters = {link.cluster for link in roster.linked if include_remote}
-    clusters |= {roster.cluster} if authorization.is_mailbox else set()
+    clusters |= {roster.cluster} if authorization.is_mailbox or is_user else set()
     return [
         folder
         for folder, identity in list_identities(get_home_root(host.folder), "peers", errors=[])

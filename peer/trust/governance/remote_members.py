@@ -350,8 +350,8 @@ def _write_chain(
 def _collect_admissions(peer: LocalPeer) -> list[bytes]:
     """Return one admission of each peer that has used a ticket of the local roster."""
     roster = load_signed_roster(peer.home, peer.identity.network, peer.identity.cluster)
-    tickets = roster.tickets if roster else None
-    stored = peer.home.documents.list_admissions(ticket.key for ticket in tickets or ())
+    tickets = roster.invitations if roster else ()
+    stored = peer.home.documents.list_admissions(ticket.key for ticket in tickets)
     return list({parse_admission(entry.data).joiner: entry.data for entry in stored}.values())
 
 

@@ -59,10 +59,9 @@ def is_pool_worker(address: str) -> bool:
 def list_squad_pools(peer: LocalPeer, squad: str) -> list[str]:
     """Return the names of the unexpired pools whose workers run a squad's tasks."""
     roster = get_authorization(peer).roster
-    pools = roster.pools if roster else None
     return [
         pool.name
-        for pool in pools or ()
+        for pool in (roster.pools if roster else ())
         if pool.squad == squad and peer.clock.wall_ms() < pool.until
     ]
 

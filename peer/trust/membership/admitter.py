@@ -12,7 +12,6 @@ from typing import NamedTuple
 from peer.kernel.base.encryption.keyring import get_writing_key
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery import key_state
-from peer.kernel.storage import state_keys
 from peer.trust.governance import admissions
 from peer.trust.governance.authorization import get_authorization, get_effective_documents
 from peer.trust.governance.refresh import refresh_documents
@@ -21,9 +20,8 @@ from soma_protocol.errors import ShareError
 from soma_protocol.governance.cluster_keys import format_key_id, seal_box
 from soma_protocol.governance.documents import REVOCATION, ROOT, ROSTER, scope_contains
 from soma_protocol.governance.tickets import Admission, JoinRequest
-from soma_protocol.governance.verify_tickets import sign_admission, verify_request
+from soma_protocol.governance.verify_tickets import sign_admission
 from soma_protocol.records import replace
-from soma_registry import ticket_files
 from soma_registry.batch import get_batching
 
 
@@ -45,16 +43,9 @@ def admit_joiners(peer: LocalPeer) -> list[Joiner]:
     if not peer.is_ticking:
         peer.last_polled_ms.pop("stewards", None)  # The ticket may just have been cancelled.
     refresh_documents(peer)
-    roster = admissions.get_signed_roster(peer)
-    if roster is None or not admissions.has_open_tickets(peer):
+    if not admissions.has_open_tickets(peer):
         return []
-    ticket_keys = [ticket.key for ticket in admissions.list_open_tickets(peer)]
-    tick = peer.home.state.get(state_keys.TICK)
-    requests = {
-        path: file
-        for path in ticket_files.list_paths(peer.share, "request", ticket_keys, tick)
-        if (file := admissions.read_ticket_file(peer, path, verify_request, roster))
-    }
+    requests = list(admissions.iter_requests(peer, admissions.list_open_tickets(peer)))
     if not (requests or admissions.list_outdated_admissions(peer)):
         return []
     key_state.detect_clone_in_heartbeat(peer)
@@ -65,7 +56,7 @@ def admit_joiners(peer: LocalPeer) -> list[Joiner]:
             return []
         for admission in admissions.list_outdated_admissions(peer):
             _sign_with_current_key(peer, admission)
-        for path, (request, data) in requests.items():
+        for path, request, data in requests:
             if _record_admission(peer, request, data):
                 admitted[path] = Joiner(request.name, request.key)
     with get_batching(peer.share).batch():
@@ -95,17 +86,12 @@ def may_admit(peer: LocalPeer) -> bool:
 def _record_admission(peer: LocalPeer, request: JoinRequest, data: bytes) -> bool:
     """Admit a request if its ticket is open and its keys are new. Requires a transaction."""
     now_ms = peer.clock.wall_ms()  # The ticket must be open at this time or a later one.
-    if all(ticket.key != request.ticket for ticket in admissions.list_open_tickets(peer)):
-        return False
-    auth = get_authorization(peer)
-    assert auth.roster is not None
-    if auth.trust.is_revoked(request.key, peer.full_address(request.name)) or any(
-        request.key == entry.key or request.encryption == entry.encryption
-        for member in auth.roster.members
-        for entry in member.keys
+    roster = get_authorization(peer).roster
+    assert roster is not None
+    if not admissions.has_new_keys(peer, request) or not any(
+        ticket.key == request.ticket and not request.conflicts_with_link(ticket, roster)
+        for ticket in admissions.list_open_tickets(peer)
     ):
-        return False
-    if any(request.key == ticket.key for ticket in auth.roster.tickets or ()):
         return False
     admission = Admission(request=canonical.decode(data), at=now_ms, key=peer.signer.key)
     _sign_with_current_key(peer, admission)

@@ -47,13 +47,14 @@ from peer.trust.governance.pinning import (
 from peer.trust.governance.refresh import refresh_documents, verify_marker
 from peer.trust.governance.relocation import NewLocation, find_new_location
 from peer.trust.governance.root_chain import fetch_root_chain
+from peer.trust.governance.ticket_codes import TicketCode, parse_code
 from peer.trust.governance.verify_documents import verify_network_marker
 from peer.trust.membership import pending_join
 from peer.trust.membership.pending_join import JoinRefusedError, PendingJoin
 from peer.trust.membership.tickets import build_request
+from peer.trust.stewards.admission import check_same_root
 from peer.trust.stewards.catalog import build_catalog
 from peer.trust.stewards.create_network import CreatedNetwork, create_cluster, create_network
-from peer.trust.stewards.invitations import InvitationCode, parse_code
 from peer.trust.stewards.signing import SigningSession
 from soma_protocol import limits, names
 from soma_protocol.errors import (
@@ -64,7 +65,7 @@ from soma_protocol.errors import (
     UsageError,
     WrongShareError,
 )
-from soma_protocol.governance.documents import ROOT, ROSTER, Roster
+from soma_protocol.governance.documents import ROOT, ROSTER, LinkedCluster, Roster, TicketPurpose
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import record, replace
@@ -73,6 +74,12 @@ from soma_registry import peer_folder, steward_documents
 from soma_registry.batch import get_batching
 from soma_registry.git.url import parse_git_location
 from soma_registry.interface import Share
+
+_USES: dict[TicketPurpose, str] = {
+    "machine": "run `peer setup DIR --code CODE` on that machine",
+    "bridge": "run `peer network link add DIR --code CODE`",
+    "pool": "start its workers as `peer member invite` has described",
+}
 
 
 @record
@@ -345,6 +352,7 @@ def join_by_code(
     clock: Clock,
     entropy: Entropy,
     on_wait: Callable[[str], object] = str,
+    link: LinkedCluster | None = None,
 ) -> JoinResult:
     """Ask to join with an invitation code, and wait briefly if its admitter runs. Idempotent.
 
@@ -358,9 +366,10 @@ def join_by_code(
         clock: The source of time.
         entropy: The source of randomness for the peer's key.
         on_wait: Receives a progress text while the function waits.
+        link: For a bridge, the cluster from which it forwards.
 
     Raises:
-        UsageError: The code is malformed.
+        UsageError: The code is malformed, or has another purpose.
         JoinRefusedError: The code has expired, was cancelled or was used by another home.
     """
     code = parse_code(text)
@@ -371,17 +380,13 @@ def join_by_code(
     if member is not None and "active" in map(member.get_key_state, own_keys):
         joined = join_network(home, share_path, code.name, code.root, clock, entropy)
         return replace(joined, admit_command=None)
-    _check_ticket_usable(network, code, clock.wall_ms())
+    purpose: TicketPurpose = "bridge" if link else "machine"
+    identity, _, signer = redeem_ticket(home, network, code, purpose, clock, entropy, link=link)
     for refused in pending_join.list_refused_peers(home):
         if refused[0] != folder:
             pending_join.discard_peer(*refused)
-    # The identity comes last, so that a kill never leaves a peer without its request or database.
-    signer = _store_request(folder, network, code, entropy)
-    with closing(create_database(folder, network, clock, entropy)) as database:
-        with database.transaction():
-            database.state.delete(state_keys.HAS_LEFT)
-        identity, _ = ensure_identity(home, network, entropy, None, for_link=False)
-        peer = open_peer(folder, identity, clock=clock, entropy=entropy, home=database)
+    peer = open_peer(folder, identity, clock=clock, entropy=entropy)
+    with closing(peer.home):
         pending = pending_join.wait_for_admission(peer, on_wait)
     return JoinResult(
         identity,
@@ -394,34 +399,86 @@ def join_by_code(
     )
 
 
-def _check_ticket_usable(network: VerifiedNetwork, code: InvitationCode, now_ms: int) -> None:
-    """Raise `JoinRefusedError` if a request with a code would be in vain."""
-    member = network.roster.get_member(code.name)
-    if member is not None and member.active:
-        raise JoinRefusedError(code.name, "used")
-    ticket = network.roster.get_ticket(code.name)
-    if ticket is None or ticket.key != code.signer.key:
-        raise JoinRefusedError(code.name, "expired" if now_ms >= code.expires_ms else "unknown")
-    admitter = network.roster.get_member(ticket.admitter)
-    if admitter is None or admitter.get_key_state(ticket.admitter_key) != "active":
-        raise JoinRefusedError(code.name, "cancelled")
-    pending_join.check_ticket(network.share, network.identity, ticket, now_ms)
+def redeem_ticket(
+    home: str,
+    network: VerifiedNetwork,
+    code: TicketCode,
+    purpose: TicketPurpose,
+    clock: Clock,
+    entropy: Entropy,
+    *,
+    seed: bytes | None = None,
+    link: LinkedCluster | None = None,
+) -> tuple[Identity, str, Signer]:
+    """Create a peer with its own key and a signed request, which is stored but not published.
 
+    Args:
+        home: The `PEER_HOME` directory.
+        network: The network, verified against the code's root.
+        code: The code, which is not stored.
+        purpose: The purpose that its ticket must have.
+        clock: The source of time.
+        entropy: The source of randomness.
+        seed: The seed of the peer's key, or None for a random one.
+        link: For a bridge, the cluster from which it forwards.
 
-def _store_request(
-    folder: str, network: VerifiedNetwork, code: InvitationCode, entropy: Entropy
-) -> Signer:
-    """Sign and store a request, and return its key. A removed member asks for a new key."""
-    signer = _ensure_key(folder, entropy, None)
-    former = network.roster.get_member(code.name)
+    Returns:
+        The peer's identity, its directory, and the key that it asks to have admitted.
+
+    Raises:
+        UsageError: The ticket has another purpose.
+        HumanNeededError: A request would be in vain.
+    """
+    _check_ticket_usable(network, code, purpose, link, clock.wall_ms())
+    joiner = network.identity
+    folder = get_identity_dir(home, "peers", joiner.address, joiner.network)
+    root = link.root if link else None
+    signer = _ensure_key(folder, entropy, seed)
+    former = network.roster.get_member(joiner.name)
     if former is not None and former.get_key_state(signer.key) is not None:
-        # An older pending key may have been stolen together with the current one.
+        # A removed member needs a new key. An older pending one may have been stolen too.
         signer = keys.load_next_key(folder) or signer
-        if pending_join.load_request(folder) != build_request(code, network.identity, signer):
+        if pending_join.load_request(folder) != build_request(code, joiner, signer, root):
             seed = entropy.random_bytes(limits.seed_bytes)
             signer = keys.store_key(folder, seed, keys.NEXT_KEY_FILE)
-    write_private(os.path.join(folder, REQUEST_FILE), build_request(code, network.identity, signer))
-    return signer
+    write_private(os.path.join(folder, REQUEST_FILE), build_request(code, joiner, signer, root))
+    with (
+        closing(create_database(folder, network, clock, entropy)) as database,
+        database.transaction(),
+    ):
+        database.state.delete(state_keys.HAS_LEFT)
+    # The identity comes last, so that a kill never leaves a peer without its request or database.
+    return *ensure_identity(home, network, entropy, None, for_link=link is not None), signer
+
+
+def _check_ticket_usable(
+    network: VerifiedNetwork,
+    code: TicketCode,
+    purpose: TicketPurpose,
+    link: LinkedCluster | None,
+    now_ms: int,
+) -> None:
+    roster = network.roster
+    member = roster.get_member(code.name)
+    if member is not None and member.active:
+        raise JoinRefusedError(code.name, "used")
+    ticket = roster.get_ticket(code.name)
+    if ticket is None or ticket.key != code.signer.key or (ticket.pool and now_ms >= ticket.until):
+        raise JoinRefusedError(code.name, "expired" if now_ms >= code.expires_ms else "unknown")
+    if ticket.purpose != purpose:
+        raise UsageError(f"this code is for a {ticket.purpose}", _USES[ticket.purpose])
+    if link is not None:
+        if link.cluster != ticket.link:
+            raise UsageError(
+                f"this code is for a link with {ticket.link}, not with {link.cluster}",
+                f"ask for one from `peer member invite {link.cluster} --link`",
+            )
+        check_same_root(roster, link.cluster, link.root)
+    if ticket.admitter and ticket.admitter_key:
+        admitter = roster.get_member(ticket.admitter)
+        if admitter is None or admitter.get_key_state(ticket.admitter_key) != "active":
+            raise JoinRefusedError(code.name, "cancelled")
+        pending_join.check_ticket(network.share, network.identity, ticket, now_ms)
 
 
 def _find_name_conflict(

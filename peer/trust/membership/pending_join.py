@@ -40,7 +40,7 @@ Refusal = Literal["used", "cancelled", "expired", "expired_locally", "unknown"]
 _REFUSALS: dict[Refusal, tuple[str, str]] = {
     "used": (
         "was already used on another machine",
-        "if that was not you, ask a steward to run `peer member revoke {name}` and invite you "
+        "if that was not you, ask its sender to run `peer member revoke {name}` and invite you "
         "again",
     ),
     "cancelled": ("is no longer valid", "{renew}"),
@@ -48,17 +48,17 @@ _REFUSALS: dict[Refusal, tuple[str, str]] = {
     "expired_locally": ("has expired by this machine's clock", "correct the clock, or {renew}"),
     "unknown": (
         "was cancelled, has expired or is not valid yet",
-        "try again once the folder has synced and all stewards have signed, or {renew}",
+        "try again once the folder has synced, or {renew}",
     ),
 }
 
 
 class JoinRefusedError(HumanNeededError):
-    """An invitation code does not admit this peer, for the cause in `reason`."""
+    """A code does not admit this peer, for the cause in `reason`."""
 
     def __init__(self, name: str, reason: Refusal) -> None:
         problem, remedy = _REFUSALS[reason]
-        renew = f"ask a steward for a new code from `peer member invite {name}`"
+        renew = "ask its sender for a new one from `peer member invite`"
         super().__init__(
             f"the invitation code for {name} {problem}", remedy.format(name=name, renew=renew)
         )
@@ -90,7 +90,7 @@ class PendingJoin(NamedTuple):
 
 
 def check_ticket(share: Share, joiner: Identity, ticket: Ticket, now_ms: int) -> PendingJoin:
-    """Predict whether the admitter will accept an unused ticket, from its heartbeat.
+    """Predict whether the admitter will accept an unused invitation, from its heartbeat.
 
     Args:
         share: The shared folder.
@@ -101,7 +101,8 @@ def check_ticket(share: Share, joiner: Identity, ticket: Ticket, now_ms: int) ->
     Raises:
         JoinRefusedError: The ticket has expired, or its admitter can no longer decide.
     """
-    heartbeat = _fetch_admitter_heartbeat(share, joiner, ticket)
+    admitter = ticket.admitter or ""
+    heartbeat = _fetch_admitter_heartbeat(share, joiner, admitter, ticket.admitter_key)
     if heartbeat is not None:
         if heartbeat.at >= ticket.until:
             raise JoinRefusedError(joiner.name, "expired")
@@ -110,16 +111,18 @@ def check_ticket(share: Share, joiner: Identity, ticket: Ticket, now_ms: int) ->
     if now_ms >= ticket.until:
         raise JoinRefusedError(joiner.name, "expired_locally")
     is_on = heartbeat and heartbeat.resident and now_ms < heartbeat.at + 2 * heartbeat.next_tick_ms
-    return PendingJoin(joiner.name, ticket.admitter, bool(is_on))
+    return PendingJoin(joiner.name, admitter, bool(is_on))
 
 
-def _fetch_admitter_heartbeat(share: Share, joiner: Identity, ticket: Ticket) -> Heartbeat | None:
-    [data] = peer_folder.fetch_heartbeats(share, [ticket.admitter], [None])
+def _fetch_admitter_heartbeat(
+    share: Share, joiner: Identity, name: str, key: str | None
+) -> Heartbeat | None:
+    [data] = peer_folder.fetch_heartbeats(share, [name], [None])
     if isinstance(data, bytes):
         with suppress(RuleError):
-            address = f"{ticket.admitter}@{joiner.cluster}"
+            address = f"{name}@{joiner.cluster}"
             heartbeat = verify_heartbeat(data, joiner.network, address)
-            return heartbeat if heartbeat.key == ticket.admitter_key else None
+            return heartbeat if heartbeat.key == key else None
     return None
 
 
@@ -140,6 +143,15 @@ def _get_request_keys(request: bytes) -> tuple[str, str]:
         return str(fields["ticket"]), str(fields["key"])
     except (RuleError, KeyError, TypeError):
         return "", ""
+
+
+def find_open_ticket(peer: LocalPeer) -> Ticket | None:
+    """Return the ticket on which the peer awaits a decision, according to its stored documents."""
+    request = load_request(peer.folder)
+    if request is None:
+        return None
+    state, ticket = get_ticket_status(peer, _get_request_keys(request)[0])
+    return ticket if state == "open" else None
 
 
 def check_join(peer: LocalPeer) -> PendingJoin | None:

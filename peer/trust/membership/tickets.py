@@ -1,4 +1,4 @@
-"""Publish an invited peer's request to use a ticket, and look up the ticket's status."""
+"""Publish a joiner's request to use a ticket, and look up the ticket's status."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from peer.kernel.base.effective_documents import parse_stored_body
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.paths import Identity
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.stewards.invitations import InvitationCode
+from peer.trust.governance.ticket_codes import TicketCode
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError
 from soma_protocol.file_encryption import derive_decryption_key
@@ -21,8 +21,10 @@ from soma_registry import layout, ticket_files
 from soma_registry.interface import Share
 
 
-def build_request(code: InvitationCode, identity: Identity, signer: Signer) -> bytes:
-    """Return the signed request to admit the joiner's own key, `signer`, with a code."""
+def build_request(
+    code: TicketCode, identity: Identity, signer: Signer, link_root: str | None = None
+) -> bytes:
+    """Return the signed `JoinRequest` to admit the joiner's own key, `signer`, with a code."""
     request = JoinRequest(
         network=identity.network,
         cluster=identity.cluster,
@@ -30,6 +32,7 @@ def build_request(code: InvitationCode, identity: Identity, signer: Signer) -> b
         ticket=code.signer.key,
         key=signer.key,
         encryption=derive_decryption_key(signer).key,
+        link_root=link_root,
     )
     return sign_request(request, code.signer, signer)
 

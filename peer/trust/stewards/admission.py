@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 from peer.kernel.base import keys
 from peer.kernel.base.effective_documents import apply_revocations
@@ -29,7 +29,6 @@ from soma_protocol.governance.documents import (
     COORDINATOR_ROLE_PREFIX,
     LINK_ROLE_PREFIX,
     STEWARD_ROLE,
-    LinkedCluster,
     Member,
     MemberKey,
     Roster,
@@ -43,25 +42,11 @@ from soma_protocol.peer_documents import (
     find_predecessor_key,
     verify_card,
 )
-from soma_protocol.signing import is_same_fingerprint, normalize_fingerprint
+from soma_protocol.signing import is_same_fingerprint
 from soma_registry import peer_folder
 
 # The steward's reason for replacing a member's key, or None if none was given.
 KeyChange = Literal["rekey", "compromised", "reuse"] | None
-
-
-class LinkRequest(NamedTuple):
-    """A link as a steward wants it in the roster.
-
-    Attributes:
-        cluster: The linked cluster.
-        root: Its root fingerprint.
-        requires_endorsement: See `LinkedCluster`. None keeps the earlier choice.
-    """
-
-    cluster: str
-    root: str
-    requires_endorsement: bool | None = None
 
 
 def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
@@ -115,7 +100,6 @@ def admit_peer(
     rekey: bool = False,
     compromised: bool = False,
     steward: bool = False,
-    link: LinkRequest | None = None,
     confirm_similar_name: Callable[[str], bool] = lambda other: True,
 ) -> tuple[Roster, bool]:
     """Add the key in a peer's join request (card) to the roster, after checking it is genuine.
@@ -133,7 +117,6 @@ def admit_peer(
         rekey: The same owner has a new key. The old key is retired.
         compromised: The old key was stolen, so nothing that it signs counts any more.
         steward: Admit the peer as the mailbox of the steward with the same name.
-        link: A link whose bridge the peer is.
         confirm_similar_name: Called with an existing name that looks like the new one, to ask the
             user whether to go ahead.
 
@@ -158,6 +141,8 @@ def admit_peer(
             f"the identity card of {name} has the fingerprint {fingerprint}, not "
             f"{expected_fingerprint}; ask its owner for the correct one"
         )
+    if draft.get_pool(name):
+        raise UsageError(f"{name} is the name of a pool", "join under another name")
     if member is None:
         _check_name_distinct(name, draft, confirm_similar_name)
     valid_roster = apply_revocations(catalog.trust, draft)
@@ -179,15 +164,11 @@ def admit_peer(
     if steward:
         _check_steward_exists(catalog, signing.identity.cluster, name)
         updated = add_role(updated, STEWARD_ROLE)
-    linked = draft.linked
-    if link is not None:
-        updated = add_role(updated, make_link_role(link.cluster, signing.identity.cluster))
-        linked = add_linked_root(draft, *link)
-    if (updated, linked) == (member, draft.linked):
+    if updated == member:
         signing.restore_missing()
         return draft, False
     changes = {name: updated} | _end_exposed_agents(draft, member, updated)
-    return sign_member_changes(signing, current, replace(draft, linked=linked), changes), True
+    return sign_member_changes(signing, current, draft, changes), True
 
 
 def _verify_host(roster: Roster, card: Card) -> Member | None:
@@ -250,26 +231,63 @@ def _reports_theft(member: Member | None, card: Card, *, rekey: bool) -> bool:
     return rekey or _is_endorsed_by_active_key(member, card)
 
 
-def add_linked_root(
-    draft: Roster, cluster: str, root: str, requires_endorsement: bool | None = None
-) -> tuple[LinkedCluster, ...]:
-    """Return a roster's linked clusters with one added or changed; see `LinkRequest`."""
-    links = {link.cluster: link for link in draft.linked or ()}
-    if requires_endorsement is None and cluster in links:
-        requires_endorsement = links[cluster].requires_endorsement
-    links[cluster] = LinkedCluster(
-        cluster=cluster,
-        root=normalize_fingerprint(root),
-        requires_endorsement=requires_endorsement or None,
-    )
-    return tuple(links[name] for name in sorted(links))
+def link_cluster(
+    signing: SigningSession,
+    bridge: Member | None,
+    cluster: str,
+    root: str,
+    endorsement: bool | None,
+) -> None:
+    """Sign a roster that pins another cluster's root, and admits a bridge from it. Idempotent.
+
+    Args:
+        signing: The steward's session.
+        bridge: A new or existing member in the steward's own home, or None to change only the link.
+        cluster: The other cluster.
+        root: Its root fingerprint.
+        endorsement: See `LinkedCluster.requires_endorsement`. None keeps the earlier choice.
+
+    Raises:
+        HumanNeededError: The roster pins another root for that cluster, or another key for the
+            bridge.
+    """
+
+    def attempt() -> tuple[None, bool]:
+        catalog = signing.load_catalog()
+        current, draft = get_roster_and_draft(signing, catalog)
+        check_same_root(draft, cluster, root)
+        updated = draft.with_link(cluster, root, endorsement)
+        changed = {}
+        if bridge is not None:
+            member = get_valid_member(catalog, draft, bridge.name) or bridge
+            if member.get_key_state(bridge.keys[0].key) != "active":
+                raise HumanNeededError(f"{bridge.name} has no valid key", "leave out --as")
+            changed[bridge.name] = add_role(member, make_link_role(cluster, draft.cluster))
+        if updated == draft and set(changed.values()) <= set(draft.members):
+            signing.restore_missing()
+            return None, False
+        sign_member_changes(signing, current, updated, changed)
+        return None, True
+
+    signing.retry_on_conflict(attempt)
+
+
+def check_same_root(roster: Roster, cluster: str, root: str) -> None:
+    """Raise `HumanNeededError` if a roster pins another root fingerprint for a cluster."""
+    if roster.get_linked_root(cluster) not in (None, root):
+        raise HumanNeededError(
+            f"{roster.cluster} is already linked with a cluster named {cluster} that has another "
+            "root",
+            f"if this one is genuine, a steward of {roster.cluster} first runs `peer network link "
+            f"remove {cluster}`",
+        )
 
 
 def unlink_cluster(signing: SigningSession, cluster: str) -> tuple[list[str], bool]:
-    """Sign a roster in which no member may forward knowledge from `cluster` any more.
+    """Sign a roster in which no member or ticket may forward knowledge from `cluster` any more.
 
     Returns:
-        The names of the members that lost the role, and whether there were any.
+        The names of the members that lost the role and of the tickets, and whether there were any.
     """
     role = make_link_role(cluster, signing.identity.cluster)
     return change_roles(signing, lambda member: remove_role(member, role), unlinked=cluster)
@@ -292,28 +310,29 @@ def change_roles(
     """Apply `change` to every member and invitation, and sign; return the names and a flag."""
     catalog = signing.load_catalog()
     current, draft = get_roster_and_draft(signing, catalog)
-    updated, changed = _apply_role_change(draft, change)
-    if changed:
-        links = tuple(link for link in draft.linked or () if link.cluster != unlinked)
-        removed = tuple(sorted({*(draft.unlinked or ()), unlinked} - {""}))
-        sign_next_roster(signing, current, updated, linked=links or None, unlinked=removed or None)
-    else:
-        signing.restore_missing()
-    return changed, bool(changed)
-
-
-def _apply_role_change(
-    roster: Roster, change: Callable[[Member], Member]
-) -> tuple[Roster, list[str]]:
-    """Return a roster with changed roles, and the names of the affected members and invitations."""
-    members = tuple(map(change, roster.members))
+    members = tuple(map(change, draft.members))
     tickets = tuple(
         replace(ticket, roles=change(Member(name=ticket.name, keys=(), roles=ticket.roles)).roles)
-        for ticket in roster.tickets or ()
+        if ticket.purpose == "machine"
+        else ticket
+        for ticket in draft.tickets or ()
+        if not (unlinked and ticket.link == unlinked)
     )
-    changed = {member.name for member in set(members).difference(roster.members)}
-    changed |= {ticket.name for ticket in set(tickets).difference(roster.tickets or ())}
-    return replace(roster, members=members, tickets=tickets or None), sorted(changed)
+    changed = {member.name for member in set(members).difference(draft.members)}
+    changed |= {ticket.name for ticket in set(draft.tickets or ()).difference(tickets)}
+    if changed:
+        sign_next_roster(
+            signing,
+            current,
+            draft,
+            members=members,
+            tickets=tickets or None,
+            linked=tuple(link for link in draft.linked or () if link.cluster != unlinked) or None,
+            unlinked=tuple(sorted({*(draft.unlinked or ()), unlinked} - {""})) or None,
+        )
+    else:
+        signing.restore_missing()
+    return sorted(changed), bool(changed)
 
 
 def get_valid_member(catalog: DocumentCatalog, roster: Roster, name: str) -> Member | None:
@@ -393,16 +412,13 @@ def build_next_roster(
         )
     version, prev = signing.get_next_version(current)
     roster = replace(draft, version=version, prev=prev, at=signing.clock.wall_ms(), **changes)
-    pools = tuple(pool for pool in roster.pools or () if roster.at < pool.until)
-    return replace(
-        roster, tickets=_list_usable_tickets(signing, roster) or None, pools=pools or None
-    )
+    return replace(roster, tickets=_list_usable_tickets(signing, roster) or None)
 
 
 def _list_usable_tickets(signing: SigningSession, roster: Roster) -> tuple[Ticket, ...]:
     """Return the tickets that a new roster keeps open.
 
-    An expired ticket is closed only in its admitter's home. Elsewhere, its admission may merely
+    An expired invitation is closed only in its admitter's home. Elsewhere, its admission may merely
     not have arrived, and closing it would remove a member.
     """
     if not roster.tickets:
@@ -414,8 +430,8 @@ def _list_usable_tickets(signing: SigningSession, roster: Roster) -> tuple[Ticke
         ticket
         for ticket in roster.tickets
         if ticket.name not in active_names
-        and get_admitter_state(ticket, roster, trust) == "active"
-        and (roster.at < ticket.until or ticket.admitter_key not in local_keys)
+        and (ticket.pool or get_admitter_state(ticket, roster, trust) == "active")
+        and (roster.at < ticket.until or not (ticket.pool or ticket.admitter_key in local_keys))
     )
 
 

@@ -222,7 +222,7 @@ def describe_new_version(body: StewardBody, documents: Collection[StewardDocumen
 
 def describe_admissions(signed: Roster, effective: Roster) -> Iterator[str]:
     """Describe the uses of a signed roster's tickets, given that roster with its admissions."""
-    for ticket in signed.tickets or ():
+    for ticket in signed.invitations:
         member = effective.get_member(ticket.name)
         if member is None or effective.get_ticket(ticket.name) is not None:
             continue
@@ -365,13 +365,6 @@ def _iter_statements(body: StewardBody) -> Iterator[Statement]:
             yield from chain.from_iterable(_iter_member_statements(each, body) for each in members)
             for ticket in body.tickets or ():
                 yield from _iter_ticket_statements(ticket, body)
-            for pool in body.pools or ():
-                label = f"pool {pool.name} of {pool.size} workers for the tasks of {pool.squad}"
-                terms = (
-                    f"{pool.lease_ms // 60_000}-minute admission until {_format_expiry(pool.until)}"
-                )
-                key = (pool.name, pool.key, pool.squad, str(pool.size))
-                yield Statement(key, label, terms, pool.until)
             for link in body.linked or ():
                 label = f"root of the stewards who define the members of {link.cluster}"
                 yield Statement(("linked", link.cluster), label, format_fingerprint(link.root))
@@ -430,10 +423,15 @@ def _list_delegated_roles(body: Delegation) -> list[Role]:
 
 
 def _iter_ticket_statements(ticket: Ticket, roster: Roster) -> Iterator[Statement]:
-    """Yield an invitation and the roles that it grants."""
-    terms = f"{ticket.admitter} admits it until {_format_expiry(ticket.until)}"
-    key = (ticket.name, ticket.key, ticket.admitter_key, ticket.admitter_epoch)
-    yield Statement(key, f"invitation for {ticket.name}", terms, ticket.until)
+    """Yield a ticket and the roles that it grants."""
+    label, terms = f"invitation for {ticket.name}", f"{ticket.admitter} admits it"
+    if ticket.pool:
+        label = f"pool {ticket.name} of {ticket.size} workers"
+        terms = f"{ticket.lease_ms // 60_000}-minute admission"
+    elif ticket.requires_endorsement:
+        label += ", whose insights need an endorsement"
+    key = (ticket.name, ticket.key, f"{ticket.admitter_key} {ticket.admitter_epoch} {label}")
+    yield Statement(key, label, f"{terms} until {_format_expiry(ticket.until)}", ticket.until)
     yield from _iter_role_statements(ticket.name, ticket.roles, roster)
 
 

@@ -62,9 +62,9 @@ class KnownAdmissions:
         Raises:
             ShareError: The shared folder cannot be read.
         """
-        if not roster.tickets:
+        if not roster.invitations:
             return []
-        cache_key = (roster.cluster, roster.tickets)
+        cache_key = (roster.cluster, roster.invitations)
         if cache_key not in self._cache:
             admissions = []
             for data in dict.fromkeys(self._read_files(roster)):
@@ -74,7 +74,7 @@ class KnownAdmissions:
         return self._cache[cache_key]
 
     def _read_files(self, roster: Roster) -> Iterator[bytes]:
-        ticket_keys = [ticket.key for ticket in roster.tickets or ()]
+        ticket_keys = [ticket.key for ticket in roster.invitations]
         for _, database in iter_local_peers(self._home, roster):
             with suppress(HomeError):
                 yield from (entry.data for entry in database.documents.list_admissions(ticket_keys))

@@ -135,7 +135,6 @@ def _draft_rosters(
             ),
             linked=tuple(link for link in roster.linked or () if link.cluster not in drop) or None,
             tickets=None,
-            pools=None,
         )
         yield draft_successor(roster, document, signing.clock.wall_ms())
     if unknown:

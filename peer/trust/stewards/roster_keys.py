@@ -182,7 +182,7 @@ def _can_keep_key(
     if key is None or not before.items() <= recipients.items():
         return False
     names = {member.name for member in roster.members if member.active}
-    names.update(ticket.name for ticket in roster.tickets or ())
+    names.update(ticket.name for ticket in roster.invitations)
     for other in chain([roster], _iter_rosters(catalog, roster.cluster)):
         if other.cluster_key is None:
             continue
@@ -193,7 +193,7 @@ def _can_keep_key(
                 catalog, other, roster, recipients
             ):
                 return False
-            if any(ticket.name not in names for ticket in other.tickets or ()):
+            if any(ticket.name not in names for ticket in other.invitations):
                 return False  # A roster that was overtaken may have admitted a peer.
         elif (rival := open_current_key(other, own_keys)) and key in open_earlier_keys(
             other, rival
@@ -206,7 +206,7 @@ def _drops_ticket(
     catalog: DocumentCatalog, before: Roster, after: Roster, recipients: dict[str, str]
 ) -> bool:
     """Return whether a ticket is closed without being absorbed, so its user may have the key."""
-    for ticket in set(before.tickets or ()).difference(after.tickets or ()):
+    for ticket in set(before.invitations).difference(after.invitations):
         admissions = catalog.admissions.list_for(before)
         keys = {admission.joiner.key for admission in admissions if admission.uses(ticket)}
         if not keys or not keys <= recipients.keys():

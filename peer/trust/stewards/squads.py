@@ -54,10 +54,14 @@ def load_draft_roster(signing: SigningSession) -> Roster:
 def include_invited(roster: Roster) -> Roster:
     """Predict the members and roles once every open invitation is used. Never sign the result."""
     members = {member.name: member for member in roster.members}
-    for ticket in roster.tickets or ():
+    for ticket in roster.invitations:
         placeholder = MemberKey(key=ticket.key)
         members[ticket.name] = build_invited_member(ticket, [placeholder], members.values())
-    return replace(roster, members=tuple(members[name] for name in sorted(members)), tickets=None)
+    return replace(
+        roster,
+        members=tuple(members[name] for name in sorted(members)),
+        tickets=roster.pools or None,
+    )
 
 
 def describe_squads(roster: Roster) -> dict[str, dict[str, Any]]:

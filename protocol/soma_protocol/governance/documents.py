@@ -25,7 +25,7 @@ from typing import Annotated, Final, Literal
 
 from soma_protocol import limits
 from soma_protocol.names import describe_scope, get_worker_pool
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 from soma_protocol.wire import (
     AtMost,
     Between,
@@ -410,46 +410,80 @@ class Member:
         return () if squads and self.host else squads
 
 
-@record(kw_only=True)
-class Ticket:
-    """An invitation, which lets one peer join under a name. See `tickets` for its use.
-
-    Attributes:
-        key: The public key that is derived from the invitation code.
-        roles: The roles of the new member.
-        until: The expiry time, by the admitter's clock.
-        admitter: The member that decides which request uses the ticket.
-        admitter_key: The key with which it signs that decision.
-        admitter_epoch: The epoch in which it may decide. In a later one, it may have forgotten.
-    """
-
-    name: PeerName
-    key: Key
-    roles: Annotated[tuple[Word, ...], AtMost(limits.member_roles_max)] = ()
-    until: Millis
-    admitter: PeerName
-    admitter_key: Key
-    admitter_epoch: Epoch
+TicketPurpose = Literal["machine", "bridge", "pool"]
+RootFingerprint = Annotated[str, Matches(r"[a-z2-7]{26}", 26)]
 
 
 @record(kw_only=True)
-class Pool:
-    """A reusable invitation for short-lived workers. See `pools` for its use.
+class PoolTerms:
+    """The limits of a pool's ticket.
 
     Attributes:
-        key: The public key that is derived from the worker token.
-        squad: The squad whose tasks the workers run, and whose coordinator admits them.
         size: The maximum number of workers at a time.
         lease_ms: The longest time for which a worker is admitted without a renewal.
-        until: The time at which the token and all its leases expire.
+    """
+
+    size: Annotated[int, Between(1, limits.pool_workers_max)]
+    lease_ms: Count
+
+
+@record(kw_only=True)
+class Ticket:
+    """A steward's permission to join, for the holder of a code. See `tickets` for its use.
+
+    Attributes:
+        name: The name of the new member, or of the pool.
+        key: The public key that is derived from the code.
+        purpose: A `machine` or a `bridge` joins once and gets the cluster key. The workers of a
+            `pool` join any number of times and get no key; their squad's coordinator admits them.
+        roles: The holder's roles. A bridge has only that of its link, a pool that of its squad.
+        until: The expiry time, by the admitter's clock. A pool's leases end then too.
+        admitter: The member that decides which request uses the ticket. None for a pool.
+        admitter_key: The key with which it signs that decision.
+        admitter_epoch: The epoch in which it may decide. In a later one, it may have forgotten.
+        requires_endorsement: For a bridge, see `LinkedCluster`.
+        pool: For a pool, its limits.
     """
 
     name: PeerName
     key: Key
-    squad: PeerName
-    size: Annotated[int, Between(1, limits.pool_workers_max)]
-    lease_ms: Count
+    purpose: TicketPurpose = "machine"
+    roles: Annotated[tuple[Word, ...], AtMost(limits.member_roles_max)] = ()
     until: Millis
+    admitter: PeerName | None = None
+    admitter_key: Key | None = None
+    admitter_epoch: Epoch | None = None
+    requires_endorsement: bool | None = None
+    pool: PoolTerms | None = None
+
+    @property
+    def link(self) -> str:
+        """The cluster from which a bridge forwards, or "" for another purpose."""
+        return self.roles[0].removeprefix(LINK_ROLE_PREFIX) if self.purpose == "bridge" else ""
+
+    @property
+    def squad(self) -> str:
+        """The squad of a pool's workers, or "" for another purpose."""
+        return self.roles[0].removeprefix(SQUAD_ROLE_PREFIX) if self.pool else ""
+
+    @property
+    def size(self) -> int:
+        """The number of peers that the ticket admits at a time."""
+        return self.pool.size if self.pool else 1
+
+    @property
+    def lease_ms(self) -> int:
+        """The longest lease of a pool's worker, or 0 for another purpose."""
+        return self.pool.lease_ms if self.pool else 0
+
+    def fits_purpose(self) -> bool:
+        """Return whether the ticket has the fields of its purpose, and no others (TICKET-1)."""
+        admitter = (self.admitter, self.admitter_key, self.admitter_epoch)
+        role = self.roles[0] if len(self.roles) == 1 else ""
+        if self.purpose == "pool":
+            return bool(self.pool) and not any(admitter) and role.startswith(SQUAD_ROLE_PREFIX)
+        has_role = self.purpose == "machine" or role.startswith(LINK_ROLE_PREFIX)
+        return not self.pool and all(admitter) and has_role
 
 
 @record(kw_only=True)
@@ -461,7 +495,7 @@ class LinkedCluster:
     """
 
     cluster: ClusterName
-    root: Annotated[str, Matches(r"[a-z2-7]{26}", 26)]
+    root: RootFingerprint
     requires_endorsement: bool | None = None
 
 
@@ -488,8 +522,7 @@ class Roster:
 
     Attributes:
         members: The members, sorted by name.
-        tickets: The open invitations, sorted by name.
-        pools: The worker pools, sorted by name.
+        tickets: The open tickets, sorted by name.
         share: The location of the cluster's shared folder, if it was moved. The root overrides it.
         linked: The roots of linked clusters, if any.
         unlinked: The clusters whose links have been removed. Some may since have been linked again.
@@ -505,7 +538,6 @@ class Roster:
     at: Millis
     members: Annotated[tuple[Member, ...], AtMost(limits.members_max)] = ()
     tickets: Annotated[tuple[Ticket, ...], AtMost(limits.tickets_max)] | None = None
-    pools: Annotated[tuple[Pool, ...], AtMost(limits.pools_max)] | None = None
     share: Line | None = None
     linked: Annotated[tuple[LinkedCluster, ...], AtMost(limits.members_max)] | None = None
     unlinked: Annotated[tuple[ClusterName, ...], AtMost(limits.members_max)] | None = None
@@ -523,21 +555,41 @@ class Roster:
             return "the roster's invitations are not sorted by name, or a name is repeated"
         if any(member and member.active for member in map(self.get_member, invited)):
             return "the roster invites a peer under the name of an active member"
-        pools = [pool.name for pool in self.pools or ()]
-        keys += [pool.key for pool in self.pools or ()]
-        if pools != sorted(set(pools)) or any(map(get_worker_pool, (*names, *invited))):
-            return "the roster's pools are unsorted or repeated, or it lists a pool worker's name"
+        if not all(ticket.fits_purpose() for ticket in self.tickets or ()):
+            return "the roster has a ticket whose fields do not fit its purpose"
+        if len(self.pools) > limits.pools_max or any(map(get_worker_pool, (*names, *invited))):
+            return "the roster has too many pools, or lists a pool worker's name"
         if len({*names, *invited}) > limits.members_max:
             return f"the roster has more than {limits.members_max} members and invitations"
         return None if len(keys) == len(set(keys)) else "the roster lists a key twice"
 
+    @property
+    def invitations(self) -> tuple[Ticket, ...]:
+        """The tickets that work once, and whose holders get the cluster key."""
+        return tuple(ticket for ticket in self.tickets or () if not ticket.pool)
+
+    @property
+    def pools(self) -> tuple[Ticket, ...]:
+        """The tickets of worker pools."""
+        return tuple(ticket for ticket in self.tickets or () if ticket.pool)
+
     def get_ticket(self, name: str) -> Ticket | None:
-        """Return the invitation for a name, or None."""
+        """Return the ticket with a name, whatever its purpose, or None."""
         return next((ticket for ticket in self.tickets or () if ticket.name == name), None)
 
-    def get_pool(self, name: str) -> Pool | None:
-        """Return the worker pool with a name, or None."""
-        return next((pool for pool in self.pools or () if pool.name == name), None)
+    def get_pool(self, name: str) -> Ticket | None:
+        """Return the ticket of the worker pool with a name, or None."""
+        return next((pool for pool in self.pools if pool.name == name), None)
+
+    def with_link(self, cluster: str, root: str, requires_endorsement: bool | None) -> Roster:
+        """Return a copy that pins a cluster's root. None keeps an earlier `requires_endorsement`."""
+        links = {link.cluster: link for link in self.linked or ()}
+        if requires_endorsement is None and cluster in links:
+            requires_endorsement = links[cluster].requires_endorsement
+        links[cluster] = LinkedCluster(
+            cluster=cluster, root=root, requires_endorsement=requires_endorsement or None
+        )
+        return replace(self, linked=tuple(links[name] for name in sorted(links)))
 
     def get_linked_root(self, cluster: str) -> str | None:
         """Return the root fingerprint of a linked cluster, or None if this roster lists none."""

@@ -1,6 +1,6 @@
 """Admit short-lived workers with one reusable token.
 
-1. The stewards list a `Pool` in the roster. Its private key is the worker token.
+1. The stewards list a `Ticket` for a pool in the roster. Its code is the worker token.
 2. A worker generates its own keys, and signs a `JoinRequest` with them and with the token.
 3. The coordinator of the pool's squad signs a `LeaseList` with all current workers, and replaces it
    to add, renew or remove one. A single list lets every reader enforce the pool's size.
@@ -83,7 +83,7 @@ def apply_leases(
     Returns:
         The roster, and the time at which the first of those leases ends, if there is one.
     """
-    pools = {pool.key: pool for pool in roster.pools or ()}
+    pools = {pool.key: pool for pool in roster.pools}
     members = {member.name: member for member in roster.members}
     listed_keys = {entry.key for member in roster.members for entry in member.keys}
     end_times = []

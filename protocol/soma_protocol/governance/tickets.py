@@ -1,11 +1,14 @@
 """Admit a peer through a ticket, without another signature of a steward.
 
-1. The stewards list a `Ticket` in the roster. Its private key is the invitation code.
+1. The stewards list a `Ticket` in the roster. Its private key is the code.
 2. The joiner generates its own keys, and signs a `JoinRequest` with them and with the code.
 3. A folder cannot decide which request came first, or whether it came in time. One member, the
    ticket's *admitter*, therefore decides, and signs an `Admission`.
 4. Readers add the admitted peer to the roster (`apply_admissions`). The next roster *absorbs* it:
    it lists the member instead of the ticket.
+
+A bridge's request also names the root of its own cluster, which its admission pins. The workers of
+a pool make the same requests, but get leases instead of admissions (`pools`).
 
 Neither the code nor the admitter's key is enough to admit a peer, and nothing is encrypted for the
 code. Signatures are checked in `verify_tickets`, so this module needs no cryptography.
@@ -25,6 +28,7 @@ from soma_protocol.governance.documents import (
     KeyState,
     Member,
     MemberKey,
+    RootFingerprint,
     Roster,
     Ticket,
 )
@@ -44,6 +48,7 @@ class JoinRequest:
         ticket: The ticket's public key.
         key: The joiner's signing key.
         encryption: The joiner's X25519 public key.
+        link_root: For a bridge, the root fingerprint of the cluster from which it forwards.
     """
 
     type: Literal["soma/join/1"] = JOIN_REQUEST
@@ -53,6 +58,11 @@ class JoinRequest:
     ticket: Key
     key: Key
     encryption: Key
+    link_root: RootFingerprint | None = None
+
+    def conflicts_with_link(self, ticket: Ticket, roster: Roster) -> bool:
+        """Return whether a bridge names another root than the one that a roster has pinned."""
+        return roster.get_linked_root(ticket.link) not in (None, self.link_root)
 
 
 @record(kw_only=True)
@@ -96,12 +106,10 @@ def parse_admission(data: bytes) -> Admission:
 
 def get_admitter_state(ticket: Ticket, roster: Roster, trust: Trust) -> KeyState:
     """Return the state of the key that decides on a ticket. An unlisted key is compromised."""
-    admitter = roster.get_member(ticket.admitter)
-    if admitter is None or trust.is_revoked(
-        ticket.admitter_key, f"{ticket.admitter}@{roster.cluster}"
-    ):
+    admitter, key = roster.get_member(ticket.admitter or ""), ticket.admitter_key or ""
+    if admitter is None or trust.is_revoked(key, f"{admitter.name}@{roster.cluster}"):
         return "compromised"
-    return admitter.get_key_state(ticket.admitter_key) or "compromised"
+    return admitter.get_key_state(key) or "compromised"
 
 
 def apply_admissions(roster: Roster, admissions: Collection[Admission], trust: Trust) -> Roster:
@@ -125,7 +133,11 @@ def apply_admissions(roster: Roster, admissions: Collection[Admission], trust: T
     for ticket in roster.tickets:
         uses = [admission for admission in admissions if admission.uses(ticket)]
         pairs = sorted({(use.joiner.key, use.joiner.encryption) for use in uses})
-        is_valid = len(pairs) == 1 and get_admitter_state(ticket, roster, trust) == "active"
+        is_valid = (
+            len({use.joiner for use in uses}) == 1
+            and get_admitter_state(ticket, roster, trust) == "active"
+            and not uses[0].joiner.conflicts_with_link(ticket, roster)
+        )
         keys = [
             MemberKey(key=key, state="active" if is_valid else "compromised", encryption=encryption)
             for key, encryption in dict(pairs).items()
@@ -135,6 +147,8 @@ def apply_admissions(roster: Roster, admissions: Collection[Admission], trust: T
             members[ticket.name] = build_invited_member(ticket, keys, members.values())
             listed_keys.update(entry.key for entry in keys)
             applied += uses
+            if is_valid and (root := uses[0].joiner.link_root):
+                roster = roster.with_link(ticket.link, root, ticket.requires_endorsement)
         else:
             unused.append(ticket)
     updated = replace(

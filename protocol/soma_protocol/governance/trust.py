@@ -363,8 +363,8 @@ def find_authorization_error(
     if isinstance(body, Delegation) and not _may_delegate(trust, body, keys):
         return RuleError("AUTH-15", "the delegation grants more rights than its signer has")
     if isinstance(body, Roster) and grant.members_max < limits.members_max:
-        active = sum(member.active for member in body.members) + len(body.tickets or ())
-        active += sum(pool.size for pool in body.pools or ())
+        active = sum(member.active for member in body.members)
+        active += sum(ticket.size for ticket in body.tickets or ())
         if active > grant.members_max:
             return RuleError(
                 "AUTH-14",

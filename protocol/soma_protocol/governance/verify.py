@@ -20,6 +20,7 @@ from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (
     HEAD,
     ROOT,
+    ROSTER,
     Charter,
     Delegation,
     DocumentHead,
@@ -360,9 +361,10 @@ def has_unknown_fields(document: StewardDocument) -> bool:
 
     Signing a new version based on it would silently drop them.
     """
-    return _has_unknown_fields(
-        canonical.decode(document.data)["signed"], wire.dump(_get_signed_form(document.body))
-    )
+    received = canonical.decode(document.data)["signed"]
+    if document.type == ROSTER:  # Version 0.4 listed pools apart from tickets; they have ended.
+        received = received | {"pools": None}
+    return _has_unknown_fields(received, wire.dump(_get_signed_form(document.body)))
 
 
 def _has_unknown_fields(received: Any, understood: Any) -> bool:

@@ -20,19 +20,6 @@ def sign_request(request: JoinRequest, ticket_signer: Signer, signer: Signer) ->
     return sign_envelope(JOIN_REQUEST, wire.dump(request), [ticket_signer, signer])
 
 
-def verify_request(data: bytes, roster: Roster) -> JoinRequest:
-    """Verify a request for one of a roster's tickets.
-
-    Raises:
-        RuleError: ENV-* or TICKET-2.
-    """
-    request = _verify_signed_request(data, roster)
-    ticket = roster.get_ticket(request.name)
-    if ticket is None or ticket.key != request.ticket:
-        raise RuleError("TICKET-2", "the request matches no invitation to this cluster")
-    return request
-
-
 def derive_worker_name(pool: str, pool_key: str, key: str) -> str:
     """Return the name of a pool worker, such as `ci-w5be23fa91c07`.
 
@@ -44,22 +31,12 @@ def derive_worker_name(pool: str, pool_key: str, key: str) -> str:
     return derive_worker_prefix(pool, pool_key) + sha256((pool_key + key).encode()).hexdigest()[:8]
 
 
-def verify_worker_request(data: bytes, roster: Roster) -> JoinRequest:
-    """Verify a request for a lease in one of a roster's pools.
+def verify_request(data: bytes, roster: Roster) -> JoinRequest:
+    """Verify a request for one of a roster's tickets, whatever its purpose.
 
     Raises:
         RuleError: ENV-*, TICKET-2 or POOL-2.
     """
-    request = _verify_signed_request(data, roster)
-    pool = roster.get_pool(names.get_worker_pool(request.name))
-    if pool is None or pool.key != request.ticket:
-        raise RuleError("POOL-2", "the request matches no pool of this cluster")
-    if request.name != derive_worker_name(pool.name, pool.key, request.key):
-        raise RuleError("POOL-2", "the worker's name is not derived from its key")
-    return request
-
-
-def _verify_signed_request(data: bytes, roster: Roster) -> JoinRequest:
     envelope = parse_envelope(data, (JOIN_REQUEST,), limits.join_request_bytes_max)
     request = wire.validate(JoinRequest, envelope.body, "TICKET-2")
     if (request.network, request.cluster) != (roster.network, roster.cluster):
@@ -69,6 +46,16 @@ def _verify_signed_request(data: bytes, roster: Roster) -> JoinRequest:
         raise RuleError("TICKET-2", "the request is not signed by the code and by the joiner")
     if not can_encrypt(request.encryption):
         raise RuleError("TICKET-2", "the joiner's encryption key is unusable")
+    ticket = roster.get_ticket(names.get_worker_pool(request.name) or request.name)
+    if ticket is None or ticket.key != request.ticket:
+        raise RuleError("TICKET-2", "the request matches no ticket of this cluster")
+    if bool(request.link_root) != (ticket.purpose == "bridge"):
+        raise RuleError("TICKET-2", "a bridge's request, and no other, must name a root")
+    name = derive_worker_name(ticket.name, ticket.key, request.key) if ticket.pool else ticket.name
+    if request.name != name:
+        raise RuleError(
+            "POOL-2", "the name is neither the ticket's nor derived from a worker's key"
+        )
     return request
 
 
@@ -88,7 +75,7 @@ def verify_admission(data: bytes, roster: Roster) -> Admission:
     if len(envelope.signatures) != 1 or not envelope.is_signed_by(admission.key):
         raise RuleError("TICKET-3", "the admission is not signed by the key that it names")
     verify_request(canonical.encode(admission.request), roster)
-    if not any(map(admission.uses, roster.tickets or ())):
+    if not any(map(admission.uses, roster.invitations)):
         raise RuleError("TICKET-3", "the admission is late, or not from the invitation's admitter")
     return admission
 
@@ -111,7 +98,7 @@ def verify_lease_list(data: bytes, roster: Roster, previous: LeaseList | None = 
     """
     envelope = parse_envelope(data, (LEASE_LIST,), limits.lease_list_bytes_max)
     body = wire.validate(LeaseList, envelope.body, "POOL-3")
-    pool = next((pool for pool in roster.pools or () if pool.key == body.pool), None)
+    pool = next((pool for pool in roster.pools if pool.key == body.pool), None)
     signer = roster.get_member(body.coordinator)
     if not (
         pool
@@ -128,7 +115,7 @@ def verify_lease_list(data: bytes, roster: Roster, previous: LeaseList | None = 
     verified = [lease.request for lease in previous.leases] if previous else []
     for lease in body.leases:
         if lease.request not in verified:
-            verify_worker_request(canonical.encode(lease.request), roster)
+            verify_request(canonical.encode(lease.request), roster)
         if lease.request["signed"]["ticket"] != pool.key:
             raise RuleError("POOL-3", "the list has a lease of another pool")
     return body

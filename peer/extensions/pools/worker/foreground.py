@@ -41,6 +41,7 @@ from peer.service.daemon.supervisor import (
     SupervisorTimeouts,
     hold_daemon_lock,
 )
+from peer.trust.membership.pending_join import JoinRefusedError
 from soma_protocol.errors import HumanNeededError, ShareError, SomaError, TimedOutError
 from soma_protocol.records import record
 
@@ -143,7 +144,7 @@ class PoolWorker:
             try:
                 if self._wait_for_lease(peer, spec):
                     self._supervise(peer, spec)
-            except LeaseEndedError:
+            except (JoinRefusedError, LeaseEndedError):
                 with announce_departure(folder):  # The attempts delete their own sandboxes.
                     wait_for_attempts(peer, _ATTEMPT_STOP_MS)
                 raise

@@ -27,9 +27,9 @@ from peer.service.hooks import ServiceHooks
 from peer.service.scheduling.install import (
     describe_cron,
 )
+from peer.trust.governance.ticket_codes import is_code
 from peer.trust.membership.join import JoinResult, join_by_code, join_network
 from peer.trust.membership.pending_join import check_join
-from peer.trust.stewards.invitations import is_invitation_code
 from soma_protocol.errors import HomeError, ShareError, UsageError, WrongShareError
 from soma_protocol.records import replace
 from soma_registry.layout import MARKER
@@ -71,7 +71,7 @@ def command(
     folder, and the inviter's machine admits the peer: within seconds while it is on, and otherwise
     later by itself. Automatic syncs are scheduled only with a code, --rekey or --every.
     """
-    if dir is not None and is_invitation_code(dir):
+    if dir is not None and is_code(dir):
         raise UsageError(
             f"the argument is an invitation code, not a folder; use `peer join --code {dir}`"
         )

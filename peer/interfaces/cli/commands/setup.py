@@ -38,7 +38,7 @@ from peer.service.installation.setup import (
 )
 from peer.service.installation.setup_steps import SetupResult
 from peer.service.scheduling.install import describe_cron
-from peer.trust.stewards.invitations import is_invitation_code
+from peer.trust.governance.ticket_codes import is_code
 from soma_protocol.errors import UsageError
 
 MAX_LINES = 10
@@ -83,7 +83,7 @@ def command(
     The exit code is 1 if a step failed. Steps that only you can take are listed as "to do".
     """
     location = location or invocation.network
-    if location and is_invitation_code(location):
+    if location and is_code(location):
         raise UsageError("the argument is an invitation code; use `peer setup DIR --code CODE`")
     home = os.path.abspath(invocation.home)
     share = parse_shared_folder(location) if location else None

@@ -135,10 +135,6 @@ def _list_applicants(invocation: Invocation) -> None:
     ]
     lines = ["Confirm each fingerprint with its owner, then run:"]
     lines += [f"  {applicant.command}" for applicant in applicants]
-    if not all(applicant.member for applicant in applicants):
-        lines += [
-            "To admit a bridge, use the command that `peer network link` prints on its machine"
-        ]
     output.print_result(
         invocation, value, lambda: lines if applicants else ["No peers are waiting to be admitted"]
     )

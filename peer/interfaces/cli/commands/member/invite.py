@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Iterator
 from contextlib import closing, suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
@@ -14,25 +15,53 @@ from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.networks import print_git_notes
-from peer.interfaces.cli.signing import open_signing, passphrase_option
+from peer.interfaces.cli.signing import open_documents, open_signing, passphrase_option
 from peer.interfaces.formatting import output
-from peer.kernel.base.text import format_timestamp
+from peer.kernel.base.text import Row, format_minute, format_timestamp
 from peer.kernel.base.validation import parse_duration_ms
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.platform.terminal import is_terminal
-from peer.kernel.storage.paths import is_url
+from peer.kernel.storage.paths import Identity, is_url
+from peer.knowledge.gossip.bridges import choose_bridge_name
+from peer.service.hooks import ServiceHooks
 from peer.service.installation.network import is_local_share
-from peer.service.ticks.joins import expect_joiner
-from peer.trust.stewards import invitations
+from peer.service.ticks.joins import expect_joiners
+from peer.trust.governance.ticket_codes import TicketCode
+from peer.trust.stewards.admission import make_link_role
+from peer.trust.stewards.describe import WarningLine
 from peer.trust.stewards.move_network import move_network
 from peer.trust.stewards.signing import SigningSession
 from peer.trust.stewards.squads import (
     check_squad_name,
-    describe_squads,
     include_invited,
     load_draft_roster,
 )
+from peer.trust.stewards.tickets import issue_ticket
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+
+
+class IssuedTicket(NamedTuple):
+    """A new ticket, and what a command needs in order to describe it.
+
+    Attributes:
+        code: Its code.
+        steward: Its signer, with the current location of the shared folder.
+        admitter: The member that decides on its requests.
+        coordinator: The coordinator of the holder's squad, if it has a squad.
+        notes: Lines about a move of the network, and the warnings about the signed documents.
+    """
+
+    code: TicketCode
+    steward: Identity
+    admitter: str
+    coordinator: str | None
+    notes: list[str]
+
+    @property
+    def until(self) -> str:
+        """The expiry time, for the user."""
+        return f"{format_minute(format_timestamp(self.code.expires_ms))} UTC"
 
 
 @group.command(
@@ -42,18 +71,21 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
         "peer member invite server --mine",
         "peer member invite lee --squad dev",
         "peer member invite guest --for 2h",
-        "peer member invite --cancel guest",
+        "peer member invite plant --link",
     ],
 )
 @click.argument("name")
 @click.option("--for", "time", metavar="TIME", help="Validity  [default: 1d]")
-@click.option("--mine", is_flag=True, help="NAME is your own machine: trust it and give it tasks")
+@click.option("--mine", is_flag=True, help="NAME is your own machine: trust it")
 @click.option("--squad", metavar="SQUAD", help="Add NAME and yourself to this squad")
+@click.option("--link", is_flag=True, help="NAME is another cluster: link it with yours")
+@click.option(
+    "--require-endorsement", is_flag=True, help="With --link: agents get only endorsed insights"
+)
 @click.option(
     "--move-to", metavar="DIR_OR_URL", help="First move the network to this drive or git remote"
 )
 @click.option("--admitter", metavar="MEMBER", help="Who admits NAME  [default: this machine]")
-@click.option("--cancel", is_flag=True, help="Cancel NAME's unused code, or end the pool NAME")
 @passphrase_option
 def command(
     invocation: Invocation,
@@ -62,105 +94,127 @@ def command(
     time: str | None,
     mine: bool,
     squad: str | None,
+    link: bool,
+    require_endorsement: bool,
     move_to: str | None,
     admitter: str | None,
-    cancel: bool,
     passphrase_file: str | None,
 ) -> None:
     """Print the command that adds NAME on another machine.
 
     The code works once, within a day. Until then anyone who has it can become NAME, so send it over
-    a private channel. This machine admits NAME, and shows its key in `peer status`. If this machine
-    will be off, name a member that stays on with --admitter.
+    a private channel. `peer member revoke NAME` cancels it. This machine admits NAME, and shows its
+    key in `peer status`. If this machine will be off, name a member that stays on with --admitter.
 
-    With --mine, or --squad for a colleague, NAME runs your tasks and can wake your sessions. The
-    first such machine coordinates the tasks, so it should stay on. Any other member is a guest,
-    whose messages reach only your inbox. With neither option, a terminal asks.
+    With --mine, or --squad for a colleague, your agents trust NAME. Any other member is a guest,
+    whose messages reach only your inbox. With neither option, a terminal asks. Every member can
+    read the cluster's shared insights.
 
     No other machine can reach the local folder that `peer setup` uses by default. A terminal asks
     where to move it, and a script needs --move-to.
     """
+    if sum(map(bool, (mine, squad, link))) > 1:
+        raise UsageError("--mine, --squad and --link cannot be combined; keep one")
+    if require_endorsement and not link:
+        raise UsageError("--require-endorsement applies only to a link; add --link")
+    cluster = name if link else ""
+    own_cluster = invocation.steward()[1].cluster  # Fail before asking a question.
+    if link:
+        make_link_role(cluster, own_cluster)
+        name = choose_bridge_name(cluster, load_draft_roster(open_documents(invocation)))
     name = parse_name(name)
-    if cancel and (time or squad or mine or move_to or admitter):
-        raise UsageError("the other options apply only to a new code; remove them or --cancel")
-    if squad is not None:
-        check_squad_name(squad)  # Check before the network is moved.
-    parse_duration_ms(time or "1d", "--for")
-    invocation.steward()  # Fail before asking a question.
-    if mine and squad:
-        raise UsageError("--mine cannot be combined with --squad; remove one")
-    if cancel:
-        _cancel(invocation, open_signing(invocation, passphrase_file), name)
-        return
-    mine = mine or (not squad and _ask_if_mine(invocation, name))
-    signing = open_reachable_network(invocation, name, move_to, passphrase_file)
-    _invite_member(
-        invocation, signing, name, time or "1d", squad=squad, mine=mine, admitter=admitter
+    mine = mine or (not (squad or link) and _ask_if_mine(invocation, name))
+    issued = issue(
+        invocation,
+        name,
+        time or "1d",
+        move_to=move_to,
+        passphrase_file=passphrase_file,
+        squad=squad,
+        mine=mine,
+        link=cluster,
+        requires_endorsement=require_endorsement,
+        admitter=admitter and parse_name(admitter),
     )
+    verb = "network link add" if link else "setup"
+    line = f"peer {verb} {quote_argument(issued.steward.share)} --code {issued.code}"
+    place = f"a machine of {cluster}" if link else "the other machine"
+    notes = [
+        f"Run this on {place}. It works once, until {issued.until}.",
+        f"Keep it private, and leave {admitter or 'this machine'} on until {name} has joined.",
+        *_describe_holder(issued, squad, cluster),
+    ]
+    value = {"command": line, "admitter": issued.admitter, "coordinator": issued.coordinator}
+    print_ticket(invocation, issued, line, value | {"mine": mine, "squad": squad}, notes)
 
 
-def open_reachable_network(
-    invocation: Invocation, name: str, move_to: str | None, passphrase_file: str | None
-) -> SigningSession:
-    """Open the steward's session, and move the network if the invited `name` cannot reach it."""
-    if not move_to and is_local_share(invocation.home, invocation.steward()[1].share):
-        move_to = _ask_for_destination(invocation, name)
-    signing = open_signing(invocation, passphrase_file)
-    if move_to:
-        _move_network(invocation, signing, parse_shared_folder(move_to))
-    return signing
-
-
-def _cancel(invocation: Invocation, signing: SigningSession, name: str) -> None:
-    if invitations.cancel_pool(signing, name):
-        summary = f"the token of {name} is cancelled; its workers stop when they next sync"
+def _describe_holder(issued: IssuedTicket, squad: str | None, cluster: str) -> Iterator[str]:
+    """Yield what an invited peer will be able to do and read."""
+    name = issued.code.name
+    if cluster:
+        yield f"{name} will carry insights and messages between {cluster} and your cluster."
+    elif issued.coordinator is None:
+        yield f"{name} will be a guest: its messages reach your inbox, but not your agents."
     else:
-        invitations.cancel_invitation(signing, name)
-        if (fingerprint := invitations.get_active_fingerprint(signing, name)) is not None:
-            raise HumanNeededError(
-                f"{name} has no valid invitation code but is already a member, with the key "
-                f"{fingerprint}; remove it with `peer member revoke {name}`"
-            )
-        summary = f"{name} no longer has a valid invitation code"
-    output.print_committed(invocation, {"name": name, "cancelled": True}, lambda: [summary])
+        group_name = f"in the squad {squad} with you" if squad else "one of your machines"
+        yield f"{name} will be {group_name}: your agents act on its messages."
+        for hooks in list_hooks(ServiceHooks):
+            yield from hooks.describe_trusted_member(is_coordinator=issued.coordinator == name)
+    yield "It can read the list of members and the shared insights, also earlier ones."
 
 
-def _invite_member(
+def issue(
     invocation: Invocation,
-    signing: SigningSession,
     name: str,
     time: str,
     *,
+    move_to: str | None,
+    passphrase_file: str | None,
     squad: str | None,
     mine: bool,
-    admitter: str | None,
-) -> None:
-    """Sign a ticket, and print the command that uses it."""
+    **terms: Any,
+) -> IssuedTicket:
+    """Move the network if the holder could not reach it, issue a ticket, and alert its admitter.
+
+    Nothing is printed, so that the code can come first. `time` and `move_to` are the values of
+    `--for` and `--move-to`; the other arguments and the errors are those of `issue_ticket`.
+    """
     lifetime_ms = parse_duration_ms(time, "--for")
-    code = invitations.create_invitation(
-        signing,
-        name,
-        lifetime_ms,
-        squad,
-        mine=mine,
-        admitter=admitter and parse_name(admitter),
+    if squad is not None:
+        check_squad_name(squad)  # Check before the network is moved.
+    if not move_to and is_local_share(invocation.home, invocation.steward()[1].share):
+        move_to = _ask_for_destination(invocation, name)
+    signing = open_signing(invocation, passphrase_file)
+    notes: list[str] = []
+    signing.show = lambda lines: notes.extend(
+        output.style_error(output.sanitize_line(line))
+        for line in lines
+        if isinstance(line, WarningLine)
     )
-    join_command = f"peer setup {quote_argument(signing.identity.share)} --code {code}"
-    value: dict[str, object] = {
-        "name": name,
-        "code": str(code),
-        "until": format_timestamp(code.expires_ms),
-        "command": join_command,
-    }
-    value |= _report_role(signing, name, squad, mine=mine)
-    if ticket := load_draft_roster(signing).get_ticket(name):
-        expect_joiner(invocation.home, signing.identity, ticket)
-        value["admitter"] = ticket.admitter
-        output.print_note(
-            f"the code works once; keep {admitter or 'this machine'} on until {name} has joined"
-        )
-    output.print_note(f"on the other machine, within {time}:")
-    output.print_committed(invocation, value, lambda: [output.Verbatim(join_command)])
+    if move_to:
+        _move_network(invocation, signing, parse_shared_folder(move_to))
+        notes.append(f"The network is now in {signing.identity.share}.")
+    code = issue_ticket(signing, name, lifetime_ms, squad, mine=mine, **terms)
+    roster = load_draft_roster(signing)
+    squad = signing.identity.name if mine else squad
+    coordinator = include_invited(roster).get_squad_coordinator(squad) if squad else None
+    ticket = roster.get_ticket(name)
+    admitter = (ticket and ticket.admitter) or coordinator or ""
+    expect_joiners(invocation.home, signing.identity, admitter)
+    if move_to:
+        click.get_current_context().call_on_close(lambda: print_git_notes(signing.identity.share))
+    return IssuedTicket(code, signing.identity, admitter, coordinator, notes)
+
+
+def print_ticket(
+    invocation: Invocation, issued: IssuedTicket, line: str, fields: Row, notes: list[str]
+) -> None:
+    """Print the line that redeems a ticket, or JSON with `fields`, and then notes on stderr."""
+    code = issued.code
+    value = {"name": code.name, "code": str(code), "until": format_timestamp(code.expires_ms)}
+    output.print_committed(invocation, value | fields, lambda: [output.Verbatim(line)])
+    for note in (*notes, *issued.notes):
+        output.print_note(note)
 
 
 def _ask_for_destination(invocation: Invocation, name: str) -> str:
@@ -189,8 +243,6 @@ def _move_network(invocation: Invocation, signing: SigningSession, destination: 
         raise UsageError("that is the local folder; choose a shared drive or a git remote")
     signing.unlock()  # A wrong passphrase must leave nothing at the destination.
     move_network(signing, destination)
-    output.print_note(f"the network is now in {destination}")
-    print_git_notes(destination)
     if mailbox := invocation.steward_mailbox():
         with suppress(SomaError), closing(RuntimeApi(*mailbox)) as peer:  # Any tick follows.
             peer.tick()
@@ -200,38 +252,5 @@ def _ask_if_mine(invocation: Invocation, name: str) -> bool:
     """Ask a user at a terminal whether the invited machine is theirs. A script invites a guest."""
     if invocation.json or not (is_terminal(sys.stdin) and is_terminal(sys.stderr)):
         return False
-    question = f"Is {name} your own machine, to run your tasks and wake your sessions?"
+    question = f"Is {name} your own machine, which your agents should trust?"
     return click.confirm(question, default=None, err=True)
-
-
-def _report_role(
-    signing: SigningSession, name: str, squad: str | None, *, mine: bool
-) -> dict[str, object]:
-    """Say what an invited member may do, and return the same as JSON fields."""
-    squads = describe_squads(include_invited(load_draft_roster(signing)))
-    if squad is not None:
-        output.print_note(_format_squad(squad, squads[squad], name))
-        return {"mine": False, "squad": squad, "coordinator": squads[squad]["coordinator"]}
-    if not mine:
-        output.print_note(
-            f"{name} is a guest: its messages reach your inbox, but not your agents,\n"
-            "and tasks between you need approval\n"
-            "it can read your insights, including those that your agents have published\n"
-            f"if it is your machine, once it has joined: `peer member admit {name} --mine`\n"
-            f"to work with a colleague: `peer squad add team {signing.identity.name} {name}`"
-        )
-        return {"mine": False}
-    coordinator = squads[signing.identity.name]["coordinator"]
-    if coordinator == name:
-        output.print_note(f"{name} will run and coordinate your tasks, so it should stay on")
-    else:
-        output.print_note(f"{name} will run your tasks, which {coordinator} coordinates")
-    return {"mine": True, "coordinator": coordinator}
-
-
-def _format_squad(squad: str, details: dict[str, Any], invited_name: str) -> str:
-    """Describe the squad that a peer is invited to, given its entry from `describe_squads`."""
-    text = f"squad {squad}: {', '.join(details['members'])}"
-    if details["coordinator"] == invited_name:
-        return f"{text}\n{invited_name} will coordinate its tasks, so that machine should stay on"
-    return f"{text}; coordinator: {details['coordinator']}"

@@ -26,14 +26,9 @@ from peer.trust.stewards.catalog import DocumentCatalog
 from peer.trust.stewards.confirmations import describe_confirmations
 from peer.trust.stewards.delegation import list_hosted_agents, resolve_keys, revoke_keys
 from peer.trust.stewards.describe import format_key_fingerprint
-from peer.trust.stewards.invitations import (
-    cancel_invitation,
-    cancel_pool,
-    is_only_invited,
-    is_only_pool,
-)
 from peer.trust.stewards.roster_keys import is_encrypted
-from peer.trust.stewards.signing import SigningSession
+from peer.trust.stewards.signing import SigningSession, load_admitted_roster
+from peer.trust.stewards.tickets import cancel_ticket
 from soma_protocol.errors import UsageError
 from soma_protocol.names import describe_scope, get_worker_pool
 
@@ -58,7 +53,7 @@ def command(
 ) -> None:
     """Revoke the keys of WHO within SCOPE. This cannot be undone.
 
-    WHO is a member, a pool, a delegated steward or a key. A member's items still in transit
+    WHO is a member, an unused invitation, a pool, a delegated steward or a key. A member's items still in transit
     become invalid, and the private data that it had received is listed. The
     agents that it hosts are revoked with it.
 
@@ -146,17 +141,21 @@ def _revoke_invitation(invocation: Invocation, signing: SigningSession, subject:
     """Cancel a pool or an unused invitation; return whether there was one."""
     cluster = signing.identity.cluster
     name = subject.removesuffix(f"@{cluster}")
-    if is_only_pool(signing, pool := get_worker_pool(name)):
+    roster = load_admitted_roster(signing)
+    if pool := roster.get_pool(get_worker_pool(name)):
         raise UsageError(
             f"{name} could rejoin with its pool's token",
-            f"stop its job, or end the whole pool with `peer member revoke {pool}`",
+            f"stop its job, or end the whole pool with `peer member revoke {pool.name}`",
         )
-    if is_only_pool(signing, name) and cancel_pool(signing, name):
-        line = f"the token of {name} is cancelled; its workers keep the code that they received"
-    elif is_only_invited(signing, name) and cancel_invitation(signing, name):
-        line = f"{name} had not joined yet; its invitation is cancelled"
-    else:
+    trust = signing.load_catalog().trust
+    stewards = {trust.get_steward_name(key) for grant in trust.grants for key in grant.keys}
+    if name in stewards or not (
+        roster.get_ticket(name) and (ticket := cancel_ticket(signing, name))
+    ):
         return False
+    line = f"{name} had not joined yet; its invitation is cancelled"
+    if ticket.pool:
+        line = f"the token of {name} is cancelled; its workers keep the code that they received"
     value = {"subject": subject, "scope": cluster, "fingerprints": [], "digests": []}
     output.print_committed(invocation, value, lambda: [line])
     return True

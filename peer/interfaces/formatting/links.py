@@ -1,0 +1,76 @@
+"""Format the state of a home's links."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from peer.interfaces.formatting import output
+from peer.kernel.base.text import Row, format_minute
+from peer.knowledge.gossip.status import LinkStatus
+
+_PREVIEW_CHARS = 60
+
+
+def format_unused_bridges(addresses: Sequence[str]) -> Iterator[str]:
+    """Yield a removal hint for each peer whose link no longer exists."""
+    for address in addresses:
+        yield (
+            f"{address} is the bridge of a removed link; to remove it: peer member leave --as "
+            f"{address}"
+        )
+
+
+def format_links(ends: Sequence[LinkStatus]) -> Iterator[str]:
+    """Yield each link direction, and the agents of each cluster."""
+    directions = {(end.source, end.cluster) for end in ends}
+    for end in ends:
+        yield from _format_direction(end, has_reverse=(end.cluster, end.source) in directions)
+    for cluster, agents in {end.cluster: end.agents for end in ends if end.agents}.items():
+        yield f"agents of {cluster}"
+        yield from _format_choice(agents, "exports_insights", "export insights", "--export")
+        reading = "read linked insights"
+        yield from _format_choice(agents, "reads_linked_insights", reading, "--read-linked")
+
+
+def _format_choice(agents: Sequence[Row], field: str, action: str, option: str) -> Iterator[str]:
+    """Yield the agents that do something, and those that do not with the option for it."""
+    names: dict[bool, list[str]] = {True: [], False: []}
+    for agent in agents:
+        place = "" if agent["is_local"] else f" (on {agent['machine']})"
+        names[bool(agent[field])].append(output.sanitize_line(f"{agent['name']}{place}"))
+    yield f"  {action}: {', '.join(names[True]) or 'none'}"
+    if names[True]:
+        negated = option.replace("--", "--no-")
+        yield output.dim(f"    to stop one: peer agent add NAME {negated}")
+    if names[False]:
+        yield f"  do not {action}: {', '.join(names[False])}"
+        yield output.dim(f"    to let one: peer agent add NAME {option}")
+
+
+def _format_direction(end: LinkStatus, *, has_reverse: bool) -> Iterator[str]:
+    """Yield the state of one direction of a link, and its pending items."""
+    heading = f"{output.bold(f'{end.source} → {end.cluster}')}  {end.bridge}"
+    if end.error is not None:
+        since = f" since {format_minute(end.outage_since)}" if end.outage_since else ""
+        yield output.dim(f"{end.cluster} is unavailable{since} ({output.sanitize_line(end.error)})")
+    others = f"; other bridges: {', '.join(end.other_bridges)}" if end.other_bridges else ""
+    if end.waiting_for is not None:
+        yield f"{heading} waits until {end.waiting_for}@{end.cluster} has synced"
+    elif not end.local:
+        yield f"{heading} may forward from another machine{others}"
+    elif not has_reverse:
+        yield f"{heading} forwards nothing; {end.source} does not allow the link"
+    elif not end.active:
+        yield f"{heading} forwards once its peer in {end.source} is admitted"
+    else:
+        last = end.last_forwarded_at
+        latest = "no items yet" if last is None else f"last item {format_minute(last)}"
+        allowance = f"{end.remaining_allowance:,} more allowed this week"
+        yield f"{heading} forwards: {latest}, {allowance}{others}"
+    if end.requires_endorsement:
+        yield "  its insights reach agents only after a person has endorsed them"
+    for item in end.waiting:
+        text = output.sanitize_line(item["text"] or item["kind"] or "")[:_PREVIEW_CHARS]
+        yield f"  {item['id'][: output.ID_CHARS]} waits ({item['reason']}): {text}"
+    if end.omitted:
+        yield output.dim(f"  and {end.omitted:,} more")
