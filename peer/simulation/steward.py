@@ -11,15 +11,16 @@ from peer.simulation.drive import DriveView, Killed, StepHook
 from peer.simulation.ledger import PRIVATE_TEXT, Ledger
 from peer.simulation.machine import VirtualClock
 from peer.simulation.rng import SeededRng
+from peer.trust.governance.ticket_codes import TicketCode
 from peer.trust.stewards import create_network
 from peer.trust.stewards.admission import admit_peer
 from peer.trust.stewards.charter_toml import CharterDraft
 from peer.trust.stewards.charters import get_base_charter, sign_draft
 from peer.trust.stewards.delegation import revoke_key
 from peer.trust.stewards.halts import sign_halt, sign_resume
-from peer.trust.stewards.invitations import InvitationCode, create_invitation
 from peer.trust.stewards.key_rotation import rotate_cluster_key
 from peer.trust.stewards.signing import SigningSession, load_current_roster
+from peer.trust.stewards.tickets import issue_ticket
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, UsageError
 from soma_protocol.file_encryption import derive_decryption_key
@@ -184,10 +185,10 @@ class SimulatedSteward:
             )
         )
 
-    def invite(self, name: str, admitter: str, ttl_ms: int) -> InvitationCode | None:
+    def invite(self, name: str, admitter: str, ttl_ms: int) -> TicketCode | None:
         """Sign a ticket on which a member decides, and return its code, or None on failure."""
         with suppress(*_EXPECTED_FAILURES):
-            return create_invitation(self.signing, name, ttl_ms, admitter=admitter)
+            return issue_ticket(self.signing, name, ttl_ms, admitter=admitter)
         return None
 
     def revoke(self, key: str) -> bool:

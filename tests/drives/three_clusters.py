@@ -13,7 +13,7 @@ from pathlib import Path
 
 from peer.kernel.storage.location import get_storage_type
 from tests.drives.guest import RESULT_PREFIX
-from tests.support.links import find_admit_commands
+from tests.support.links import invite_bridge
 from tests.support.peer_cli import PeerCli
 from tests.support.servers.nats_servers import get_shared_server
 
@@ -46,10 +46,14 @@ def main() -> None:
             name,
             "--no-passphrase",
         )
-    for bridge, steward, location in ((west, kay, "/run/B/net"), (east, pia, "/run/D/net")):
-        bridge("join", location, "--name", "gate")
-        for command in find_admit_commands(bridge("network", "link", "add", region).stdout):
-            (steward if command[-1].startswith("gate@") else kim)(*command)
+    sites = ((west, kay, "lab", "/run/B/net"), (east, pia, "plant", "/run/D/net"))
+    for bridge, steward, cluster, location in sites:
+        key = bridge("join", location, "--name", "gate", "--json").json["fingerprint"]
+        steward("member", "admit", "gate", "--fingerprint", key)
+        codes = (*invite_bridge(steward, "eu"), *invite_bridge(kim, cluster))
+        bridge("network", "link", "add", region, *codes)
+        for admitter in (steward, kim):
+            admitter("tick")
 
     def tick_until(condition: Callable[[], object]) -> int:
         for number in range(1, MAX_ROUNDS + 1):

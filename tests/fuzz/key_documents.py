@@ -17,11 +17,12 @@ from typing import Any
 
 from peer.kernel.base.encryption.keyring import get_writing_key
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.ticket_codes import TicketCode
 from peer.trust.membership.tickets import build_request, publish_request
-from peer.trust.stewards.invitations import InvitationCode, create_invitation
 from peer.trust.stewards.key_rotation import rotate_cluster_key
 from peer.trust.stewards.roster_keys import list_holders
 from peer.trust.stewards.signing import SigningSession, load_current_roster
+from peer.trust.stewards.tickets import issue_ticket
 from soma_protocol import canonical
 from soma_protocol.encrypted_fields import (
     build_heartbeat_context,
@@ -54,7 +55,7 @@ class _Scene:
     """A network with an open ticket, whose request and admission are not in the folder yet."""
 
     network: Network
-    code: InvitationCode
+    code: TicketCode
     request: bytes
     admission: bytes
     excluded: list[str]  # The members whose boxes a mutation has removed.
@@ -76,7 +77,7 @@ def _build_base_scene() -> _Scene:
     network.send("core", "all", "first")
     network.run_rounds(2)
     rotate_cluster_key(network.signing)
-    code = create_invitation(network.signing, JOINER, 30 * DAY_MS, admitter=ADMITTER)
+    code = issue_ticket(network.signing, JOINER, 30 * DAY_MS, admitter=ADMITTER)
     network.run_rounds(1)
     joiner = network.add_peer(JOINER)
     request = build_request(code, joiner.identity, joiner.signer)

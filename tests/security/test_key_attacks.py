@@ -16,9 +16,9 @@ from peer.trust.stewards.delegation import (
     revoke_key,
     sign_next_root,
 )
-from peer.trust.stewards.invitations import cancel_invitation, create_invitation
 from peer.trust.stewards.key_rotation import rotate_cluster_key
 from peer.trust.stewards.signing import get_roster_and_draft, load_current_roster
+from peer.trust.stewards.tickets import cancel_ticket, issue_ticket
 from soma_protocol import DAY_MS
 from soma_protocol.governance.documents import ClusterKey, Roster
 from soma_protocol.records import replace
@@ -137,7 +137,7 @@ def test_writer_holds_back_once_a_heartbeat_proves_a_hidden_withdrawal(stewards:
 def test_ticket_in_an_overtaken_roster_makes_the_next_one_rotate(stewards: Stewards) -> None:
     """TICKET-7: its user may have the key, but has no entry that could be revoked."""
     stewards.tick()
-    create_invitation(stewards.signing("kay"), "ann", DAY_MS, admitter="core")
+    issue_ticket(stewards.signing("kay"), "ann", DAY_MS, admitter="core")
     overtaken, key = load_current_roster(stewards.signing("kay")), load_key(stewards)
     stewards.network.memory.remove(get_document_path(overtaken))
     admit(stewards, "nova")
@@ -151,8 +151,8 @@ def test_revoking_a_delegate_names_the_invitation_that_reopens(stewards: Steward
     kay, key = stewards.signing("kay"), stewards.keys["max"].key
     stewards.tick()
     delegate_roles(kay, "*", {"max": key}, ["roster"])
-    create_invitation(kay, "ann", DAY_MS, admitter="core")
-    cancel_invitation(stewards.signing("max"), "ann")
+    issue_ticket(kay, "ann", DAY_MS, admitter="core")
+    cancel_ticket(stewards.signing("max"), "ann")
     before = kay.load_catalog()
     revoke_key(kay, key, "*", "")
     assert list_names_to_review(before, kay.load_catalog(), CLUSTER, [key]) == ["ann"]

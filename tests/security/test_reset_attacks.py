@@ -115,7 +115,7 @@ def steal_peers(team: Team) -> None:
 def test_key_reported_as_stolen_is_not_merely_retired(team: Team, option: str) -> None:
     """CARD-5."""
     steal_peers(team)
-    team.run("kay", "member rekey --compromised --as core")
+    team.run("kay", "join --rekey --compromised --as core")
     team.run("kay", "join", team.net, "--name", "core")  # This writes the card again.
     team.run("kay", f"member admit core {option}")
     assert "obey" not in list_texts_after_thief_sends(team)
@@ -125,11 +125,11 @@ def test_key_reported_as_stolen_is_not_merely_retired(team: Team, option: str) -
 def test_pending_key_that_was_stolen_with_the_home_is_replaced(team: Team) -> None:
     """CARD-5: a peer has a pending key from the moment that it joins with a code."""
     team.join_newcomer()
-    stolen = team.run("new", "member rekey --json").json["fingerprint"]
-    request = team.run("new", "member rekey --compromised --json").json
+    stolen = team.run("new", "join --rekey --json").json["fingerprint"]
+    request = team.run("new", "join --rekey --compromised --json").json
     assert request["fingerprint"] != stolen
     assert (
-        team.run("new", "member rekey --compromised --json").json["admit_command"]
+        team.run("new", "join --rekey --compromised --json").json["admit_command"]
         == request["admit_command"]
     )
     team.run("kay", "member admit new --rekey", code=6)
@@ -140,9 +140,9 @@ def test_pending_key_that_was_stolen_with_the_home_is_replaced(team: Team) -> No
 
 @pytest.mark.integration
 def test_admitted_pending_key_is_not_lost_when_it_is_reported_as_stolen(team: Team) -> None:
-    admitted = team.run("kay", "member rekey --json --as core").json["fingerprint"]
+    admitted = team.run("kay", "join --rekey --json --as core").json["fingerprint"]
     team.run("kay", "member admit core --rekey")
-    request = team.run("kay", "member rekey --compromised --json --as core").json
+    request = team.run("kay", "join --rekey --compromised --json --as core").json
     assert request["old_fingerprint"] == admitted != request["fingerprint"]
     team.run("kay", "tick --as core")
 
@@ -150,7 +150,7 @@ def test_admitted_pending_key_is_not_lost_when_it_is_reported_as_stolen(team: Te
 @pytest.mark.integration
 def test_revoked_member_cannot_go_on_with_a_retired_key(team: Team) -> None:
     steal_peers(team)
-    team.run("kay", "member rekey --as core")
+    team.run("kay", "join --rekey --as core")
     team.run("kay", "member admit core --rekey")
     team.run("kay", "member revoke core")
     assert "obey" not in list_texts_after_thief_sends(team)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from peer import Peer
 from soma_protocol.messages import Alert, Dispute, Endorsement, Insight, Question
-from tests.support.links import ClusterCli, find_admit_commands, publish_forgery
+from tests.support.links import ClusterCli, link_clusters, publish_forgery
 
 
 def make_lab_with_forgeries(tmp_path: Path) -> tuple[ClusterCli, str, str, str]:
@@ -19,11 +19,7 @@ def make_lab_with_forgeries(tmp_path: Path) -> tuple[ClusterCli, str, str, str]:
     for name in ("core", "reader"):
         lab("join", str(lab.share), "--name", name)
         lab("member", "admit", name)
-    plant(
-        *find_admit_commands(
-            lab("network", "link", "add", str(plant.share), "--as", "core").stdout
-        )[0]
-    )
+    link_clusters(lab, plant, "--as", "core")
     lab("tick", "--all")
     genuine = lab(
         "knowledge", "add", "setup needs no script", "--topic", "setup", "--as", "core"

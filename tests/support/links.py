@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import pairwise
@@ -213,9 +212,17 @@ class ClusterCli(PeerCli):
         return self
 
 
-def find_admit_commands(text: str) -> list[list[str]]:
-    """Return the arguments of each command for a steward that the output of a link suggests."""
-    return [line.split()[1:] for line in re.findall(r"peer network link add --code \S+", text)]
+def invite_bridge(steward: PeerCli, cluster: str, *options: str) -> tuple[str, str]:
+    """Let a steward invite a bridge from a cluster, and return the option with the code."""
+    invited = steward("member", "invite", cluster, "--link", *options, "--json")
+    return "--code", invited.json["code"]
+
+
+def link_clusters(site: PeerCli, remote: PeerCli, *options: str) -> None:
+    """Link the clusters of two stewards. The bridge is in the home `site`, and has not ticked."""
+    cluster = site("network", "show", "--json").json["cluster"]
+    site("network", "link", "add", str(remote.share), *invite_bridge(remote, cluster), *options)
+    remote("tick")
 
 
 def list_alert_problems(network: Network) -> list[str]:

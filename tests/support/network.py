@@ -359,7 +359,7 @@ class Network:
                 prev=current.hash,
                 at=self.clock.wall_ms(),
                 members=entries,
-                pools=current.body.pools if isinstance(current.body, Roster) else None,
+                tickets=(isinstance(current.body, Roster) and current.body.pools) or None,
                 linked=tuple(
                     LinkedCluster(cluster=cluster, root=root)
                     for cluster, root in self.linked.items()

@@ -17,7 +17,6 @@ class Extension(Manifest):
     }
     commands = {
         "charter vote": "commands.vote:command",
-        "network clusters": "commands.clusters:command",
     }
     command_traits = {
         "agent": (
@@ -25,7 +24,6 @@ class Extension(Manifest):
             "charter vote cast",
             "charter vote list",
             "charter vote propose",
-            "network clusters",
         ),
         "peer": ("charter vote",),
     }

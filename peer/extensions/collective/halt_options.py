@@ -16,7 +16,7 @@ from peer.kernel.storage.paths import Identity, list_identities
 @click.command(cls=ExtraOptions, help="")
 def options(halt: Callable[..., None], invocation: Invocation, /, **values: object) -> None:
     """Run the command with the summaries as its source of other clusters."""
-    command = "peer network clusters"
+    command = "peer network show"
     halt(invocation, **values, list_clusters=_iter_clusters, confirmation_command=command)
 
 

@@ -123,7 +123,7 @@ def warn_unverified_root(joined: JoinResult) -> None:
     The suggested command is for the steward's machine, so no local options are added to it.
     """
     output.print_line(
-        "peer: the network was trusted on first use, unverified; ask its steward to confirm that "
-        f"`peer network show` lists the root {joined.root}",
+        "peer: the network was trusted on first use, unverified; ask its owner to confirm that "
+        f"`peer network show` lists the fingerprint {joined.root}",
         err=True,
     )

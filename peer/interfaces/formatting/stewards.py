@@ -7,8 +7,7 @@ from typing import Any
 
 
 def format_stewards(summary: dict[str, Any]) -> Iterator[str]:
-    """Yield the root fingerprint, stewards and signing rights from a network summary."""
-    yield f"  root     {summary['root']}"
+    """Yield the stewards and signing rights from a network summary."""
     for steward in summary["stewards"]:
         yield f"  steward  {steward['name']}  {steward['fingerprint']}"
     yield from _format_signing_rules(summary["grants"])

@@ -39,7 +39,7 @@ def format_tick_report(report: TickReport, label: str | None = None) -> Iterator
     if report.state == "busy":
         yield f"{name}  busy: another tick of this peer is running"
     elif report.state == "outage":
-        yield f"{name}  unavailable: this link's shared folder is missing; see `peer network link`"
+        yield f"{name}  unavailable: this link's shared folder is missing; see `peer network show`"
     elif not report.seq:
         yield f"{name}  paused" + (
             "" if report.required_action else "; see `peer status attention`"

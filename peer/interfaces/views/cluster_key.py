@@ -20,7 +20,7 @@ _RENEW = "a steward must renew the delegation (`peer steward delegate --help`)"
 _HOLDS: dict[HoldReason, tuple[str, str]] = {
     "no_box": (
         "this peer has not been given the cluster key",
-        f"{_ROTATE}; if that does not help, run `peer member rekey`",
+        f"{_ROTATE}; if that does not help, run `peer join --rekey`",
     ),
     "removed_holder": ("a removed member or steward has the cluster key", _ROTATE),
     "expired_delegate": (

@@ -100,6 +100,10 @@ class ViewHooks:
     def extend_members(self, peer: LocalPeer, listing: MemberListing) -> None:
         """Add fields, rows and lines to the list of the other members."""
 
+    def describe_clusters(self, peer: LocalPeer) -> tuple[Row, Iterable[str]]:
+        """Return JSON fields and lines about linked clusters, for `peer network show`."""
+        return {}, ()
+
     def extend_exposure(self, homes: Sequence[Home], address: str, exposure: Exposure) -> None:
         """Add the data and access that this machine's peers have given to a revoked member."""
 

@@ -179,6 +179,7 @@ def _member_row(member: Member) -> Row:
     return {
         "name": member.name,
         "active": member.active,
+        "host": member.host or None,
         "fingerprint": active[0] if active else None,
         "keys": len(member.keys),
         "reuse_count": member.reuse_count,

@@ -394,8 +394,5 @@ def describe_missing_root(peer: LocalPeer, bridge: str) -> str | None:
     member = roster.get_member(peer.short_name(bridge)) if roster else None
     for link in linked_clusters(member.roles if member else ()):
         if roster and roster.get_linked_root(link) is None:
-            return (
-                f"ask a steward to run the command that `peer network link` prints on the machine "
-                f"of {peer.short_name(bridge)}, which pins the root of {link}"
-            )
+            return f"a steward must link the clusters again: `peer member invite {link} --link`"
     return None

@@ -320,7 +320,7 @@ def describe_revoked_key(peer: LocalPeer) -> tuple[str, str] | None:
     if member is None or state in (None, "active"):
         return None
     fix = (
-        f"run `peer member rekey --as {peer.name}`, then ask a steward to run `peer member admit "
+        f"run `peer join --rekey --as {peer.name}`, then ask a steward to run `peer member admit "
         f"{peer.name} --rekey` with the fingerprint that it prints"
     )
     if member.active:

@@ -179,7 +179,7 @@ class _RecipientDiagnosis:
             return DelayCause(
                 "not-a-member",
                 f"the roster has no usable encryption key for {name}",
-                f"unless {name} was revoked, its owner must run `peer member rekey`",
+                f"unless {name} was revoked, its owner must run `peer join --rekey`",
             )
         if stream.stop_reason:
             return DelayCause(
@@ -241,7 +241,7 @@ class _RecipientDiagnosis:
             return DelayCause(
                 "no-link",
                 f"there is no longer a link that leads to {self._name}",
-                "ask a steward to create a link; `peer network link list` shows the existing ones",
+                "ask a steward to create a link; `peer network show` shows the existing ones",
             )
         if remedy := describe_missing_root(peer, bridges[0]):
             return DelayCause(

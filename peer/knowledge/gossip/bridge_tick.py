@@ -50,7 +50,7 @@ def complete_bridge_tick(
                 if remote is not None and peer.should_continue():
                     _sync_linked_identity(_limit_duration(remote, peer), report, tick_linked)
         except (HumanNeededError, ShareUnavailableError):
-            continue  # That identity's own tick reports a pause, and `peer network link` an outage.
+            continue  # That identity's own tick reports a pause, and `peer network show` an outage.
         except SomaError as error:
             report.problems.append(f"cannot sync the link to {cluster}: {error}")
     if peer.should_continue():

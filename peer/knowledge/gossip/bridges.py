@@ -66,7 +66,7 @@ def create_link(
     """
     assert host.folder is not None
     local = host.identity
-    cluster = _check_linkable(host, path)
+    cluster, network = _check_linkable(host, path)
     with suppress(ShareError):
         refresh_documents(host, fail_fast=True)
     roster = get_authorization(host).roster
@@ -76,6 +76,11 @@ def create_link(
         _End(host, cluster, path, local.cluster, by_side.get(False), stewards[path]),
         _End(host, local.cluster, local.share, cluster, by_side.get(True), stewards[local.share]),
     )
+    if ends[0].existing and ends[0].existing.network != network:
+        raise UsageError(
+            f"this machine already links to another cluster named {cluster}",
+            f"first run `peer member leave --as {ends[0].existing.address}`",
+        )
     root = root_fingerprint(get_authorization(host).trust.hash)
     is_encrypted = {}
     for end, choice in zip(ends, (None, endorsement), strict=True):
@@ -86,13 +91,14 @@ def create_link(
     if len(is_encrypted) > 1:
         warnings.append(
             f"{is_encrypted[False]} is not encrypted, so the host of its shared folder can read "
-            f"the knowledge that {is_encrypted[True]} shares with it; direct messages stay encrypted"
+            f"the knowledge that {is_encrypted[True]} shares with it; direct messages stay "
+            "encrypted"
         )
     return cluster, warnings
 
 
-def _check_linkable(host: LocalPeer, path: str) -> str:
-    """Return the cluster in a shared folder, or raise `UsageError` if it cannot be linked."""
+def _check_linkable(host: LocalPeer, path: str) -> tuple[str, str]:
+    """Return a shared folder's cluster and network, or raise `UsageError` if it is unsuitable."""
     assert host.folder is not None
     local = host.identity
     if find_host_folder(host.folder):
@@ -107,7 +113,7 @@ def _check_linkable(host: LocalPeer, path: str) -> str:
         )
     make_link_role(cluster, local.cluster)
     make_link_role(local.cluster, cluster)
-    return cluster
+    return cluster, root.hash
 
 
 class _End:
@@ -137,8 +143,8 @@ class _End:
         with open_link_peers(self._home, cluster) as peers:
             bridges = [peer.identity for peer in peers if source in list_source_clusters(peer)]
             self._reusable = [peer.name for peer in peers if peer.identity.for_link]
-        self._existing = next(iter(bridges), None)
-        if not (self._existing or code or steward):
+        self.existing = next(iter(bridges), None)
+        if not (self.existing or code or steward):
             raise HumanNeededError(
                 f"{cluster} has not invited a bridge from {source}",
                 f"ask a steward of {cluster} for the code from `peer member invite {source} "
@@ -148,17 +154,17 @@ class _End:
     def join(self, source_root: str, endorsement: bool | None) -> LocalPeer:
         """Return the opened identity, which is admitted or waits for its ticket's admitter."""
         host = self._host
-        if self._steward is None or (self._code and not self._existing):
+        if self._steward is None or (self._code and not self.existing):
             link = LinkedCluster(cluster=self._source, root=source_root)
-            if self._existing:
-                return self._open(self._existing)
+            if self.existing:
+                return self._open(self.existing)
             joined = join_by_code(
                 self._home, self._share, self._code or "", host.clock, host.entropy, link=link
             )
             self.warning = joined.warning
             return self._open(joined.identity)
         with self._steward() as signing:
-            peer = self._open(self._existing or self._choose_identity(signing))
+            peer = self._open(self.existing or self._choose_identity(signing))
             key = MemberKey(key=peer.signer.key, encryption=derive_decryption_key(peer.signer).key)
             bridge = Member(name=peer.name, keys=(key,))
             link_cluster(signing, bridge, self._source, source_root, endorsement)

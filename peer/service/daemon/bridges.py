@@ -105,7 +105,7 @@ class HostedBridges:
             end = self._ends[folder]
             end.peer.next_tick_ms = self._host.next_tick_ms
             end.sync()
-        except SomaError:  # `peer network link` shows an outage, and a tick logs its own errors.
+        except SomaError:  # `peer network show` shows an outage, and a tick logs its own errors.
             self._retry_at_ms[folder] = self._host.clock.monotonic_ms() + RETRY_MS
 
     def close(self) -> None:

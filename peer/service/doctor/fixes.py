@@ -96,7 +96,7 @@ def check_identity_permissions(name: str, folder: str) -> Findings:
         text = f"other users can read {path}"
         if os.path.basename(path).startswith(keys.KEY_FILE):
             text += (
-                "; anyone who has read it can sign as this identity: see `peer member rekey "
+                "; anyone who has read it can sign as this identity: see `peer join --rekey "
                 "--compromised`"
             )
         yield finding_warn(
@@ -178,7 +178,7 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
         )
         return
     if card_key == signer.key != expected_key:
-        rekey_remedy = f"request the new key again with `peer member rekey --as {identity.name}`"
+        rekey_remedy = f"request the new key again with `peer join --rekey --as {identity.name}`"
         yield finding_warn(
             check,
             "this peer has a new key, but its card in the shared folder does not ask stewards to "

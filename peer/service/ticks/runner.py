@@ -4,7 +4,7 @@
 logged as warnings.
 
 An unavailable folder of a bridge identity raises no alarm, because it may be on a removable drive.
-`peer network link` shows since when it has been unavailable. This does not apply to a git remote.
+`peer network show` shows since when it has been unavailable. This does not apply to a git remote.
 """
 
 from __future__ import annotations

@@ -31,5 +31,5 @@ def check_pinned_root(home: str, path: str, network: str, expected: str | None) 
             raise WrongShareError(
                 f"{path} used to hold the network {format_root_fingerprint(identity.network)} but "
                 f"now holds {format_root_fingerprint(network)}; ask a steward for the correct "
-                "root fingerprint and pass it with --root"
+                "root fingerprint and pass it with --fingerprint"
             )

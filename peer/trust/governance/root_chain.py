@@ -111,7 +111,7 @@ def _verify_successor(
                 f"the shared folder has two different roots of version {root.number}, so a "
                 "steward's key may have been stolen",
                 "ask a steward for a new invitation, or pass the fingerprint from their `peer "
-                "network show` with --root",
+                "network show` with --fingerprint",
             )
         successor = root
     return successor

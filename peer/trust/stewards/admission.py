@@ -555,7 +555,7 @@ def compromise_former_keys(member: Member) -> Member:
     if len(member.keys) == 1:
         raise UsageError(
             f"{member.name} has no earlier key to mark as compromised; have it request a new key "
-            f"with `peer member rekey --as {member.name} --compromised`"
+            f"with `peer join --rekey --as {member.name} --compromised`"
         )
     entries = [
         entry if entry.state == "active" else replace(entry, state="compromised")

@@ -53,7 +53,7 @@ def resolve_scope(signing: SigningSession, target: str | None, clusters: Iterabl
         return region
     raise NotFoundError(
         f"there is no peer, cluster or region named {target}; list them with `peer member list` or "
-        "`peer network link`"
+        "`peer network show`"
     )
 
 

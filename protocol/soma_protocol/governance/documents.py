@@ -582,7 +582,7 @@ class Roster:
         return next((pool for pool in self.pools if pool.name == name), None)
 
     def with_link(self, cluster: str, root: str, requires_endorsement: bool | None) -> Roster:
-        """Return a copy that pins a cluster's root. None keeps an earlier `requires_endorsement`."""
+        """Return a copy that pins a cluster's root. None keeps the choice on endorsements."""
         links = {link.cluster: link for link in self.linked or ()}
         if requires_endorsement is None and cluster in links:
             requires_endorsement = links[cluster].requires_endorsement

@@ -1,4 +1,4 @@
-"""The health of a cluster in `peer network clusters`."""
+"""The health of a cluster in `peer network show`."""
 
 from __future__ import annotations
 
@@ -12,4 +12,4 @@ def test_unused_invitation_does_not_degrade_the_cluster(tmp_path: Path) -> None:
     peer("init", str(peer.share), "--no-passphrase", "--every", "never")
     peer("member", "invite", "server", "--mine")
     peer("tick")
-    assert peer("network", "clusters", "--json").json["clusters"][0]["health"] == "ok"
+    assert peer("network", "show", "--json").json["clusters"][0]["health"] == "ok"

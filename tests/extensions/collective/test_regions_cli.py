@@ -11,7 +11,7 @@ import pytest
 
 from peer import Peer
 from peer.extensions.collective.api import Regions
-from tests.support.links import ClusterCli, find_admit_commands
+from tests.support.links import ClusterCli, invite_bridge, link_clusters
 from tests.support.peer_cli import PeerCli
 from tests.support.web_client import ParsedPage, WebClient
 
@@ -47,8 +47,12 @@ class Hierarchy:
             key = self.homes[home]("join", cluster, "--name", name, "--json").json["fingerprint"]
             self.steward("member", "admit", name, "--network", cluster, "--fingerprint", key)
         for cluster, parent in self.parents.items():
-            for end in self.homes[cluster]("network", "link", "add", parent, "--json").json:
-                self.steward(*end["admit_command"].split()[1:], "--network", end["cluster"])
+            codes = [
+                *invite_bridge(self.steward, parent, "--network", cluster),
+                *invite_bridge(self.steward, cluster, "--network", parent),
+            ]
+            self.homes[cluster]("network", "link", "add", parent, *codes)
+        self.steward("tick", "--all")
         self.sync()
 
     def sync(self, offline: Collection[str] = ()) -> None:
@@ -66,10 +70,10 @@ class Hierarchy:
         return None if code else result.json
 
     def list_clusters(self, viewer: str) -> dict[str, Any]:
-        return {row["name"]: row for row in self.run(viewer, "network", "clusters")["clusters"]}
+        return {row["name"]: row for row in self.run(viewer, "network", "show")["clusters"]}
 
     def read_confirmations(self, kind: str, viewer: str = "world") -> dict[str, str]:
-        [order] = self.run(viewer, "network", "clusters")["orders"]
+        [order] = self.run(viewer, "network", "show")["orders"]
         assert order["order"] == kind
         return {row["name"]: row["state"] for row in order["clusters"]}
 
@@ -106,7 +110,7 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
     assert (lab["alerts"], lab["topics"]) == ([{"author": "ada", "text": text}], ["valves"])
     region = rows["eu"]["region"]
     assert (region["clusters"], region["alive"], region["critical"]) == (3, 6, 1)
-    assert max(map(len, ada("network", "clusters").stdout.splitlines())) <= 80
+    assert max(map(len, ada("network", "show").stdout.splitlines())) <= 80
     # The steward's mailbox has never ticked.
     dashboard = WebClient(world.steward, "kay@world").log_in()
     page = ParsedPage(dashboard.get("/network"))
@@ -192,7 +196,6 @@ def test_dashboard_draws_a_link_to_an_unrelated_cluster(tmp_path: Path) -> None:
     plant = ClusterCli(tmp_path / "two").create_cluster("plant", "pia")
     lab("join", str(lab.share), "--name", "gate")
     lab("member", "admit", "gate")
-    added = lab("network", "link", "add", str(plant.share), "--as", "gate")
-    plant(*find_admit_commands(added.stdout)[0])
+    link_clusters(lab, plant, "--as", "gate")
     lab("tick", "--all")
     assert '<path class="arrow' in WebClient(lab).log_in().get("/network")

@@ -101,7 +101,7 @@ def test_worker_builds_on_a_former_workers_commits_and_reviews(
     assert squad.shop.get_metadata(task)["review"]["verdict"] == "accept"
     tasks = [squad.shop.reload(task)]
     assert not find_missing_review(squad.submitter, tasks, is_all=False)
-    squad.shop.cli("member", "invite", "--cancel", "ci")
+    squad.shop.cli("member", "revoke", "ci")
     run_tick(squad.submitter)
     assert find_missing_review(squad.submitter, tasks, is_all=False)
 

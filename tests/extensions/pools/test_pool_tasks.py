@@ -9,7 +9,6 @@ import pytest
 
 from peer.extensions.pools.insights import select_pool_insights
 from peer.extensions.pools.pool_worker import check_lease, leave_pool
-from peer.extensions.pools.signing import create_pool
 from peer.extensions.pools.views import list_pools
 from peer.extensions.tasks.dispatch.assign import is_eligible_worker
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
@@ -41,13 +40,12 @@ from peer.kernel.delivery.spending import list_usage_by_member
 from peer.kernel.mail.send import build_insight, send_items
 from peer.trust.governance.squads import list_own_machines
 from peer.trust.stewards.halts import sign_halt
-from peer.trust.stewards.invitations import cancel_pool
 from peer.trust.stewards.squads import set_coordinator
-from soma_protocol import DAY_MS
+from peer.trust.stewards.tickets import cancel_ticket
 from soma_protocol.records import replace
 from soma_registry.layout import heartbeat_path
 from tests.support.homes import tasks as homes
-from tests.support.pools import add_worker, create_test_pool, request_lease
+from tests.support.pools import add_worker, create_own_pool, create_test_pool, request_lease
 from tests.support.tasks.network import STUB_ENGINE_SETTINGS, make_squad_network, run_ready_tasks
 from tests.support.tasks.squad import STANDBYS, WORKERS, Squad
 
@@ -242,7 +240,7 @@ def test_result_and_cost_outlast_their_worker(pool: PoolSquad) -> None:
     assert [usage.micro_usd for usage in list_usage_by_member(core, 0)["scout"]] == [7]
     assert sum(usage.micro_usd for row in collect_usage(core, 0) for usage in row.entries) == 7
     assert list_shared_squads(core, worker.address) == {"dev"}
-    cancel_pool(pool.network.signing, "ci")
+    cancel_ticket(pool.network.signing, "ci")
     pool.tick("core")
     assert not list_shared_squads(core, worker.address)
 
@@ -281,7 +279,7 @@ def test_users_pool_is_the_default_except_for_private_content() -> None:
     """POOL-21, POOL-22, POOL-28."""
     network = make_squad_network()
     kay = network.peers["kay"]
-    token = create_pool(network.signing, "ci", 2, DAY_MS)
+    token = create_own_pool(network, "ci")
     network.tick("kay")
     prepared = prepare_tasks(kay, NewTask("paint"), "chat")
     assert (prepared.tasks[""].options.squad, len(prepared.warnings)) == ("", 1)
@@ -304,8 +302,8 @@ def test_users_pool_is_the_default_except_for_private_content() -> None:
 def test_submission_names_only_runners_that_are_ready(has_agent: bool) -> None:
     network = make_squad_network()
     kay = network.peers["kay"]
-    create_pool(network.signing, "empty", 2, DAY_MS)
-    add_worker(network, create_pool(network.signing, "ci", 2, DAY_MS)).settings = kay.settings
+    create_own_pool(network, "empty")
+    add_worker(network, create_own_pool(network, "ci")).settings = kay.settings
     if not has_agent:
         kay.settings = settings.build_settings({"work.normal": "absent", "work.sandbox": "off"})
     network.run_rounds(2, hours=1 / 60)
@@ -316,7 +314,7 @@ def test_submission_names_only_runners_that_are_ready(has_agent: bool) -> None:
 def test_new_token_does_not_vouch_for_the_workers_of_a_cancelled_one(pool: PoolSquad) -> None:
     """POOL-40."""
     thief, core = add_worker(pool.network, pool.token), pool["core"]
-    cancel_pool(pool.network.signing, "ci")
+    cancel_ticket(pool.network.signing, "ci")
     worker = add_worker(pool.network, create_test_pool(pool.network, "dev"))
     pool.tick("core")
     assert list_shared_squads(core, worker.address) == {"dev"}
@@ -327,7 +325,7 @@ def test_dependent_task_carries_no_private_text_to_the_pool() -> None:
     """POOL-41."""
     network = make_squad_network()
     kay = network.peers["kay"]
-    worker = add_worker(network, create_pool(network.signing, "ci", 2, DAY_MS))
+    worker = add_worker(network, create_own_pool(network, "ci"))
     after = [
         add_task(kay, text, options=TaskOptions(squad="kay", private=text == "salaries")).id
         for text in ("salaries", "colours")

@@ -197,7 +197,7 @@ def test_cancelled_token_ends_a_busy_worker(
     wait_until(lambda: worker.ticks)
     pool.submit(f": >{tmp_path}/started; sleep 300")
     wait_until((tmp_path / "started").exists)
-    pool.owner("member", "invite", "--cancel", "batch")
+    pool.owner("member", "revoke", "batch")
     assert worker.process.wait(WAIT_TIMEOUT_S) == 6, worker.err
     pool.assert_node_is_clean()
 

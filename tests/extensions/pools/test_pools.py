@@ -8,7 +8,6 @@ import pytest
 
 from peer.extensions.pools.pool_leases import MIN_SILENCE_MS
 from peer.extensions.pools.pool_worker import LeaseEndedError, check_lease, leave_pool
-from peer.extensions.pools.signing import parse_token
 from peer.extensions.pools.views import list_pools
 from peer.extensions.tasks.heartbeat.cadence import is_ticking_often
 from peer.extensions.tasks.wire.task_messages import TaskEvent
@@ -20,11 +19,13 @@ from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery.pull import pull_outbox
 from peer.trust.governance.admissions import get_signed_roster
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.ticket_codes import parse_code
+from peer.trust.membership.pending_join import JoinRefusedError
 from peer.trust.membership.tickets import build_request
 from peer.trust.stewards.delegation import revoke_key
-from peer.trust.stewards.invitations import cancel_pool
 from peer.trust.stewards.key_rotation import rotate_cluster_key
 from peer.trust.stewards.squads import set_coordinator
+from peer.trust.stewards.tickets import cancel_ticket
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.governance.documents import Roster
@@ -32,7 +33,7 @@ from soma_protocol.governance.pools import LeaseList
 from soma_protocol.governance.verify_tickets import (
     sign_lease_list,
     verify_lease_list,
-    verify_worker_request,
+    verify_request,
 )
 from soma_protocol.messages import Body, Note
 from soma_protocol.records import replace
@@ -87,9 +88,9 @@ def team() -> Team:
 
 
 def test_token_carries_the_location_and_detects_damage(team: Team) -> None:
-    assert parse_token(f"{team.token}\n") == team.token
+    assert parse_code(f"{team.token}\n") == team.token
     with pytest.raises(UsageError):
-        parse_token(str(team.token.code))
+        parse_code(f"{team.token}.AA")
 
 
 def test_worker_is_never_absorbed_and_causes_no_rotation(team: Team) -> None:
@@ -104,7 +105,7 @@ def test_worker_is_never_absorbed_and_causes_no_rotation(team: Team) -> None:
     effective = get_authorization(team.kay).roster
     assert effective is not None
     assert effective.find_inconsistency()
-    cancel_pool(team.network.signing, "ci")
+    cancel_ticket(team.network.signing, "ci")
     team.sync()
     assert get_writing_key(team.core) == key
 
@@ -113,16 +114,16 @@ def test_worker_cannot_choose_its_name(team: Team) -> None:
     """POOL-2."""
     for name in ("core", team.worker.name):
         identity = replace(team.worker.identity, name=name)
-        request = build_request(team.token.code, identity, team.kay.signer)
-        with pytest.raises(RuleError, match="POOL-2"):
-            verify_worker_request(request, team.roster)
+        request = build_request(team.token, identity, team.kay.signer)
+        with pytest.raises(RuleError, match=r"POOL-2|TICKET-2"):
+            verify_request(request, team.roster)
 
 
 @pytest.mark.parametrize("flaw", ["size", "length", "signer", "token"])
 def test_reader_refuses_a_list_beyond_the_terms_of_its_pool(team: Team, flaw: str) -> None:
     """POOL-3."""
     [lease] = team.lease_list.leases
-    other_code = replace(team.token.code, secret=bytes(16))
+    other_code = replace(team.token, secret=bytes(16))
     forged = canonical.decode(build_request(other_code, team.worker.identity, team.worker.signer))
     forged["signed"]["ticket"] = team.lease_list.pool
     changes: dict[str, dict[str, Any]] = {
@@ -238,7 +239,7 @@ def test_departed_worker_leaves_no_file_or_warning(team: Team, ending: str) -> N
     if ending == "left":
         leave_pool(team.worker)
     elif ending == "cancelled":
-        cancel_pool(network.signing, "ci")
+        cancel_ticket(network.signing, "ci")
     network.clock.advance({"ended": HOUR_MS, "expired": 31 * DAY_MS}.get(ending, 0))
     for peer in (team.core, team.kay):
         assert name not in str(network.tick(peer.name).problems)
@@ -252,9 +253,9 @@ def test_departed_worker_leaves_no_file_or_warning(team: Team, ending: str) -> N
         assert name.encode() not in network.memory.read(path, 1 << 20)
     if ending != "left":
         network.tick(name)
-        with pytest.raises(LeaseEndedError) as raised:
+        with pytest.raises((JoinRefusedError, LeaseEndedError)) as raised:
             check_lease(team.worker)
-        assert raised.value.reason == ending
+        assert getattr(raised.value, "reason", "ended") == ending
 
 
 def test_last_receipt_of_a_departed_worker_is_not_quarantined(

@@ -51,7 +51,7 @@ def test_reset_ends_thiefs_member_and_task_despite_sabotage(
         kay("member", "repair", "--remote")
     kay.run(["tick"])  # This may notice the thief's copy of the peer, and pause.
     kay("member", "repair")
-    kay("member", "rekey", "--compromised")
+    kay("join", "--rekey", "--compromised")
     kay("member", "admit", "kay", "--compromised")
     kay("tick")
     kay("send", "scout", "recovered")

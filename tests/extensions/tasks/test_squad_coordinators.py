@@ -92,7 +92,7 @@ def test_revoked_coordinator_loses_role_even_if_admitted_again(kay: PeerCli) -> 
     kay("squad", "coordinator", "dev", "scout")
     kay("member", "revoke", "scout")
     assert find_coordinator_as_core(kay) == ""
-    kay("member", "rekey", "--as", "scout")
+    kay("join", "--rekey", "--as", "scout")
     kay("member", "admit", "scout", "--rekey")
     assert get_squad(kay) == {"members": ["core", "scout"], "coordinator": None}
 

@@ -13,7 +13,7 @@ from soma_protocol.errors import HumanNeededError
 
 _FOR_USERS = (
     "init, join, run, web, halt, resume, member invite, member admit, member revoke, "
-    "member rekey, member leave, member repair, network move, network inspect, network link add, "
+    "member leave, member repair, network move, network inspect, network link add, "
     "config set, config show, config schedule install, status log, message quarantine list, "
     "charter sign, charter goal add, steward approve, steward deny, steward backup, squad add"
 )

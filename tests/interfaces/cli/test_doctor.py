@@ -206,7 +206,7 @@ def test_doctor_accepts_and_restores_public_key_file_with_a_pending_key_change(
     cli: PeerCli,
 ) -> None:
     """REKEY-1."""
-    request = cli("member", "rekey", "--as", "core", "--json").json
+    request = cli("join", "--rekey", "--as", "core", "--json").json
     card = cli.share / "peers" / "core" / "card.json"
     before = json.loads(card.read_bytes())["signed"]
     assert "requests a new key" in cli("doctor", "--as", "core").stdout
@@ -215,7 +215,7 @@ def test_doctor_accepts_and_restores_public_key_file_with_a_pending_key_change(
     after = json.loads(card.read_bytes())["signed"]
     assert (after["key"], after["succession"]) == (before["key"], before["succession"])
     assert (
-        cli("member", "rekey", "--as", "core", "--json").json["fingerprint"]
+        cli("join", "--rekey", "--as", "core", "--json").json["fingerprint"]
         == request["fingerprint"]
     )
 

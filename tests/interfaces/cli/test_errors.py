@@ -94,7 +94,7 @@ def test_shared_folder_of_another_network_is_rejected_unchanged(peer: PeerCli) -
         str(peer.share),
         "--name",
         "core",
-        "--root",
+        "--fingerprint",
         "abcde-fghi-jklm-nopqr-stuv-wxyz",
         code=5,
     )
@@ -110,7 +110,7 @@ def test_path_joined_for_two_networks_selects_the_network_that_is_there_now(peer
     peer.share.rename(away)
     shutil.copytree(other.share, peer.share)
     peer("join", str(peer.share), "--name", "core", code=5)
-    peer("join", str(peer.share), "--name", "core", "--root", root, "--rekey")
+    peer("join", str(peer.share), "--name", "core", "--fingerprint", root, "--rekey")
     stderr = peer("tick", "--as", "core", code=6).stderr
     assert "`peer member admit core" in stderr
     shutil.rmtree(peer.share)

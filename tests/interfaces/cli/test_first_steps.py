@@ -24,7 +24,7 @@ def test_create_join_admit_and_send_deliver_a_first_message(tmp_path: Path) -> N
     assert fingerprint in joined.stdout.splitlines()[1], "it is part of the steward's command"
     root = peer("network", "show", "--json").json["root"]
     assert root in joined.stderr, "an unverified network is reported with its root"
-    pinned = peer("join", share, "--name", "librarian", "--root", root, "--json")
+    pinned = peer("join", share, "--name", "librarian", "--fingerprint", root, "--json")
     assert (pinned.json["pinned"], pinned.stderr) == (True, "")
     for name in ("core", "librarian"):
         assert peer("member", "admit", name, "--json").json["changed"] is True

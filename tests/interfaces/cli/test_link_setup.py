@@ -11,11 +11,10 @@ import pytest
 from peer.kernel.storage import state_keys
 from peer.service.daemon.bridges import HostedBridges
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.link_codes import parse_link_code
 from peer.trust.governance.remote_members import list_open_links
 from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
-from tests.support.links import find_admit_commands
+from tests.support.links import invite_bridge, link_clusters
 
 
 @pytest.fixture
@@ -30,14 +29,6 @@ def plant(tmp_path: Path) -> Machine:
     options = ("--cluster", "plant", "--as", "pia", "--no-passphrase", "--every", "never")
     machine("init", str(machine.share), *options)
     return machine
-
-
-def begin_link(lab: Machine, plant: Machine, *options: str) -> list[str]:
-    """Run the first command, and return the arguments of the second."""
-    [command] = find_admit_commands(
-        lab("network", "link", "add", str(plant.share), *options).stdout
-    )
-    return command
 
 
 def list_choices(ends: list[dict[str, Any]]) -> dict[str, tuple[bool, bool]]:
@@ -71,8 +62,9 @@ def test_two_commands_link_clusters_and_one_tick_forwards_verified_insights(
     lab("knowledge", "add", "an early fact", "--as", "quiet")
     lab.add_agent("quiet", "--no-export")
     plant.add_agent("ben", "--read-linked")
-    assert list_choices(plant(*begin_link(lab, plant), "--json").json) == {"ben": (True, True)}
-    ends = lab("network", "link", "--json").json
+    link_clusters(lab, plant)
+    assert list_choices(plant("network", "show", "--json").json["links"]) == {"ben": (True, True)}
+    ends = lab("network", "show", "--json").json["links"]
     assert [end["active"] for end in ends] == [True, True]
     assert list_choices(ends) == {"ada": (True, False), "quiet": (False, False)}
     for machine, name in ((lab, "ada"), (lab, "quiet"), (plant, "ben")):
@@ -87,29 +79,49 @@ def test_agents_of_the_owners_other_machine_are_listed(lab: Machine, plant: Mach
     server = lab.invite("server", "--mine")
     lab(*server.add_agent("far", "--no-export", "--read-linked")["admit_command"].split()[1:])
     server("tick")
-    ends = lab("network", "link", "add", str(plant.share), "--json").json
+    ends = lab(
+        "network", "link", "add", str(plant.share), *invite_bridge(plant, "lab"), "--json"
+    ).json
     assert list_choices(ends) == {"far": (False, True)}
 
 
-def test_code_with_another_root_or_digest_admits_nothing(lab: Machine, plant: Machine) -> None:
-    *words, code = begin_link(lab, plant)
-    for index in (-30, -5):
-        letter = "b" if code[index] == "a" else "a"
-        plant(*words, code[:index] + letter + code[index + 1 :], code=6)
-    plant(*words, code[:-1], code=2)
-    lab(*words, code, code=3)
-    assert plant("network", "link", "--json").json == []
+@pytest.mark.integration
+def test_code_works_only_for_its_purpose_its_cluster_and_its_folder(
+    lab: Machine, plant: Machine
+) -> None:
+    """TICKET-2."""
+    add = ("network", "link", "add", str(plant.share))
+    machine_code = plant("member", "invite", "guest", "--json").json["code"]
+    assert "for a machine" in lab(*add, "--code", machine_code, code=2).stderr
+    assert "link with mill" in lab(*add, *invite_bridge(plant, "mill"), code=2).stderr
+    code = invite_bridge(plant, "lab")
+    assert "for a bridge" in lab("join", str(plant.share), *code, code=2).stderr
+    lab("network", "link", "add", str(lab.share), *code, code=2)
+    for machine in (lab, plant):
+        assert machine("network", "show", "--json").json["links"] == []
+
+
+@pytest.mark.integration
+def test_machine_without_a_steward_bridges_with_two_codes(lab: Machine, plant: Machine) -> None:
+    """TICKET-9."""
+    server = lab.invite("server", "--mine")
+    codes = (*invite_bridge(lab, "plant", "--require-endorsement"), *invite_bridge(plant, "lab"))
+    server("network", "link", "add", str(plant.share), *codes)
+    lab("knowledge", "add", "a fact of kay")
+    for machine in (plant, lab, server, server):
+        machine("tick")
+    assert list_facts(plant) == {("kay@lab", False)}
+    assert (get_open_links(lab, "kay"), get_open_links(plant, "pia")) == (set(), {"lab"})
 
 
 @pytest.mark.integration
 def test_each_steward_can_require_endorsement_and_change_that(lab: Machine, plant: Machine) -> None:
     """LINK-32, FORMAT-4."""
-    command = begin_link(lab, plant, "--require-endorsement")
-    plant(*command)
+    link_clusters(lab, plant, "--require-endorsement")
     assert (get_open_links(lab, "kay"), get_open_links(plant, "pia")) == (set(), {"lab"})
     plant("network", "link", "add", "lab", "--require-endorsement")
-    [end] = plant(*command, "--json").json
-    assert end["requires_endorsement"], "repeating the command keeps the choice"
+    ends = lab("network", "link", "add", str(plant.share), "--json").json
+    assert all(end["requires_endorsement"] for end in ends), "repeating it keeps the choices"
     lab("network", "link", "add", "plant", "--no-require-endorsement")
     assert (get_open_links(lab, "kay"), get_open_links(plant, "pia")) == ({"plant"}, set())
     lab("network", "link", "remove", "plant")
@@ -123,7 +135,7 @@ def test_service_forwards_a_new_agents_insight_at_once_and_then_stops_ticking(
 ) -> None:
     """LINK-22."""
     monkeypatch.setattr("peer.service.daemon.alerts._BRIDGE_SPEEDUP", 1_000_000)
-    plant(*begin_link(lab, plant))
+    link_clusters(lab, plant)
     with lab.open("kay") as host, closing(HostedBridges(host)) as bridges:
 
         def poll(times: int) -> int:
@@ -144,34 +156,38 @@ def test_service_forwards_a_new_agents_insight_at_once_and_then_stops_ticking(
         assert poll(1) == poll(3)
 
 
-@pytest.mark.integration
 def test_third_cluster_cannot_take_over_a_link_by_using_its_name(
-    lab: Machine, plant: Machine, tmp_path: Path
+    lab: Machine, plant: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    command = begin_link(lab, plant)
-    plant(*command)
+    """TICKET-9."""
+    root = lab("network", "show", "--json").json["root"]
+    link_clusters(lab, plant)
     impostor = Machine(tmp_path / "impostor")
     impostor.base.mkdir()
     options = ("--cluster", "lab", "--as", "kay", "--no-passphrase", "--every", "never")
     impostor("init", str(impostor.share), *options)
-    takeover = begin_link(impostor, plant, "--name", "spare")
-    assert "link remove lab" in plant(*takeover, code=6).stderr
+    add = ("network", "link", "add", str(plant.share), *invite_bridge(plant, "lab"))
+    assert "link remove lab" in impostor(*add, code=6).stderr
+    monkeypatch.setattr("peer.trust.membership.join.check_same_root", lambda *_: None)
+    impostor(*add)
+    plant("tick")
     with plant.open("pia") as peer:
         roster = get_authorization(peer).roster
     assert roster is not None
-    assert roster.get_linked_root("lab") == parse_link_code(command[-1]).source_root
+    assert roster.get_member("lab-link1") is None
+    assert roster.get_linked_root("lab") == root.replace("-", "")
 
 
 @pytest.mark.integration
 def test_same_two_commands_restore_a_link_whose_bridge_was_revoked(
     lab: Machine, plant: Machine
 ) -> None:
-    plant(*begin_link(lab, plant))
+    link_clusters(lab, plant)
     lab("tick")
     plant("network", "link", "remove", "lab")
     plant("member", "revoke", "lab@plant")
-    assert not any(end["active"] for end in lab("network", "link", "--json").json)
-    plant(*begin_link(lab, plant))
+    assert not any(end["active"] for end in lab("network", "show", "--json").json["links"])
+    link_clusters(lab, plant)
     plant("knowledge", "add", "a new fact")
     lab("tick")
     assert list_facts(lab) == {("pia@plant", False)}

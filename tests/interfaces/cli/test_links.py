@@ -11,7 +11,7 @@ import pytest
 from peer.interfaces.cli.commands.network import link
 from peer.kernel.base.encryption.keyring import find_cluster_key, get_writing_key
 from peer.trust.stewards.admission import list_foreign_guests, unlink_cluster
-from tests.support.links import ClusterCli, find_admit_commands, make_linked_clusters
+from tests.support.links import ClusterCli, invite_bridge, link_clusters, make_linked_clusters
 from tests.support.web_client import WebClient
 
 
@@ -32,24 +32,17 @@ def plant(tmp_path: Path) -> ClusterCli:
 def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
+    add = ("network", "link", "add", str(plant.share), "--as", "gate")
+    assert "peer member invite lab.eu --link" in lab(*add, code=6).stderr
+    code = invite_bridge(plant, "lab.eu")
     for _ in range(2):  # The command is idempotent.
-        result = lab("network", "link", "add", str(plant.share), "--as", "gate")
-        # The local side is admitted at once, because its steward's key is in this home.
-        (command,) = find_admit_commands(result.stdout)
+        into_lab, into_plant = lab(*add, *code, "--json").json
     assert lab("status", "--json").json["peer"] == "kay", "a bridge identity is not the default"
-    for side, name in ((lab, "lab"), (plant, "pia")):
-        assert "--code" in side("status", "attention", "--as", name).stdout
-    into_lab, into_plant = lab("network", "link", "list", "--json").json
-    assert (into_lab["source"], into_lab["cluster"], into_lab["admit_command"]) == (
-        "plant",
-        "lab.eu",
-        None,
-    )
-    assert into_plant["admit_command"] == " ".join(["peer", *command])
-    assert into_plant["admit_command"] in lab("tick", "--as", "lab", code=6).stderr
+    # The local side is admitted at once, because its steward's key is in this home.
+    assert (into_lab["cluster"], into_lab["waiting_for"]) == ("lab.eu", None)
+    assert into_plant["waiting_for"] == "pia"
     assert not into_lab["active"], "both directions must be admitted first"
-    plant(*command)
-    assert not find_admit_commands(lab("network", "link").stdout)
+    plant("tick")
     lab("tick", "--all")
 
     insight_id = plant(
@@ -70,7 +63,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
         row["name"]: row for row in lab("member", "reputation", "--as", "kay", "--json").json
     }
     assert steward_view["gate"]["forwards_from"] == ["plant"]
-    (into_lab, into_plant) = lab("network", "link", "list", "--json").json
+    (into_lab, into_plant) = lab("network", "show", "--json").json["links"]
     assert into_lab["active"]
     assert into_plant["active"]
     assert into_lab["last_forwarded_at"]
@@ -82,37 +75,35 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
 def test_link_disappears_after_stewards_of_both_clusters_remove_it(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
-    (command,) = find_admit_commands(
-        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
-    )
-    plant(*command)
-    assert len(lab("network", "link", "--json").json) == 2
-    (remote_link,) = plant("network", "link", "--json").json
+    link_clusters(lab, plant, "--as", "gate")
+    assert len(lab("network", "show", "--json").json["links"]) == 2
+    (remote_link,) = plant("network", "show", "--json").json["links"]
     assert (remote_link["source"], remote_link["bridge"], remote_link["local"]) == (
         "lab.eu",
         "lab",
         False,
     )
-    assert "lab.eu → plant  lab may forward from another machine" in plant("network", "link").stdout
+    assert "lab.eu → plant  lab may forward from another machine" in plant("network", "show").stdout
     lab("network", "link", "remove", "plnt", code=3)
     assert lab("network", "link", "remove", "plant", "--json").json["bridges"] == ["gate"]
     lab("network", "link", "remove", "plant", code=3)
-    (remaining,) = lab("network", "link", "--json").json
+    (remaining,) = lab("network", "show", "--json").json["links"]
     assert (remaining["cluster"], remaining["active"]) == ("plant", False)
     plant("network", "link", "remove", "lab.eu")
-    (leave,) = re.findall("peer (member leave .*)", lab("network", "link").stdout)
-    assert lab("network", "link", "--json").json == []
+    (leave,) = re.findall("peer (member leave .*)", lab("network", "show").stdout)
+    assert lab("network", "show", "--json").json["links"] == []
     lab(*leave.split())
-    assert "leave" not in lab("network", "link").stdout
+    assert "leave" not in lab("network", "show").stdout
 
 
 @pytest.mark.integration
-def test_removing_link_that_was_never_admitted_deletes_it_at_once(
+def test_removing_link_that_was_never_admitted_cancels_its_ticket(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
-    lab("network", "link", "add", str(plant.share), "--as", "gate")
-    assert "peer member leave --as lab@plant" in lab("network", "link", "remove", "plant").stdout
-    assert lab("network", "link", "--json").json == []
+    code = invite_bridge(plant, "lab.eu")
+    plant("network", "link", "remove", "lab.eu")
+    lab("network", "link", "add", str(plant.share), *code, "--as", "gate", code=6)
+    assert lab("network", "show", "--json").json["links"] == []
 
 
 @pytest.mark.integration
@@ -120,14 +111,14 @@ def test_link_add_by_a_steward_creates_a_separate_peer_to_bridge_the_clusters(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
     """A mailbox is not bound by a charter, so it could not be made to withhold items."""
-    for _ in range(2):
-        (command,) = find_admit_commands(plant("network", "link", "add", str(lab.share)).stdout)
-        ends = {end["cluster"]: end for end in plant("network", "link", "--json").json}
-        assert (ends["lab.eu"]["bridge"], ends["plant"]["bridge"]) == ("plant", "lab")
-        assert ends["plant"]["admit_command"] is None
-    lab(*command)
+    link_clusters(plant, lab)
+    ends = {
+        end["cluster"]: end
+        for end in plant("network", "link", "add", str(lab.share), "--json").json
+    }
+    assert (ends["lab.eu"]["bridge"], ends["plant"]["bridge"]) == ("plant", "lab")
     plant("tick", "--all")
-    assert all(end["active"] for end in plant("network", "link", "--json").json)
+    assert all(end["active"] for end in plant("network", "show", "--json").json["links"])
 
 
 @pytest.mark.integration
@@ -138,8 +129,7 @@ def test_link_add_admits_both_directions_if_one_steward_controls_both_clusters(
     lab("network", "create", str(other), "--cluster", "eu", "--parent", str(lab.share))
     result = lab("network", "link", "add", str(other), "--as", "gate")
     assert "another command" not in result.stderr
-    assert not find_admit_commands(result.stdout)
-    assert [end["active"] for end in lab("network", "link", "--json").json] == [True, True]
+    assert [end["active"] for end in lab("network", "show", "--json").json["links"]] == [True, True]
 
 
 def test_link_to_a_cluster_with_the_same_name_is_rejected(lab: ClusterCli, tmp_path: Path) -> None:
@@ -148,17 +138,14 @@ def test_link_to_a_cluster_with_the_same_name_is_rejected(lab: ClusterCli, tmp_p
         "--cluster NAME"
         in lab("network", "link", "add", str(other.share), "--as", "gate", code=2).stderr
     )
-    assert lab("network", "link", "--json").json == []
+    assert lab("network", "show", "--json").json["links"] == []
 
 
 @pytest.mark.integration
 def test_muting_hides_a_topic_peer_or_cluster_and_a_muted_topic_is_not_forwarded(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
-    for command in find_admit_commands(
-        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
-    ):
-        plant(*command)
+    link_clusters(lab, plant, "--as", "gate")
     lab("tick", "--all")
     lab("knowledge", "add", "wages rise", "--topic", "payroll", "--as", "gate")
     lab("knowledge", "mute", "payroll", "--as", "lab")
@@ -191,10 +178,7 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
 
-    (command,) = find_admit_commands(
-        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
-    )
-    plant(*command)
+    link_clusters(lab, plant, "--as", "gate")
     lab("join", str(lab.share), "--name", "ada")
     lab("member", "admit", "ada")
 
@@ -239,10 +223,7 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
 def test_cross_cluster_message_can_be_awaited_and_cancelled_while_queued(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
-    (command,) = find_admit_commands(
-        lab("network", "link", "add", str(plant.share), "--as", "gate").stdout
-    )
-    plant(*command)
+    link_clusters(lab, plant, "--as", "gate")
     lab("tick", "--all")
     lab.share.rename(lab.base / "away")
     queued = lab("send", "pia@plant", "never mind", "--as", "kay").stdout.strip()
@@ -280,7 +261,8 @@ def test_link_to_an_unencrypted_cluster_prints_a_warning(
         "never",
         *options,
     )
-    result = lab("network", "link", "add", str(plant.share), "--as", "gate")
+    code = invite_bridge(plant, "lab.eu")
+    result = lab("network", "link", "add", str(plant.share), *code, "--as", "gate")
     assert ("plant is not encrypted" in result.stderr) == bool(options)
 
 

@@ -170,7 +170,7 @@ def test_short_help_mentions_halt_command(laptop: PeerCli) -> None:
 
 def test_inbox_receives_messages_right_after_rekey_admission(peer: PeerCli) -> None:
     """Every peer that joins with an invitation code goes through this key change."""
-    peer("member", "rekey", "--as", "scout")
+    peer("join", "--rekey", "--as", "scout")
     peer("member", "admit", "scout", "--rekey")
     peer("knowledge", "ask", "what conducts?", *CORE)
     assert "what conducts?" in peer("inbox", "--as", "scout").stdout

@@ -562,7 +562,7 @@ def test_network_page_lists_an_invitation_while_it_is_open(cli: PeerCli, kay: We
     cli("member", "invite", "newcomer")
     cli("tick", "--as", "kay")
     assert "newcomer" in kay.get("/network")
-    cli("member", "invite", "--cancel", "newcomer")
+    cli("member", "revoke", "newcomer")
     cli("tick", "--as", "kay")
     assert "newcomer" not in kay.get("/network")
 

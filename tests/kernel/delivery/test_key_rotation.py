@@ -745,7 +745,7 @@ def test_seventeenth_key_for_a_member_is_rejected(network: FolderNetwork) -> Non
 def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> None:
     """REKEY-1, REKEY-2, JOIN-4."""
     peer: PeerCli = make_cli_network(tmp_path)
-    request = peer("member", "rekey", "--as", "core", "--json").json
+    request = peer("join", "--rekey", "--as", "core", "--json").json
     assert request.keys() == {
         "name",
         "old_fingerprint",
@@ -757,7 +757,7 @@ def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> N
         request["admit_command"]
         == f"peer member admit core --rekey --fingerprint {request['fingerprint']}"
     )
-    assert peer("member", "rekey", "--as", "core", "--json").json == request | {
+    assert peer("join", "--rekey", "--as", "core", "--json").json == request | {
         "already_requested": True
     }
     assert request["fingerprint"] in peer("status", "attention", "--as", "core").stdout
@@ -775,4 +775,4 @@ def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> N
     assert peer("doctor", "--as", "core", "--json").json["ok"]
     peer("member", "admit", "core", "--reuse", "--rekey", code=2)
     assert os.path.exists(peer.get_peer_dir("core") / "key.1")
-    assert "--compromised" in peer("member", "rekey", "--as", "core", "--compromised").stdout
+    assert "--compromised" in peer("join", "--rekey", "--as", "core", "--compromised").stdout

@@ -23,6 +23,7 @@ from soma_registry.git.share import MAX_INLINE_ATTACHMENT_BYTES, GitShare
 from soma_registry.git.url import DEFAULT_REF, parse_git_location
 from tests.support import homes
 from tests.support.git_team import INIT_OPTIONS, make_machine
+from tests.support.links import invite_bridge
 
 LARGE_CONTENT = os.urandom(2 * MAX_INLINE_ATTACHMENT_BYTES)
 
@@ -179,7 +180,11 @@ def test_link_reports_a_failed_login(team, tmp_path: Path, https_server) -> None
     team.kay(
         "member", "admit", "bridge", "--fingerprint", joined["fingerprint"], "--network", plant
     )
-    bridge("network", "link", "add", team.url)
+    codes = [
+        *invite_bridge(team.kay, "plant", "--network", team.url),
+        *invite_bridge(team.kay, "team-kay", "--network", plant),
+    ]
+    bridge("network", "link", "add", team.url, *codes)
     https_server.credentials_file.unlink()
     bridge("tick", "--as", "plant", code=5)
 

@@ -18,7 +18,7 @@ from peer.kernel.base.tick_report import TickReport
 from peer.service.daemon.bootstrap import run_daemon
 from peer.service.daemon.waiter import EventWaiter
 from tests.support.faulty_share import Fault, FaultyShare
-from tests.support.links import ClusterCli, find_admit_commands
+from tests.support.links import ClusterCli, link_clusters
 
 pytestmark = pytest.mark.integration
 
@@ -34,11 +34,7 @@ def lab(tmp_path: Path, plant: ClusterCli) -> ClusterCli:
     side = ClusterCli(tmp_path / "lab").create_cluster("lab", "kay")
     side("join", str(side.share), "--name", "gate")
     side("member", "admit", "gate")
-    plant(
-        *find_admit_commands(
-            side("network", "link", "add", str(plant.share), "--as", "gate").stdout
-        )[0]
-    )
+    link_clusters(side, plant, "--as", "gate")
     side("tick", "--as", "gate")
     return side
 

@@ -13,7 +13,7 @@ from soma_protocol.messages import Insight
 from tests.support import homes
 from tests.support.links import (
     ClusterCli,
-    find_admit_commands,
+    invite_bridge,
     make_linked_clusters,
     read_inbox,
     read_inbox_texts,
@@ -42,12 +42,10 @@ def sites(tmp_path: Path) -> tuple[Site, Site]:
         site.create_cluster(cluster, steward)
         site("join", str(site.share), "--name", "gate")
         site("member", "admit", "gate")
+        code = invite_bridge(owner, cluster)
         owner.share.rename(site.stick)
-        (command,) = find_admit_commands(
-            site("network", "link", "add", str(site.stick), "--as", "gate").stdout
-        )
+        site("network", "link", "add", str(site.stick), *code, "--as", "gate")
         site.stick.rename(owner.share)
-        owner(*command)
         owner("tick")
     owner.share.rename(lab_site.stick)
     return lab_site, plant_site
@@ -97,10 +95,12 @@ def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
         assert reports["plant"]["state"] == "outage"
         assert reports["gate"]["seq"]
     into_region, _ = (
-        link for link in plant_site("network", "link", "--json").json if link["cluster"] == "region"
+        link
+        for link in plant_site("network", "show", "--json").json["links"]
+        if link["cluster"] == "region"
     )
     assert re.fullmatch(r"20..-.*", into_region["outage_since"])
-    assert "region is unavailable since 20" in plant_site("network", "link").stdout
+    assert "region is unavailable since 20" in plant_site("network", "show").stdout
     assert "failure" not in plant_site("status", "log", "--as", "plant").stdout
 
 
@@ -156,7 +156,7 @@ def test_stewards_own_peer_reports_unplugged_drive_as_unavailable_without_failin
     site.stick.rename(tmp_path / "pocket")
     assert site("tick", "--all").stdout.count("unavailable:") == 2
     assert "is unavailable" in site("doctor").stdout
-    assert "peer member leave" not in site("network", "link").stdout
+    assert "peer member leave" not in site("network", "show").stdout
 
 
 def test_unused_forwarding_allowance_accumulates_for_at_most_seven_days(

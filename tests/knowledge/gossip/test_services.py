@@ -20,7 +20,7 @@ import pytest
 from peer.kernel.storage.paths import select_identity
 from peer.service.scheduling.service import read_service_status
 from tests.support import scheduler_tools
-from tests.support.links import find_admit_commands
+from tests.support.links import invite_bridge
 from tests.support.peer_cli import PeerCli
 from tests.support.servers.local_nats import LocalNatsServers
 from tests.support.servers.nats_servers import running_servers
@@ -106,8 +106,9 @@ def test_every_insight_reaches_every_cluster_although_a_bridge_is_killed(
     sites = [Site(tmp_path, servers, number) for number in range(CLUSTER_COUNT)]
     for number, site in enumerate(sites[1:], start=1):
         parent = sites[(number - 1) // 2]
-        [command] = find_admit_commands(site.peer("network", "link", "add", parent.url).stdout)
-        parent.peer(*command)
+        code = invite_bridge(parent.peer, site.peer("network", "show", "--json").json["cluster"])
+        site.peer("network", "link", "add", parent.url, *code)
+        parent.peer("tick")
     root, victim = sites[:2]
     early = victim.start_turns(victim.agents[:1])
     wait_for_insights(sites, early)

@@ -131,7 +131,7 @@ def test_setup_asks_for_a_new_code_after_the_first_was_cancelled(
 ) -> None:
     """JOIN-7."""
     server(*invitation)
-    laptop("member", "invite", "--cancel", "server")
+    laptop("member", "revoke", "server")
     server(*invitation, code=6)
     code = laptop("member", "invite", name, "--json").json["code"]
     with pytest.MonkeyPatch.context() as patch:

@@ -22,9 +22,9 @@ from peer.trust.stewards import halts
 from peer.trust.stewards.admission import admit_peer
 from peer.trust.stewards.charters import add_goal
 from peer.trust.stewards.create_network import create_network
-from peer.trust.stewards.invitations import create_invitation
 from peer.trust.stewards.signing import SigningSession
 from peer.trust.stewards.store import FolderArchive
+from peer.trust.stewards.tickets import issue_ticket
 from soma_protocol import canonical
 from soma_protocol.messages import Body, ItemHead, Note, build_item
 from soma_protocol.page import PageHeader, build_page
@@ -133,7 +133,7 @@ class DemoNetwork:
 
     def invite(self, name: str, ttl_ms: int, squad: str) -> str:
         """Have the steward invite a peer to a squad, and return the invitation code."""
-        code = create_invitation(self.signing, name, ttl_ms, squad=squad)
+        code = issue_ticket(self.signing, name, ttl_ms, squad=squad)
         return str(code)
 
     def close(self) -> None:

@@ -45,7 +45,7 @@ def test_invalid_key_pauses_peer_with_one_problem_until_new_key_is_admitted(how:
     (first,) = list_lost_key_problems(network)
     assert first.severity == "critical"
     assert ("retired" if how == "retired" else "compromised") in first.text
-    assert "peer member rekey --as smith" in first.remedy
+    assert "peer join --rekey --as smith" in first.remedy
     network.clock.advance(60_000)
     assert network.tick("smith").state == "paused"
     assert list_lost_key_problems(network) == [first]
@@ -108,7 +108,7 @@ def test_revoked_key_is_reported_by_tick_attention_and_status(tmp_path: Path) ->
     assert "compromised" in result.stderr
     output = peer("status", "attention", "--as", "core").stdout
     assert "compromised" in output
-    assert "peer member rekey --as core" in output
+    assert "peer join --rekey --as core" in output
     assert "compromised" in peer("status", "--as", "core").stdout
     (row,) = peer("status", "attention", "--as", "core", "--json").json
     assert row["kind"] == "revoked_key"

@@ -15,14 +15,15 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance import refresh
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import publish_remote_rosters
+from peer.trust.governance.ticket_codes import TicketCode
 from peer.trust.membership.admitter import admit_joiners
 from peer.trust.membership.tickets import build_request, get_ticket_status, publish_request
 from peer.trust.stewards.admission import absorb_admissions
 from peer.trust.stewards.delegation import revoke_key
-from peer.trust.stewards.invitations import InvitationCode, cancel_invitation, create_invitation
 from peer.trust.stewards.key_rotation import rotate_cluster_key
 from peer.trust.stewards.signing import load_current_roster
 from peer.trust.stewards.squads import set_coordinator, update_squad
+from peer.trust.stewards.tickets import cancel_ticket, issue_ticket
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import HumanNeededError, ShareError, UsageError
 from soma_protocol.file_encryption import FileKey
@@ -49,8 +50,8 @@ class Invitation:
         self.network.tick("core")
         self.code = self.invite()
 
-    def invite(self, **options: Any) -> InvitationCode:
-        return create_invitation(self.signing, "ann", DAY_MS, admitter="core", **options)
+    def invite(self, **options: Any) -> TicketCode:
+        return issue_ticket(self.signing, "ann", DAY_MS, admitter="core", **options)
 
     def build_request(self) -> tuple[LocalPeer, bytes]:
         self.network.holders["ann"] = self.network.holders.get("ann", 0) + 1  # Gives a new key.
@@ -167,7 +168,7 @@ def test_closed_ticket_admits_no_peer(invitation: Invitation, event: str) -> Non
         network.tick("core")
         network.clock.shift_wall_clock(-2 * DAY_MS)
     if event.startswith("cancel"):
-        assert cancel_invitation(invitation.signing, "ann")
+        assert cancel_ticket(invitation.signing, "ann")
     if event == "cancellation hidden":
         network.tick("scout")
         network.memory.remove(get_document_path(load_current_roster(invitation.signing)))
@@ -206,7 +207,7 @@ def test_invalid_request_does_not_use_up_the_ticket(invitation: Invitation, defe
 
 def test_joiner_cannot_take_the_key_of_another_ticket(invitation: Invitation) -> None:
     """TICKET-4: the next roster would list that key twice, and could not be signed."""
-    other = create_invitation(invitation.signing, "bob", DAY_MS, admitter="core")
+    other = issue_ticket(invitation.signing, "bob", DAY_MS, admitter="core")
     _, request = invitation.build_request()
     invitation.forge_admission(
         sign_again(request, invitation.code.signer, other.signer, key=other.signer.key)
@@ -265,7 +266,7 @@ def test_any_member_restores_an_admission(invitation: Invitation, is_damaged: bo
 def test_tick_reads_only_a_sample_of_the_known_admissions(invitation: Invitation) -> None:
     network = invitation.network
     codes = {
-        name: create_invitation(invitation.signing, name, DAY_MS, admitter="core")
+        name: issue_ticket(invitation.signing, name, DAY_MS, admitter="core")
         for name in ("m1", "m2", "m3", "m4")
     }
     for name, code in codes.items():
@@ -332,7 +333,7 @@ def test_cancellation_that_races_an_admission_rotates_the_key(invitation: Invita
     assert invitation.get_key(joiner) is not None
     former = invitation.get_key("core")
     hidden = invitation.hide_files()
-    assert cancel_invitation(invitation.signing, "ann")
+    assert cancel_ticket(invitation.signing, "ann")
     invitation.write_files(hidden)
     assert invitation.get_key() != former
     invitation.assert_locked_out(joiner)

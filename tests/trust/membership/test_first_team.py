@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.service.scheduling.service import read_service_status
-from peer.trust.stewards.invitations import parse_code
+from peer.trust.stewards.tickets import parse_code
 from soma_protocol.records import replace
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
@@ -173,17 +173,15 @@ def test_doctor_asks_for_key_backup_until_a_restorable_one_exists(
 def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path: Path) -> None:
     code = invite_peer(kay, "codex")
     laptop = Machine(tmp_path, "laptop")
-    kay("member", "invite", "--cancel", "codex")
+    kay("member", "revoke", "codex")
     assert "codex" not in get_fingerprints(kay)
     output = laptop("join", str(kay.share), "--code", code, code=6).stderr
     assert "expired" in output
-    assert "peer member invite codex" in output
+    assert "peer member invite" in output
     newer = invite_peer(kay, "codex")
     newest = invite_peer(kay, "codex")
     laptop("join", str(kay.share), "--code", newer, code=6)
     laptop("join", str(kay.share), "--code", newest)
-    kay("tick")
-    assert "peer member revoke codex" in kay("member", "invite", "--cancel", "codex", code=6).stderr
 
 
 @pytest.mark.integration

@@ -13,7 +13,7 @@ from peer.kernel.base.clock import SystemClock, SystemEntropy
 from peer.trust.membership import join, pending_join
 from peer.trust.membership.join import JoinResult
 from peer.trust.membership.pending_join import JoinRefusedError
-from peer.trust.stewards.invitations import parse_code
+from peer.trust.stewards.tickets import parse_code
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import UsageError
 from tests.support.daemon_process import DaemonProcess
@@ -160,7 +160,7 @@ def test_expired_code_fails_although_the_joiners_clock_is_set_back(
     team.kay("send", "scout", "hello", code=3)
 
 
-@pytest.mark.parametrize("command", ["invite --cancel scout", "revoke scout"])
+@pytest.mark.parametrize("command", ["revoke scout"])
 def test_cancelling_does_not_first_admit_the_waiting_joiner(team: Team, command: str) -> None:
     """JOIN-7, JOIN-12."""
     team.join(team.first)

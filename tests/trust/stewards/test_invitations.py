@@ -140,7 +140,7 @@ def test_pending_request_for_a_new_key_survives_a_network_move(kay: PeerCli) -> 
     fingerprint = ann("join", str(kay.share), "--name", "ann", "--json").json["fingerprint"]
     kay("member", "admit", "ann", "--fingerprint", fingerprint)
     ann("tick")
-    requested = ann("member", "rekey", "--json").json["fingerprint"]
+    requested = ann("join", "--rekey", "--json").json["fingerprint"]
     kay("network", "move", "new")
     ann("tick")
     kay("member", "admit", "ann", "--rekey")

@@ -1,4 +1,4 @@
-"""Format the JSON form of a cluster report for `peer network clusters` and the dashboard."""
+"""Format the JSON form of a cluster report for `peer network show` and the dashboard."""
 
 from __future__ import annotations
 
@@ -29,8 +29,6 @@ def format_cluster_report(report: Row) -> Iterator[str]:
         for cluster in clusters
     ]
     yield from output.format_table(header, rows)
-    if len(clusters) == 1:
-        yield "No other clusters; `peer network link add DIR` links yours with the one in DIR"
     for title, lines in list_sections(report):
         yield ""
         yield from map(output.bold, _wrap_text(title, ""))

@@ -31,7 +31,7 @@ Confirmation = Literal["confirmed", "partial", "unconfirmed", "independent"]
 
 @record
 class ClusterStatus(JsonModel):
-    """One cluster, as shown by `peer network clusters`.
+    """One cluster, as shown by `peer network show`.
 
     Attributes:
         summary: `local` for the peer's own cluster; `current`; `stale` if its renewal is overdue;

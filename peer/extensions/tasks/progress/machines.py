@@ -41,7 +41,7 @@ def find_absence(peer: LocalPeer, name: str, submitter: str = "") -> Progress | 
     """
     if "@" in name:
         reason = f"{name} is in another cluster, whose heartbeats do not arrive here"
-        return Progress("unknown", "other_cluster", name, reason, "see `peer network clusters`")
+        return Progress("unknown", "other_cluster", name, reason, "see `peer network show`")
     address = peer.full_address(name)
     if get_authorization(peer).get_halts_for(address):
         remedy = "a steward can run `peer resume`"

@@ -42,10 +42,10 @@ def command(
     no_passphrase: bool,
     passphrase_file: str | None,
 ) -> None:
-    """Create a network in DIR, with you as its steward and a mailbox that syncs automatically.
+    """Create a network in DIR, with an inbox for you that syncs automatically.
 
     DIR is a new or empty folder that all your machines can reach, or the URL of a private git
-    repository; it defaults to the current folder. The steward's key controls membership. You are
+    repository; it defaults to the current folder. You get the key that admits members, and are
     asked for a passphrase if the system has no keychain to protect it.
     """
     share = parse_shared_folder(dir or invocation.network or ".")
@@ -70,6 +70,6 @@ def _format_network(network: dict[str, Any]) -> Iterator[str]:
     steward = network["steward"]
     yield f"created the network {output.bold(network['cluster'])} in {network['share']}"
     schedule = f" that syncs {describe_cron(network['every'])}" if network["every"] else ""
-    yield f"you are {steward}, its steward, with an inbox{schedule}: `peer inbox --as {steward}`"
-    yield "only your key can admit or halt peers; back it up: `peer steward backup DIR`"
-    yield "next, for each other machine: peer member invite NAME"
+    yield f"you are {steward}, with an inbox{schedule}: `peer inbox`"
+    yield "next, add an agent: peer agent add NAME DIR"
+    yield "or another machine: peer member invite NAME"

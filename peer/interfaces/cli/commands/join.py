@@ -28,28 +28,32 @@ from peer.service.scheduling.install import (
     describe_cron,
 )
 from peer.trust.governance.ticket_codes import is_code
-from peer.trust.membership.join import JoinResult, join_by_code, join_network
+from peer.trust.membership.join import JoinResult, join_by_code, join_network, request_new_key
 from peer.trust.membership.pending_join import check_join
+from soma_protocol import wire
 from soma_protocol.errors import HomeError, ShareError, UsageError, WrongShareError
 from soma_protocol.records import replace
 from soma_registry.layout import MARKER
+
+_ADMIT_STEP = "next, on the machine that admits members:"
 
 
 @click.command(
     cls=PeerCommand,
     examples=[
-        "peer join /mnt/team/soma_network --name core",
-        "peer join DIR --name core --root abcde-fghi-jklm-nopqr-stuv-wxyz",
         "peer join --code CODE",
-        "peer join --code CODE --every 1h",
+        "peer join /mnt/team/peers --name core",
+        "peer join DIR --name core --fingerprint abcde-fghi-jklm-nopqr-stuv-wxyz",
+        "peer join --rekey --compromised",
     ],
 )
 @click.argument("dir", required=False)
 @click.option("--name", metavar="NAME", help="Name of the peer: a-z, 0-9 and -")
-@click.option("--root", metavar="FP", help="Root fingerprint of the network, from a steward")
+@click.option("--fingerprint", "root", metavar="FP", help="The network's, from `peer network show`")
 @CODE_OPTION
 @EVERY_OPTION
-@click.option("--rekey", is_flag=True, help="Request a new key because NAME lost its home")
+@click.option("--rekey", is_flag=True, help="Ask to be admitted again, with a new key")
+@click.option("--compromised", is_flag=True, help="With --rekey: the old key may have been stolen")
 def command(
     invocation: Invocation,
     *,
@@ -59,18 +63,26 @@ def command(
     code: str | None,
     every: str | None,
     rekey: bool,
+    compromised: bool,
 ) -> None:
     """Add a peer on this machine and ask to be admitted to the network in DIR.
 
-    DIR is a shared folder, a git URL or a NATS URL.
-
-    With --root, only that network is accepted; otherwise the one in DIR is trusted on first use.
-    Joining again is safe: it keeps the key and updates the location of DIR.
+    DIR is a shared folder, a git URL or a NATS URL. With --fingerprint or a code, only that network
+    is accepted; otherwise the one in DIR is trusted on first use. Joining again is safe: it keeps
+    the key and updates the location of DIR.
 
     Without --name, a terminal asks for an invitation code. With a code, DIR defaults to the current
     folder, and the inviter's machine admits the peer: within seconds while it is on, and otherwise
-    later by itself. Automatic syncs are scheduled only with a code, --rekey or --every.
+    later by itself. Automatic syncs are scheduled only with a code, for a lost home, or by --every.
+
+    --rekey alone replaces this machine's key, which stays in use until the new one is admitted;
+    nothing is lost. If the home and its key are gone, give DIR and --name too.
     """
+    if rekey and not (dir or name or root or code or every):
+        _rekey(invocation, is_compromised=compromised)
+        return
+    if compromised:
+        raise UsageError("--compromised needs the old key", "run `peer join --rekey --compromised`")
     if dir is not None and is_code(dir):
         raise UsageError(
             f"the argument is an invitation code, not a folder; use `peer join --code {dir}`"
@@ -79,7 +91,7 @@ def command(
         code = "-"
     if code is not None:
         if name or root or rekey:
-            raise UsageError("--code sets the name and network; remove --name, --root and --rekey")
+            raise UsageError("--code sets the name and network; remove the other options")
         share = parse_shared_folder(dir or invocation.network or _require_current_network())
         _join_by_code(invocation, share, code, every)
         return
@@ -102,6 +114,23 @@ def command(
     cron = schedule_new_peer(invocation, joined.identity, every) if every or rekey else None
     output.print_committed(
         invocation, _join_to_json(joined) | {"every": cron}, lambda: _format_join(joined, cron)
+    )
+
+
+def _rekey(invocation: Invocation, *, is_compromised: bool) -> None:
+    """Request a new key for a peer of this home."""
+    result = request_new_key(invocation.open_context(), is_compromised=is_compromised)
+    option = "--compromised" if is_compromised else "--rekey"
+    admit_command = f"peer member admit {result.name} {option} --fingerprint {result.fingerprint}"
+    verb = "already requested" if result.already_requested else "requested"
+    lines = [
+        f"{output.bold(result.name)} {verb} a new key  {result.fingerprint}",
+        f"  until the new key is admitted, the peer uses the old key {result.old_fingerprint}",
+        f"{_ADMIT_STEP} {admit_command}",
+        f"then: peer tick --as {result.name}",
+    ]
+    output.print_committed(
+        invocation, wire.dump(result) | {"admit_command": admit_command}, lines.copy
     )
 
 
@@ -178,9 +207,9 @@ def _format_join(
         else:
             if joined.pending is None:
                 yield f"next: peer inbox --as {name}"
-            yield "to add this machine's agents, the sandbox and the service: peer setup"
+            yield "to add this machine's agents and the service: peer setup"
     else:
         if cron:
-            yield f"syncs {describe_cron(cron)} once a steward admits the peer"
+            yield f"syncs {describe_cron(cron)} once the peer is admitted"
             yield "to run agents here after that: `peer setup`"
-        yield f"next, a steward runs: {joined.admit_command}"
+        yield f"{_ADMIT_STEP} {joined.admit_command}"

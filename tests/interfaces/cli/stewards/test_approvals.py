@@ -187,7 +187,7 @@ def test_escalation_appears_in_steward_items_and_inbox(network: TwoHomeNetwork) 
     """BOX-4."""
     kay = network.kay
     core = network.core
-    fingerprint = core("member", "rekey", "--json").json["fingerprint"]
+    fingerprint = core("join", "--rekey", "--json").json["fingerprint"]
     core("tick")
     kay("tick")
     (row,) = kay("status", "attention", "--as", "kay", "--json").json

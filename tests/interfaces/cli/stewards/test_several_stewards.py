@@ -86,13 +86,13 @@ def test_revoked_key_cannot_be_readmitted_or_endorse_a_new_key(peer: PeerCli) ->
     thief = PeerCli(peer.base / "thief")
     shutil.copytree(peer.home / "peers", thief.home / "peers")
     peer("member", "revoke", "core", "--reason", "its laptop was stolen")
-    assert "peer member rekey --as core" in peer("member", "admit", "core", code=2).stderr
-    thief("member", "rekey", "--as", "core", env={"PEER_NETWORK": str(peer.share)})
+    assert "peer join --rekey --as core" in peer("member", "admit", "core", code=2).stderr
+    thief("join", "--rekey", "--as", "core", env={"PEER_NETWORK": str(peer.share)})
     assert (
         "peer member admit core --rekey --fingerprint"
         in peer("member", "admit", "core", "--rekey", code=6).stderr
     )
-    fresh = peer("member", "rekey", "--as", "core", "--json").json["fingerprint"]
+    fresh = peer("join", "--rekey", "--as", "core", "--json").json["fingerprint"]
     result = peer("member", "admit", "core", "--rekey", "--fingerprint", fresh)
     assert "signatures are invalid" in result.stderr
     peer("tick", "--as", "core")
@@ -123,7 +123,7 @@ def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) 
     peer("steward", "reset", "--drop", "nobody", code=3)
     fake = "abcde-fghi-jklm-nopqr-stuv-wxyz"
     create = ("steward", "create", str(peer.share), "--name", BOB, "--no-passphrase")
-    run_as(peer, BOB, *create, "--root", fake, code=5)
+    run_as(peer, BOB, *create, "--fingerprint", fake, code=5)
     assert sorted(path.name for path in peer.share.glob("charter/*")) == before
 
 

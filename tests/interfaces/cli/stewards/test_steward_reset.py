@@ -198,7 +198,7 @@ def test_suggested_commands_replace_the_mailbox_key_of_a_second_cluster(team: Te
     assert reset["exposed_peers"] == ["core@lab", "kay@dock", "kay@lab"]
     before = team.run("kay", "status --json --as kay@dock").json["fingerprint"]
 
-    for line in team.run("kay", "member rekey --compromised --as kay@dock").stdout.splitlines():
+    for line in team.run("kay", "join --rekey --compromised --as kay@dock").stdout.splitlines():
         if command := line.partition(": peer ")[2]:
             team.run("kay", command)
 
@@ -259,13 +259,22 @@ def test_pinned_root_and_stewards_own_root_win_over_a_rival_with_a_lower_hash(te
     )
     code = team.run(owner, "member invite invited --json").json["code"]
     team.run("invited", "join", team.net, "--code", code)
-    joined = team.run("pinned", "join --json", team.net, "--name", "pinned", "--root", root).json
+    joined = team.run(
+        "pinned", "join --json", team.net, "--name", "pinned", "--fingerprint", root
+    ).json
     team.run(owner, "member admit pinned --fingerprint", joined["fingerprint"])
     team.run("pinned", "tick", code=None)
     for home in (owner, "invited", "pinned"):
         assert [goal["id"] for goal in team.show(home)["goals"]] == [owner]
     team.run("late", "join", team.net, "--name", "late", code=5)
-    team.run("late", "join", team.net, "--name", "late", "--root", first_root, code=5)
+    team.run("late", "join", team.net, "--name", "late", "--fingerprint", first_root, code=5)
     team.run(
-        "late", "join", str(team.base / f"net-{thief}"), "--name", "late", "--root", root, code=5
+        "late",
+        "join",
+        str(team.base / f"net-{thief}"),
+        "--name",
+        "late",
+        "--fingerprint",
+        root,
+        code=5,
     )

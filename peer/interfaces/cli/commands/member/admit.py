@@ -27,7 +27,7 @@ from soma_protocol.errors import UsageError
 
 @group.command(
     "admit",
-    short_help="As a steward, make a peer a member.",
+    short_help="Make a peer that has joined a member.",
     examples=[
         "peer member admit",
         "peer member admit core",
@@ -39,7 +39,7 @@ from soma_protocol.errors import UsageError
 )
 @click.argument("name", required=False)
 @click.option("--fingerprint", metavar="FP", help="The key's fingerprint, as reported by its owner")
-@click.option("--rekey", is_flag=True, help="Replace the peer's key after `peer member rekey`")
+@click.option("--rekey", is_flag=True, help="Replace the peer's key after `peer join --rekey`")
 @click.option(
     "--compromised",
     is_flag=True,

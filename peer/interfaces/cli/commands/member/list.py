@@ -46,7 +46,7 @@ def command(invocation: Invocation) -> None:
 def _format_peers(neighbours: list[Neighbour]) -> Iterator[str]:
     """Yield a table of the other members."""
     if not neighbours:
-        yield "No other members yet; a steward can add one with `peer member invite NAME`"
+        yield "No other members yet; add one with `peer member invite NAME`"
         return
     header = ("NAME", "STATE", "LAST SEEN", "DOING", "REPUTATION")
     extra_cells = [(f"{neighbour.reputation:.2f}",) for neighbour in neighbours]

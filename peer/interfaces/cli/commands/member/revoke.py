@@ -53,7 +53,8 @@ def command(
 ) -> None:
     """Revoke the keys of WHO within SCOPE. This cannot be undone.
 
-    WHO is a member, an unused invitation, a pool, a delegated steward or a key. A member's items still in transit
+    WHO is a member, an unused invitation, a pool, a delegated steward or a key.
+    A member's items still in transit
     become invalid, and the private data that it had received is listed. The
     agents that it hosts are revoked with it.
 

@@ -5,6 +5,6 @@ from peer.interfaces.cli.groups import PackageGroup
 group = PackageGroup(
     __name__,
     __doc__,
-    examples=["peer network create DIR --cluster lab --steward kay", "peer network show"],
+    examples=["peer network show", "peer network move /mnt/team"],
     main_module="folder",
 )

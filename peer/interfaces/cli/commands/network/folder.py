@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import click
 
+from peer.interfaces.api.links import list_links_with_agents
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.network import group
 from peer.interfaces.cli.invocation import Invocation
@@ -24,15 +26,19 @@ from peer.interfaces.cli.signing import (
     root_key_option,
 )
 from peer.interfaces.formatting import output
+from peer.interfaces.formatting.links import format_links, format_unused_bridges
 from peer.interfaces.formatting.stewards import format_stewards
+from peer.interfaces.views.hooks import ViewHooks
 from peer.kernel.base.text import format_count, format_minute
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import quote_argument
+from peer.knowledge.gossip.status import list_unused_bridges
 from peer.trust.governance.pinning import format_root_fingerprint
 from peer.trust.membership.join import create_cluster_with_mailbox, mark_share_removable
 from peer.trust.stewards.confirmations import ConfirmationStatus, describe_confirmations
 from peer.trust.stewards.create_network import CreatedNetwork, check_not_a_network
 from peer.trust.stewards.move_network import move_network
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import describe_halt
 
 
@@ -69,7 +75,7 @@ def create_network(
     no_passphrase: bool,
     passphrase_file: str | None,
 ) -> None:
-    """Create a network in DIR, with you as its steward.
+    """Create a network or another cluster in DIR, without scheduling anything.
 
     DIR is a new or empty folder. Stewards are the people whose keys sign for a network: only they
     can admit peers, set goals and issue halts. You also get a mailbox that peers can write to. You
@@ -133,7 +139,7 @@ def _create_subcluster(
 def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
     """Yield a summary of the new network and the commands that add a peer."""
     yield f"created the network {output.bold(summary['cluster'])} in {summary['share']}"
-    yield f"  root     {summary['root']}"
+    yield f"  network  {summary['root']} (its fingerprint)"
     yield f"  steward  {summary['steward']}, whose key is in {summary['key']}"
     if not summary["encrypted"]:
         yield "           (unencrypted: anyone who can read it can sign for the network)"
@@ -144,28 +150,46 @@ def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
         network_option = f" --network {quote_argument(summary['share'])}"
     yield f"  mailbox  {mailbox}; read your messages: peer inbox --as {mailbox}"
     yield "next, for each peer:"
-    yield f"  peer join {quote_argument(summary['share'])} --name core --root {summary['root']}"
+    yield f"  peer join {quote_argument(summary['share'])} --name core --fingerprint {summary['root']}"
     yield f"  peer member admit core{network_option}"
 
 
 @group.command("show", examples=["peer network show", "peer network show --json"])
 def show_network(invocation: Invocation) -> None:
-    """Show the stewards, goals, members and halts of a network.
+    """Show the members, goals, halts and links of a network.
 
-    A steward's home reads the shared folder. A peer's home shows the state of its last tick. With
-    --network, anyone who can read the folder can view it without joining.
+    The machine that admits members reads the shared folder. Any other shows the state of its last
+    tick. With --network, anyone who can read the folder can view it without joining.
     """
     summary = load_network_summary(invocation)
-    output.print_result(invocation, summary, lambda: _format_network(summary))
+    links = [
+        end
+        for end in list_links_with_agents(invocation.home)
+        if summary["cluster"] in (end.source, end.cluster)
+    ]
+    lines = [
+        *_format_network(summary, has_links=bool(links)),
+        *format_links(links),
+        *format_unused_bridges(list_unused_bridges(invocation.home)),
+    ]
+    summary["links"] = [end.to_json() for end in links]
+    with suppress(NotFoundError, UsageError):  # The home may have no single peer to view them from.
+        for hooks in list_hooks(ViewHooks) if links else ():
+            fields, own_lines = hooks.describe_clusters(invocation.open_context())
+            summary |= fields
+            lines += own_lines
+    output.print_result(invocation, summary, lines.copy)
 
 
-def _format_network(summary: dict[str, Any]) -> Iterator[str]:
-    """Yield the lines of `peer network show`."""
+def _format_network(summary: dict[str, Any], *, has_links: bool) -> Iterator[str]:
+    """Yield the lines about one cluster. Who may sign matters only once there are other people."""
     yield f"{output.bold(summary['cluster'])}  {summary['share']}"
+    yield f"  network  {summary['root']} (its fingerprint)"
     yield f"  files    {'encrypted' if summary['encrypted'] else 'not encrypted'}"
-    yield from format_stewards(summary)
-    for mailbox in summary["mailboxes"]:
-        yield f"  mailbox  {mailbox['name']}  {mailbox['fingerprint'] or 'no active key'}"
+    machines = [row for row in (*summary["members"], *summary["mailboxes"]) if not row["host"]]
+    has_delegates = any(grant["delegated"] for grant in summary["grants"])
+    if has_links or has_delegates or max(len(machines), len(summary["stewards"])) > 1:
+        yield from format_stewards(summary)
     for halt in summary["halts"]:
         reason = f": {output.sanitize_line(halt['reason'])}" if halt["reason"] else ""
         yield output.style_error(
@@ -181,10 +205,9 @@ def _format_network(summary: dict[str, Any]) -> Iterator[str]:
     for goal in summary["goals"]:
         scope_note = "" if goal["scope"] == "*" else f" ({goal['scope']})"
         yield f"  goal     {goal['id']}{scope_note}: {output.sanitize_line(goal['text'])}"
-    yield f"  {format_count(len(summary['members']), 'member')}"
-    rows = [
-        (member["name"], member["fingerprint"] or "no active key") for member in summary["members"]
-    ]
+    members = (*summary["mailboxes"], *summary["members"])
+    yield f"  {format_count(len(members), 'member')}"
+    rows = [(member["name"], member["fingerprint"] or "no active key") for member in members]
     for text in output.format_table(("NAME", "FINGERPRINT"), rows) if rows else ():
         yield f"    {text}"
     if summary["unmoved_members"]:

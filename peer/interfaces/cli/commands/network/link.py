@@ -1,4 +1,4 @@
-"""`peer network link`: manage the links over which clusters gossip knowledge and route messages."""
+"""`peer network show`: manage the links over which clusters gossip knowledge and route messages."""
 
 from __future__ import annotations
 
@@ -176,7 +176,7 @@ def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | Non
     local_cluster = signing.identity.cluster
     if not names:
         raise NotFoundError(
-            f"{local_cluster} has no link with {cluster}; run `peer network link` to list its links"
+            f"{local_cluster} has no link with {cluster}; run `peer network show` to list its links"
         )
     revoked = [
         name for name in list_foreign_guests(signing, names) if _offer_revocation(signing, name)

@@ -53,13 +53,13 @@ DEFAULT_DELEGATED_ROLES = ("roster", "order", "approval")
 @group.command(
     "create",
     examples=[
-        "peer steward create DIR --name ann --root FP",
+        "peer steward create DIR --name ann --fingerprint FP",
         "peer steward create DIR --name ann --passphrase-file F",
     ],
 )
 @click.argument("dir")
 @click.option("--name", required=True, metavar="NAME", help="Your name as a steward")
-@click.option("--root", metavar="FP", help="Root fingerprint, from an existing steward")
+@click.option("--fingerprint", "root", metavar="FP", help="The network's, from `peer network show`")
 @new_passphrase_options
 def create_steward_key(
     invocation: Invocation,

@@ -96,7 +96,7 @@ def reset_stewards(
     ]
     if local_peers:
         lines.append("a thief who copied this home can still act as its peers; replace their keys:")
-        lines += [f"  peer member rekey --compromised --as {address}" for address in local_peers]
+        lines += [f"  peer join --rekey --compromised --as {address}" for address in local_peers]
     if catalog.effective.halts:
         lines.append("a halt or pause is still in effect; lift it with `peer resume`")
     output.print_committed(invocation, value, lambda: lines)
