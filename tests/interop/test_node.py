@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.trust.stewards.tickets import parse_code
+from peer.trust.governance.ticket_codes import parse_code
 from tests.interop.node import NODE_MARKS, make_node_network, run_node
 from tests.support.network import open_folder_peer
 from tests.support.peer_cli import PeerCli

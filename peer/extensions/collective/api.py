@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from peer.extensions.collective.regions.refresh import refresh_summaries
-from peer.extensions.collective.regions.report import ClusterReport, build_cluster_report
+from peer.extensions.collective.regions.report import (
+    ClusterReport,
+    read_cluster_report,
+)
 from peer.extensions.collective.voting.proposals import (
     ProposalStatus,
     is_shown_to_agents,
@@ -17,9 +19,6 @@ from peer.extensions.collective.voting.publishing import (
 )
 from peer.interfaces.api.peer import Peer
 from peer.kernel.mail.send import Sent
-from soma_protocol.cache import enable_cache
-
-_CACHE_ENTRIES = 4_096  # The routes to many clusters share the rosters of their first hops.
 
 
 class Votes:
@@ -84,8 +83,5 @@ class Regions:
         Args:
             offline: Do not read the shared folder.
         """
-        self.peer.warning = None
-        with enable_cache(_CACHE_ENTRIES):
-            if not offline and not refresh_summaries(self.peer.local):
-                self.peer.warning = "could not read the latest summaries; check with `peer status`"
-            return build_cluster_report(self.peer.local)
+        report, self.peer.warning = read_cluster_report(self.peer.local, offline=offline)
+        return report

@@ -32,6 +32,15 @@ def _list_open_proposals(peer: LocalPeer) -> list[ProposalStatus]:
 class VoteViewHooks(ViewHooks):
     """The votes of the team and of its regions."""
 
+    def describe_clusters(self, peer: LocalPeer) -> tuple[Row, Iterable[str]]:
+        """Return the health, critical alerts and spending of every reachable cluster."""
+        from peer.extensions.collective.regions.formatting import format_cluster_report
+        from peer.extensions.collective.regions.report import read_cluster_report
+
+        report, warning = read_cluster_report(peer)
+        fields = report.to_json()
+        return fields, ["", *format_cluster_report(fields), *filter(None, [warning])]
+
     def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterator[ActionItem]:
         """Yield an item for each proposal that awaits this peer's vote."""
         for vote in _list_open_proposals(peer):

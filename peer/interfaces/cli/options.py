@@ -40,7 +40,6 @@ _AGENT_COMMANDS = {
     "config": "schedule",
     "config schedule": "show",
     "knowledge": "add ask dispute endorse experts feed list retract search show",
-    "member": "list reputation",
     "message": "alert cancel erase outbox reply save show thread trace",
     "network": "show",
     "squad": "list",

@@ -20,7 +20,6 @@ from peer.simulation.rng import SeededRng
 from peer.simulation.steward import SimulatedSteward
 from peer.trust.membership.join import register_peer
 from peer.trust.stewards.admission import (
-    add_linked_root,
     apply_card,
     fetch_applicant_card,
     sign_next_roster,
@@ -30,7 +29,7 @@ from peer.trust.stewards.charters import sign_draft
 from peer.trust.stewards.signing import get_roster_and_draft
 from soma_protocol.governance.documents import Goal
 from soma_protocol.records import replace
-from soma_protocol.signing import Signer, root_fingerprint
+from soma_protocol.signing import Signer, normalize_fingerprint, root_fingerprint
 
 MAX_OPEN_HOMES = 128  # Each takes 3 MB, and several times that in a large network.
 # Peers tick in rotation, so if their homes do not all fit, keeping many open gains nothing.
@@ -153,7 +152,7 @@ class SimulatedCluster:
         """Sign one roster that admits peers, and pins the roots of clusters, given by name."""
         current, draft = get_roster_and_draft(self._signing, self._signing.load_catalog())
         for cluster, root in linked_roots.items():
-            draft = replace(draft, linked=add_linked_root(draft, cluster, root))
+            draft = draft.with_link(cluster, normalize_fingerprint(root), None)
         members = [*draft.members]
         for node in nodes:
             card = fetch_applicant_card(self._signing, node.peer.name)

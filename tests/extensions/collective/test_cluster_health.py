@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from peer import Peer
+from peer.extensions.collective.api import Regions
 from tests.support.peer_cli import PeerCli
 
 
@@ -12,4 +14,5 @@ def test_unused_invitation_does_not_degrade_the_cluster(tmp_path: Path) -> None:
     peer("init", str(peer.share), "--no-passphrase", "--every", "never")
     peer("member", "invite", "server", "--mine")
     peer("tick")
-    assert peer("network", "show", "--json").json["clusters"][0]["health"] == "ok"
+    with Peer.open(home=str(peer.home)) as opened:
+        assert Regions(opened).clusters().to_json()["clusters"][0]["health"] == "ok"

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.service.scheduling.service import read_service_status
-from peer.trust.stewards.tickets import parse_code
+from peer.trust.governance.ticket_codes import parse_code
 from soma_protocol.records import replace
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until

@@ -10,10 +10,10 @@ import pytest
 
 from peer.kernel.base import lock
 from peer.kernel.base.clock import SystemClock, SystemEntropy
+from peer.trust.governance.ticket_codes import parse_code
 from peer.trust.membership import join, pending_join
 from peer.trust.membership.join import JoinResult
 from peer.trust.membership.pending_join import JoinRefusedError
-from peer.trust.stewards.tickets import parse_code
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import UsageError
 from tests.support.daemon_process import DaemonProcess

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal
 
+from peer.extensions.collective.regions.refresh import refresh_summaries
 from peer.extensions.collective.regions.summarize import build_summary, list_cluster_orders
 from peer.extensions.collective.summaries import ClusterDirectory, is_stale, iter_rejections
 from peer.extensions.collective.wire.summary import Summary, Totals, list_links
@@ -18,6 +19,7 @@ from peer.kernel.base.text import JsonModel, Row, format_timestamp
 from peer.trust.governance.authorization import get_authorization, get_effective_documents
 from peer.trust.governance.remote_members import MAX_REMOTE_CLUSTERS
 from soma_protocol import DAY_MS, wire
+from soma_protocol.cache import enable_cache
 from soma_protocol.governance.documents import Order, scope_contains
 from soma_protocol.records import record
 
@@ -27,6 +29,7 @@ RESUME_LISTED_MS = DAY_MS
 SummaryState = Literal["local", "current", "stale", "missing", "unverified"]
 Health = Literal["ok", "degraded", "critical", "halted", "unknown"]
 Confirmation = Literal["confirmed", "partial", "unconfirmed", "independent"]
+_CACHE_ENTRIES = 4_096  # The routes to many clusters share the rosters of their first hops.
 
 
 @record
@@ -99,6 +102,16 @@ class ClusterReport(JsonModel):
 
     clusters: tuple[ClusterStatus, ...]
     orders: tuple[OrderStatus, ...]
+
+
+def read_cluster_report(
+    peer: LocalPeer, *, offline: bool = False
+) -> tuple[ClusterReport, str | None]:
+    """Read the latest summaries unless `offline`; return the report, and a warning on failure."""
+    with enable_cache(_CACHE_ENTRIES):
+        is_current = offline or refresh_summaries(peer)
+        warning = "could not read the latest summaries; check with `peer status`"
+        return build_cluster_report(peer), None if is_current else warning
 
 
 def build_cluster_report(peer: LocalPeer) -> ClusterReport:

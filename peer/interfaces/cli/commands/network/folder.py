@@ -150,7 +150,8 @@ def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
         network_option = f" --network {quote_argument(summary['share'])}"
     yield f"  mailbox  {mailbox}; read your messages: peer inbox --as {mailbox}"
     yield "next, for each peer:"
-    yield f"  peer join {quote_argument(summary['share'])} --name core --fingerprint {summary['root']}"
+    share = quote_argument(summary["share"])
+    yield f"  peer join {share} --name core --fingerprint {summary['root']}"
     yield f"  peer member admit core{network_option}"
 
 

@@ -3,24 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Annotated
 
-import click
-
-from peer.interfaces.cli.arguments import reason_option, require_single_line
-from peer.interfaces.cli.commands.member import group
-from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.arguments import require_single_line
 from peer.interfaces.cli.signing import (
-    open_signing,
     parse_scope,
-    passphrase_option,
 )
 from peer.interfaces.formatting import output
+from peer.interfaces.operation import Param, Result, operation
 from peer.interfaces.views.revocation import (
     build_revocation_report,
     list_names_to_review,
     list_orphaned_squads,
 )
-from peer.kernel.base.text import format_count
+from peer.kernel.base.text import Row, format_count
 from peer.kernel.storage.paths import is_git_url
 from peer.trust.stewards.catalog import DocumentCatalog
 from peer.trust.stewards.confirmations import describe_confirmations
@@ -33,24 +29,21 @@ from soma_protocol.errors import UsageError
 from soma_protocol.names import describe_scope, get_worker_pool
 
 
-@group.command(
-    "revoke",
+@operation(
+    "member revoke",
+    signs=True,
     examples=[
         'peer member revoke core --reason "its laptop was stolen"',
         "peer member revoke ann '*.eu'",
     ],
 )
-@click.argument("subject", metavar="WHO")
-@click.argument("scope_", metavar="[SCOPE]", required=False)
-@reason_option()
-@passphrase_option
-def command(
-    invocation: Invocation,
-    subject: str,
-    scope_: str | None,
-    reason: str,
-    passphrase_file: str | None,
-) -> None:
+def revoke(
+    signing: SigningSession,
+    subject: Annotated[str, Param(metavar="WHO")],
+    scope: str | None = None,
+    *,
+    reason: Annotated[str, Param(is_text=True)] = "",
+) -> Result[Row]:
     """Revoke the keys of WHO within SCOPE. This cannot be undone.
 
     WHO is a member, an unused invitation, a pool, a delegated steward or a key.
@@ -64,14 +57,19 @@ def command(
 
     WHO needs a new key to return. To change the keys of the root stewards, use `peer steward
     rotate`.
+
+    Args:
+        signing: The steward's session.
+        subject: WHO.
+        scope: A cluster or region, by default that of WHO.
+        reason: The reason, visible to all members.
     """
     reason = require_single_line(reason, "the reason")
-    signing = open_signing(invocation, passphrase_file)
-    if scope_ is None and _revoke_invitation(invocation, signing, subject):
-        return
+    if scope is None and (cancelled := _cancel_ticket(signing, subject)):
+        return cancelled
     before = signing.load_catalog()
     keys, default_scope = resolve_keys(signing, before, subject)
-    resolved_scope = parse_scope(scope_) if scope_ else default_scope
+    resolved_scope = parse_scope(scope) if scope else default_scope
     agents = list_hosted_agents(signing, keys, resolved_scope)
     digests = revoke_keys(signing, keys, resolved_scope, reason, agents)
     fingerprints = [format_key_fingerprint(key) for key in keys]
@@ -123,7 +121,7 @@ def command(
         if is_encrypted(after):
             lines.append("until a peer confirms, the revoked key can read what that peer publishes")
         lines.append("to see which peers have confirmed the revocation: peer network show")
-    output.print_committed(invocation, value, lines.copy)
+    return Result(value, lines)
 
 
 def _format_names_to_review(names: list[str]) -> Iterator[str]:
@@ -138,8 +136,8 @@ def _format_orphaned_squads(squads: list[str]) -> Iterator[str]:
         yield f"  name another with `peer squad coordinator {squad} NAME`"
 
 
-def _revoke_invitation(invocation: Invocation, signing: SigningSession, subject: str) -> bool:
-    """Cancel a pool or an unused invitation; return whether there was one."""
+def _cancel_ticket(signing: SigningSession, subject: str) -> Result[Row] | None:
+    """Cancel a pool or an unused invitation, or return None if there is none."""
     cluster = signing.identity.cluster
     name = subject.removesuffix(f"@{cluster}")
     roster = load_admitted_roster(signing)
@@ -153,13 +151,12 @@ def _revoke_invitation(invocation: Invocation, signing: SigningSession, subject:
     if name in stewards or not (
         roster.get_ticket(name) and (ticket := cancel_ticket(signing, name))
     ):
-        return False
+        return None
     line = f"{name} had not joined yet; its invitation is cancelled"
     if ticket.pool:
         line = f"the token of {name} is cancelled; its workers keep the code that they received"
     value = {"subject": subject, "scope": cluster, "fingerprints": [], "digests": []}
-    output.print_committed(invocation, value, lambda: [line])
-    return True
+    return Result(value, [line])
 
 
 def _format_reverted_orders(before: DocumentCatalog, after: DocumentCatalog) -> Iterator[str]:

@@ -4,21 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-import click
-
-from peer.interfaces.cli.commands.member import group
-from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
-from peer.interfaces.views.reputation import ReputationSummary
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.views.reputation import (
+    ReputationSummary,
+    describe_reputation,
+    list_reputations,
+)
+from peer.kernel.base.local_peer import LocalPeer
 
 
-@group.command(
-    "reputation",
-    short_help="Show other peers' reputation and the evidence for it.",
+@operation(
+    "member reputation",
+    callers=("agent",),
+    is_query=True,
     examples=["peer member reputation", "peer member reputation librarian --json"],
 )
-@click.argument("name", required=False)
-def command(invocation: Invocation, name: str | None) -> None:
+def reputation(peer: LocalPeer, name: str | None = None) -> Result[list[ReputationSummary]]:
     """Show the other peers' reputation from 0 to 1, or all the evidence about NAME.
 
     The evidence is your endorsements and disputes, your agents' feedback on insights, the accepted
@@ -26,25 +28,21 @@ def command(invocation: Invocation, name: str | None) -> None:
     other peer's influence is capped. Positive evidence has a half-life of 30 days of this peer's
     running time, and negative evidence one of 120. An unknown peer has 0.50. The insights of a
     discredited peer are not added to your agents' prompts.
+
+    Raises:
+        NotFoundError: The name is unknown.
     """
-    peer = invocation.open_peer()
-    reputations = peer.reputation(name)
-    value = reputations if name is None else reputations[0]
-    output.print_result(
-        invocation,
-        value,
-        lambda: (
-            _format_table(reputations)
-            if name is None
-            else _format_details(reputations[0], peer.name)
-        ),
-    )
+    if name is None:
+        reputations = list_reputations(peer)
+        return Result(reputations, _format_table(reputations))
+    details = describe_reputation(peer, name)
+    return Result([details], _format_details(details, peer.name), json=details)
 
 
 def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:
     """Yield a table with one row per peer."""
     if not reputations:
-        yield "No other permanent members; a steward admits them with `peer member admit NAME`"
+        yield "No other permanent members; add one with `peer member invite NAME`"
         return
     cells = [
         (

@@ -1,0 +1,78 @@
+"""A first-time user meets only what they need."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from peer.kernel.extension_points import list_manifests
+from tests.support.first_user import Screen
+from tests.support.peer_cli import PeerCli
+
+
+@pytest.fixture
+def screen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Screen:
+    monkeypatch.setattr("peer.service.installation.setup._install_service", Mock())
+    monkeypatch.setattr("peer.agents.turns.launcher.start_turn", Mock())
+    account = dict.fromkeys(("HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(tmp_path))
+    return Screen(PeerCli(tmp_path, account | {"LOGNAME": "kay", "PEER_WORK_SANDBOX": "on"}))
+
+
+@pytest.mark.parametrize("start", ["setup --yes", "init net --every never"])
+def test_no_output_on_one_machine_names_stewards_roots_rosters_or_baselines(
+    screen: Screen, start: str
+) -> None:
+    screen("status", code=None)
+    screen(*start.split(), code=None)  # There is neither a keychain nor a terminal.
+    screen(*start.split(), "--no-passphrase")
+    for line in (
+        "agent add aide aide --run cat --yes",
+        "send aide hello",
+        "tick",
+        "inbox",
+        "agent list",
+        "knowledge add 'valves stick in the cold'",
+        "knowledge search valves",
+        "status",
+        "status attention",
+        "member list",
+        "network show",
+        "halt",
+        "tick",
+        "status",
+        "network show",
+        "resume",
+        "tick",
+    ):
+        screen(*shlex.split(line))
+    screen("doctor", code=None)
+    screen("join", code=2)
+    screen.browse("kay")
+    screen("member", "invite", "server", "--mine", "--move-to", str(screen.cli.base / "drive"))
+    for line in ("member list", "status", "status attention", "uninstall --purge --yes"):
+        screen(*line.split())
+    assert not screen.findings, "\n".join(screen.findings)
+
+
+@pytest.mark.parametrize("options", [(), ("--mine",), ("--squad", "dev"), ("--link",)])
+def test_invitation_prints_its_command_first_and_few_true_lines(
+    screen: Screen, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
+) -> None:
+    screen.cli("init", "net", "--no-passphrase", "--every", "never")
+    lines: list[str] = []
+    monkeypatch.setattr("click.echo", lambda text="", **_: lines.extend(text.splitlines()))
+    monkeypatch.setattr("peer.interfaces.formatting.output.print_note", lines.append)
+    result = screen.cli("member", "invite", "lee", *options)
+    command, *notes = lines
+    assert command.startswith("peer ")
+    assert "--code soma_code_lee." in command
+    assert not result.stdout + result.stderr
+    assert len(notes) <= 6
+    text = " ".join(notes)
+    assert "until" in text
+    assert "insights" in text
+    has_tasks = any(manifest.package.endswith(".tasks") for manifest in list_manifests())
+    assert ("run your tasks" in text) == (has_tasks and options[:1] in (("--mine",), ("--squad",)))
