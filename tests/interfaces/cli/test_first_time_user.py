@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import sys
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -17,7 +18,7 @@ from tests.support.peer_cli import PeerCli
 def screen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Screen:
     monkeypatch.setattr("peer.service.installation.setup._install_service", Mock())
     monkeypatch.setattr("peer.agents.turns.launcher.start_turn", Mock())
-    account = dict.fromkeys(("HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(tmp_path))
+    account = dict.fromkeys(("HOME", "PATH", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(tmp_path))
     return Screen(PeerCli(tmp_path, account | {"LOGNAME": "kay", "PEER_WORK_SANDBOX": "on"}))
 
 
@@ -29,7 +30,7 @@ def test_no_output_on_one_machine_names_stewards_roots_rosters_or_baselines(
     screen(*start.split(), code=None)  # There is neither a keychain nor a terminal.
     screen(*start.split(), "--no-passphrase")
     for line in (
-        "agent add aide aide --run cat --yes",
+        f"agent add aide aide --run {shlex.quote(sys.executable)} --yes",
         "send aide hello",
         "tick",
         "inbox",

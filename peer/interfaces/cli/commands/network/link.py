@@ -37,7 +37,7 @@ from peer.trust.stewards.admission import link_cluster, list_foreign_guests, unl
 from peer.trust.stewards.delegation import resolve_keys, revoke_keys
 from peer.trust.stewards.signing import SigningSession, load_admitted_roster
 from peer.trust.stewards.steward_keys import StewardKeys
-from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.errors import NotFoundError, UsageError, WrongShareError
 
 
 @group.group("link", examples=["peer network link add /mnt/plant/peers --code CODE"])
@@ -120,7 +120,7 @@ def _find_steward(
     side = Invocation(home=invocation.home, network=share, name=None, json=invocation.json)
     try:
         folder, _ = side.steward()
-    except (NotFoundError, UsageError):
+    except (NotFoundError, UsageError, WrongShareError):
         return None
 
     @contextmanager
