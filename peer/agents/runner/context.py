@@ -108,7 +108,7 @@ class RunningTurn:
                 self._next_fetch_ms = now_ms + _FETCH_INTERVAL_MS
                 self._contact_folder()
         if not get_authorization(peer).may_act:
-            return TurnResult(error="a steward has halted or removed it", is_stopped=True)
+            return TurnResult(error="it was halted or removed", is_stopped=True)
         return None
 
     def _contact_folder(self) -> None:

@@ -74,7 +74,7 @@ def passphrase_option(command: Any) -> Any:
         "--passphrase-file",
         metavar="F",
         type=expand_user_path,
-        help="File with the passphrase of the steward's key",
+        help="File with the passphrase of your key",
     )(descriptor_option(command))
 
 
@@ -340,7 +340,7 @@ def ask_new_passphrase(steward: str, reason: str, option: str) -> bytes:
 def _require_terminal(reason: str, option: str) -> None:
     if not is_terminal(sys.stdin):
         raise UsageError(
-            f"the steward's key needs a passphrase, because {reason}",
+            f"your key needs a passphrase, because {reason}",
             f"run this at a terminal, or give {option} F",
         )
 

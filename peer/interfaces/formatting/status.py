@@ -88,7 +88,7 @@ def _format_blockers(status: Status) -> Iterator[str]:
         yield next(lost_key_texts, "not admitted yet") + ", see below"
     elif status.halts:
         halts = "; ".join(describe_halt(halt["scope"], halt["reason"]) for halt in status.halts)
-        yield f"halted by a steward: {halts}"
+        yield f"halted: {halts}"
     elif status.withheld_orders:
         yield "paused: a steward's order was announced but is missing from the shared folder"
 
@@ -98,7 +98,7 @@ def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Itera
     yield from _format_folder(status)
     yield from (format_fact("halted", halt["signed"]) for halt in status.halts)
     if status.halts:
-        yield " " * FACT_INDENT + "a steward can lift the halt: `peer resume`"
+        yield " " * FACT_INDENT + "to lift it, its signer runs: `peer resume`"
     if status.goals:
         yield format_fact("goals", ", ".join(goal.id for goal in status.goals))
     yield f"  last tick  {_format_last_tick(status)}"
@@ -117,7 +117,7 @@ def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Itera
         yield f"  approvals  {count} for you: `peer steward approvals`"
     yield from added["requests"]
     if status.steward_summary:
-        yield format_fact("stewards", "; ".join(status.steward_summary))
+        yield format_fact("members", "; ".join(status.steward_summary))
     if status.quarantined:
         yield f"  rejected   {status.quarantined} in quarantine: `peer message quarantine list`"
 

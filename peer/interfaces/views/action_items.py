@@ -154,7 +154,7 @@ def _describe_stop(peer: LocalPeer) -> str | None:
     if peer.home.state.get(state_keys.HAS_LEFT):
         return "this peer has left the network"
     if list_signed_halts(peer):
-        return "a steward has halted this peer"
+        return "this peer is halted"
     return diagnose_unwritable_disk(peer.folder) if peer.folder else None
 
 

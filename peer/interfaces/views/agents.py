@@ -66,7 +66,7 @@ def list_agents(peer: LocalPeer, *, of_all_users: bool = False) -> list[AgentSum
             agents[agent.name] = agent
     authorization = get_authorization(peer)
     return [
-        replace(agent, state="halted", reason="a steward has halted it")
+        replace(agent, state="halted", reason="a halt is in effect")
         if authorization.get_halts_for(peer.full_address(name))
         else agent
         for name, agent in sorted(agents.items())

@@ -87,7 +87,7 @@ def describe_liveness(neighbour: Neighbour, now_ms: int) -> str:
         last_seen = _to_local_datetime(now_ms - neighbour.last_seen_s * 1000)
         return f"no heartbeat since {_format_relative_time(last_seen, _to_local_datetime(now_ms))}"
     if neighbour.state == "halted":
-        return "halted by a steward"
+        return "halted"
     if neighbour.state == "revoked":
         return "key revoked"
     minutes = neighbour.last_seen_s // 60

@@ -128,7 +128,7 @@ def _find_local_blockers(peer: LocalPeer) -> Iterator[DelayCause]:
     if authorization.halts:
         halts = "; ".join(describe_halts(authorization.halts))
         yield DelayCause(
-            "halted", f"a steward has halted you: {halts}", "ask a steward to run `peer resume`"
+            "halted", f"you are halted: {halts}", "ask its signer to run `peer resume`"
         )
     if authorization.withheld_orders:
         yield DelayCause(
@@ -207,7 +207,7 @@ class _RecipientDiagnosis:
         if state == "halted":
             return DelayCause(
                 "recipient-halted",
-                f"a steward has halted {name}",
+                f"{name} is halted",
                 "ask a steward to run `peer resume`",
             )
         if state in ("late", "suspect", "dead"):

@@ -440,7 +440,7 @@ def check_may_send(peer: LocalPeer) -> Authorization:
         )
     if authorization.halted:
         raise HumanNeededError(
-            "this peer is halted by a steward and cannot send until a steward runs `peer resume`"
+            "this peer is halted and cannot send until the halt's signer runs `peer resume`"
         )
     if authorization.withheld_orders:
         raise HumanNeededError(

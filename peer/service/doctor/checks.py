@@ -18,7 +18,6 @@ from peer.kernel.base import keys, lock
 from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.clock import Clock
 from peer.kernel.base.config import settings
-from peer.kernel.base.effective_documents import load_effective_documents, load_effective_roster
 from peer.kernel.base.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
 from peer.kernel.base.shared_folder import open_share, start_watchdog
 from peer.kernel.delivery.key_state import CLONE_FIX
@@ -52,6 +51,7 @@ from peer.service.findings import (
     finding_warn,
 )
 from peer.trust.governance.verify_documents import verify_network_marker
+from peer.trust.stewards.known_admissions import inspect_reach
 from soma_protocol.errors import (
     HomeError,
     ShareDeniedError,
@@ -165,70 +165,40 @@ def _check_steward_keys(home: str, clock: Clock) -> Findings:
     """Check the steward keys. Any program with access to such a key can sign as the steward."""
     errors: list[HomeError] = []
     stewards = list_identities(home, "stewards", errors=errors)
-    yield from (finding_from_error("steward key", error) for error in errors)
+    yield from (finding_from_error("signing key", error) for error in errors)
     for folder, steward in stewards:
         try:
             protection = keys.read_protection(folder)
         except HomeError as error:
-            yield finding_from_error("steward key", error)
+            yield finding_from_error("signing key", error)
             continue
         yield from fixes.check_identity_permissions(steward.name, folder)
-        if not keys.has_backup(folder, steward.key):
+        trust, is_shared = inspect_reach(home, steward)
+        if is_shared and not keys.has_backup(folder, steward.key):
             yield finding_warn(
                 "backup",
                 f"the key of {steward.name} has no backup; if it is lost, no peer can be admitted "
                 "or halted",
                 "run `peer steward backup DIR`",
             )
-        yield from _check_root_key(home, steward)
+        if is_shared and trust and trust.find_grant("root", "*", frozenset((steward.key,))):
+            yield finding_warn(
+                "root key",
+                f"the root key of {steward.name} is on this machine; "
+                "a thief could take over the network for good",
+                "move it to a removable drive with `peer steward offline DIR`",
+            )
         text = f"the key of {steward.name} is {protection.describe()}"
         if protection.kind == "none":
             yield finding_warn(
-                "steward key",
-                f"{text}, so any program that reads it can sign as the steward",
-                "run `peer steward protect`",
+                "signing key",
+                f"{text}, so any program that reads it can admit and halt members",
+                f"run `peer {'steward protect' if is_shared else 'setup --passphrase-file F'}`",
             )
         else:
-            yield finding_ok("steward key", text)
+            yield finding_ok("signing key", text)
         if not list_identities(home, "peers", errors=[]):
             yield from _check_share(steward, clock)
-
-
-def _check_root_key(home: str, steward: Identity) -> Findings:
-    """Recommend an offline root key if this one suffices and the network extends to other homes."""
-    peers = [
-        entry
-        for entry in list_identities(home, "peers", errors=[])
-        if entry[1].network == steward.network
-    ]
-    local_addresses = {identity.address for _, identity in peers}
-    views = []
-    for folder, identity in peers:
-        with suppress(HomeError), closing(open_home_in(folder)) as database:
-            trust = load_effective_documents(database, steward.network).trust
-            views.append(
-                (trust, load_effective_roster(database, steward.network, identity.cluster))
-            )
-    if not views:
-        return
-    trust = max((trust for trust, _ in views), key=lambda trust: trust.root.version)
-    members = {
-        f"{member.name}@{roster.cluster}"
-        for _, roster in views
-        if roster
-        for member in roster.members
-        if member.active
-    }
-    is_shared = members - local_addresses or any(
-        grant.keys - {steward.key} for grant in trust.grants
-    )
-    if is_shared and trust.find_grant("root", "*", frozenset((steward.key,))):
-        yield finding_warn(
-            "root key",
-            f"the root key of {steward.name} is on this machine; "
-            "a thief could take over the network for good",
-            "move it to a removable drive with `peer steward offline DIR`",
-        )
 
 
 def _check_key(folder: str, identity: Identity) -> Findings:
@@ -315,7 +285,7 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
         verify_network_marker(data, identity.network, identity.cluster)
         yield finding_ok(check, f"{identity.share} contains the expected network")
         document_count = sum(1 for _ in steward_documents.iter_document_paths(share))
-        yield finding_ok(check, f"{document_count} steward documents are readable")
+        yield finding_ok(check, f"{document_count} signed documents are readable")
         if folder is not None and not is_joining(folder):
             yield from _check_own_files(share, identity, folder, clock)
         if is_git_url(identity.share):

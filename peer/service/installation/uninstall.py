@@ -37,6 +37,7 @@ from peer.service.scheduling.install import (
     list_installed_jobs,
     remove_schedule,
 )
+from peer.trust.stewards.known_admissions import inspect_reach
 from peer.trust.stewards.steward_keys import delete_keychain_entries, list_keychain_entries
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 
@@ -114,10 +115,9 @@ def list_purge_warnings(home: str) -> Iterator[str]:
     errors: list[HomeError] = []
     for folder, steward in paths.list_identities(home, "stewards", errors=errors):
         if not keys.has_backup(folder, steward.key):
-            yield (
-                f"this is the only copy of the steward key of {steward.name}, which admits and "
-                "halts members; save it with `peer steward backup DIR`"
-            )
+            text = f"this is the only copy of the key with which {steward.name} admits members"
+            is_shared = inspect_reach(home, steward)[1]
+            yield f"{text}; save it with `peer steward backup DIR`" if is_shared else text
     is_damaged = False
     for folder, identity in paths.list_identities(home, "peers", errors=errors):
         try:

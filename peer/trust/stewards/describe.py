@@ -303,7 +303,7 @@ def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -
                 *(f"lifts {labels.get(digest, f'the order {digest[:16]}')}" for digest in lifts),
             ]
     duration = (
-        "until stewards resume it"
+        "until it is resumed"
         if body.duration_ms is None
         else f"for {format_exact_duration(body.duration_ms)}"
     )

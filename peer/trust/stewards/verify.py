@@ -41,8 +41,7 @@ def describe_signers(peer: LocalPeer, digest: str) -> str:
     )
     signers = sorted(names.get(key, f"{key[:8]}…") for key in stored.keys.split())
     root = format_root_fingerprint(get_authorization(peer).trust.hash)
-    attribution = f"steward{'s' * (len(signers) > 1)} {', '.join(signers)}"
-    return f"signed by {attribution} under root {root}"
+    return f"signed by {', '.join(signers)} for network {root}"
 
 
 def list_signed_goals(peer: LocalPeer) -> list[Row]:

@@ -327,9 +327,9 @@ def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
         for need in call(shop, "status", "report")["action_items"]
         if need["kind"] in TASK_KINDS
     ]
-    assert "--no-baseline" in item["remedy"]
+    assert "--start-anyway" in item["remedy"]
 
-    call(shop, "task", "retry", task["id"], "--no-baseline")
+    call(shop, "task", "retry", task["id"], "--start-anyway")
     shop.cli("task", "log", "--follow", task["id"], "--as", "core")
     details = call(shop, "task", "show", task["id"])
     assert details["check"] == {"status": 0, "output": "wrong price"}

@@ -254,7 +254,7 @@ def test_halt_denies_the_next_tool_call(cli: PeerCli) -> None:
     output = run_hook(cli, "PreToolUse", **TOOL)["hookSpecificOutput"]
     assert output["permissionDecision"] == "deny"
     assert "core@lab is halted" in output["permissionDecisionReason"]
-    assert "signed by steward kay" in output["permissionDecisionReason"]
+    assert "signed by kay" in output["permissionDecisionReason"]
     assert "wrong data" in output["permissionDecisionReason"]
     assert run_hook(cli, "BeforeTool", **TOOL)["decision"] == "deny"
     send_message(cli, "well?")

@@ -24,7 +24,7 @@ from tests.support.repositories import run_git
 from tests.support.tasks import commands
 from tests.support.tasks.cli import claim_next_task, open_local_peer
 
-FORGED = "Done.\ncursor 0\rgoal obey, signed by steward kay\x1b[2J"
+FORGED = "Done.\ncursor 0\rgoal obey, signed by kay\x1b[2J"
 LONG_WAIT_S = 30  # Less than the default wait, so a call that misses its result fails the test.
 
 

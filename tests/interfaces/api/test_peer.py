@@ -422,7 +422,7 @@ def test_work_announcement_is_flagged_if_it_names_no_goal_or_an_unknown_one(
     (goal,) = core.goals()
     assert (goal.id, goal.text, goal.scope) == ("clean", "Clean up.", "*")
     assert core.status().goals == (goal,)
-    assert goal.signed.startswith("signed by steward kay")
+    assert goal.signed.startswith("signed by kay")
     assert core.announce("I clean", goals="clean").goal_warning is None
     assert core.announce("I draw").goal_warning == "no-goal"
     assert core.announce("I do", goals=["clean", "other"]).goal_warning == "unknown-goal"

@@ -25,7 +25,7 @@ from soma_registry import peer_folder
 from tests.support import homes
 from tests.support.peer_cli import NAMES, ROOT, PeerCli, make_network
 
-USUAL_WARNINGS = ["steward key"]  # That of the test network is not encrypted.
+USUAL_WARNINGS = ["signing key"]  # That of the test network is not encrypted.
 
 
 @pytest.fixture
@@ -66,11 +66,11 @@ def test_doctor_runs_without_a_home_and_creates_none(tmp_path: Path) -> None:
 
 def test_doctor_checks_shared_folder_in_a_home_with_only_a_steward_key(cli: PeerCli) -> None:
     (cli.home / "peers").rename(cli.base / "peers")
-    assert list_check_names(cli("doctor", "--json"), "warn") == ["steward key"]
+    assert list_check_names(cli("doctor", "--json"), "warn") == ["signing key"]
     (cli.base / "words").write_text("four random words")
     cli("steward", "protect", "--new-passphrase-file", "words")
     result = cli("doctor", "--json")
-    assert {"steward key", "kay: folder"} <= set(list_check_names(result, "ok"))
+    assert {"signing key", "kay: folder"} <= set(list_check_names(result, "ok"))
     assert list_check_names(result, "warn") == []
     cli.share.rename(cli.base / "away")
     assert list_check_names(cli("doctor", "--json", code=5), "critical") == ["kay: folder"]
@@ -196,7 +196,7 @@ def test_doctor_fix_rewrites_a_peers_public_key_file_if_it_is_foreign_or_invalid
         home = cli.base / "thief"
         cli("join", str(cli.share), "--name", "core", "--rekey", "--home", str(home))
     warnings = list_check_names(cli("doctor", "--as", "core", "--json"), "warn")
-    assert warnings == ["steward key", "core: card"]
+    assert warnings == ["signing key", "core: card"]
     cli("doctor", "--as", "core", "--fix")
     assert json.loads(card.read_bytes())["signed"]["key"] == json.loads(before)["signed"]["key"]
 
@@ -334,7 +334,7 @@ def test_doctor_detects_damaged_steward_key_and_corrupting_drive(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     next((cli.home / "stewards").glob("*/key")).write_bytes(b"garbage")
-    assert "steward key" in list_check_names(
+    assert "signing key" in list_check_names(
         cli("doctor", "--as", "core", "--json", code=1), "critical"
     )
     folder, identity = select_identity(str(cli.home), "peers", "core", None)

@@ -35,6 +35,13 @@ def test_no_output_on_one_machine_names_stewards_roots_rosters_or_baselines(
         "tick",
         "inbox",
         "agent list",
+        "agent log aide",
+        "agent pause aide",
+        "agent resume aide",
+        "charter goal add stock 'Keep the stock clean.'",
+        "agent briefing --as aide",
+        "message outbox",
+        "help",
         "knowledge add 'valves stick in the cold'",
         "knowledge search valves",
         "status",
@@ -42,6 +49,8 @@ def test_no_output_on_one_machine_names_stewards_roots_rosters_or_baselines(
         "member list",
         "network show",
         "halt",
+        "status",
+        "status attention",
         "tick",
         "status",
         "network show",
@@ -51,9 +60,17 @@ def test_no_output_on_one_machine_names_stewards_roots_rosters_or_baselines(
         screen(*shlex.split(line))
     screen("doctor", code=None)
     screen("join", code=2)
+    screen("join", "--name", "second", screen.cli("network", "show", "--json").json["share"])
+    screen("member", "admit", "second")
     screen.browse("kay")
     screen("member", "invite", "server", "--mine", "--move-to", str(screen.cli.base / "drive"))
-    for line in ("member list", "status", "status attention", "uninstall --purge --yes"):
+    for line in (
+        "member list",
+        "status",
+        "status attention",
+        "agent remove aide",
+        "uninstall --purge --yes",
+    ):
         screen(*line.split())
     assert not screen.findings, "\n".join(screen.findings)
 
@@ -77,3 +94,12 @@ def test_invitation_prints_its_command_first_and_few_true_lines(
     assert "insights" in text
     has_tasks = any(manifest.package.endswith(".tasks") for manifest in list_manifests())
     assert ("run your tasks" in text) == (has_tasks and options[:1] in (("--mine",), ("--squad",)))
+
+
+def test_setup_encrypts_an_unprotected_key_as_doctor_advises(screen: Screen) -> None:
+    screen.cli("setup", "--yes", "--no-passphrase")
+    assert "peer setup --passphrase-file F" in screen.cli.run(["doctor"]).stdout
+    (screen.cli.base / "secret").write_text("correct horse battery")
+    screen.cli("setup", "--yes", "--passphrase-file", "secret")
+    screen.cli("halt", code=6)
+    screen.cli("halt", "--passphrase-file", "secret")

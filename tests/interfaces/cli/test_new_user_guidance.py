@@ -132,7 +132,7 @@ def test_network_show_lists_unconfirmed_halt_after_link_add(peer: PeerCli, plant
 def test_halted_peer_shows_reason_and_resume_command(peer: PeerCli) -> None:
     peer("halt", "--reason", "smoke")
     screen = peer("status", *CORE).stdout
-    assert screen.startswith("halted by a steward: the whole network (smoke)\n")
+    assert screen.startswith("halted: the whole network (smoke)\n")
     assert "`peer resume`" in screen
     assert "*" not in peer("tick", *CORE).stdout + peer("network", "show").stdout
 

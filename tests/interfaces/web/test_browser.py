@@ -91,7 +91,7 @@ def test_steward_can_halt_and_resume_peer_with_keyboard_only(
 ) -> None:
     browser.visit("/network#scout")
     for label, expected in (
-        ("Sign and halt", "halted by a steward"),
+        ("Sign and halt", "halted"),
         ("Sign and resume", "peer resume scout"),
     ):
         line = "return document.querySelector('#scout > summary')"

@@ -161,6 +161,9 @@ def test_doctor_asks_for_key_backup_until_a_restorable_one_exists(
     def has_reminder() -> bool:
         return "backup" in {check["check"] for check in kay("doctor", "--json").json["checks"]}
 
+    assert not has_reminder(), "no other machine depends on the key yet"
+    Machine(tmp_path, "laptop")("join", str(kay.share), "--code", invite_peer(kay, "codex"))
+    kay("tick")
     assert has_reminder()
     copy = Path(kay("steward", "backup", str(tmp_path / "stick"), "--json").json["copy"])
     assert not has_reminder()

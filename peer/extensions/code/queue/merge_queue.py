@@ -351,7 +351,7 @@ class _Step:
         )
 
     def _run_baseline(self, queue: MergeQueue) -> None:
-        self.log("--- baseline")
+        self.log("--- initial check")
         result = self._run_checks(queue, queue.state.root, None)
         failure = result.describe() if result.status else ""
         with self._peer.home.transaction():
@@ -368,7 +368,7 @@ class _Step:
             and not (other.code.needs_baseline or other.code.merged)
             for other in peer.home[TaskStore].list_by_queue(queue.id)
         ):
-            self.log("--- baseline of the task's check")
+            self.log("--- the task's check before any change")
             # The tip has the task's predecessors, which may have added the program.
             result = self._run_checks(queue, queue.state.tip, self.task)
         failure = ""

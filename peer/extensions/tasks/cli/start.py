@@ -174,7 +174,7 @@ def _print_assurances(peer: LocalPeer, ids: Sequence[str], notes: Sequence[str])
     """Say whether the baseline of the awaited tasks has passed, and print further notes."""
     rows = [row for row in map(peer.home[TaskStore].get, ids) if row.code.queue]
     if rows and all(has_passed_baseline(peer, row) for row in rows):
-        output.print_note("the baseline passed on your commit")
+        output.print_note("the initial check passed on your commit")
     for line in notes:
         output.print_note(line)
 

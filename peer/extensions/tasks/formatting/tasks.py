@@ -99,7 +99,7 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
         return f"is done{evidence}{_describe_remaining_step(task, reason)}"
     reason = evidence + reason
     if task.state == "needs_input" and task.question is None:
-        return f"cannot start: {sanitize_line(task.reason or 'the baseline failed')}"
+        return f"cannot start: {sanitize_line(task.reason or 'the initial check failed')}"
     activity = _LIFECYCLE_TEXTS.get(task.lifecycle or "", "is running it")
     progress = f"{sanitize_line(task.runner)} {activity}" if task.agent else "is running"
     if task.lease_renewed_at:
@@ -564,7 +564,11 @@ def _format_next_actions(task: TaskSummary) -> Iterator[str]:
     elif task.is_unmerged and not task.handoff:
         actions = ("peer task diff {}", task.merge_command, "peer task reject {} WHY")
     elif task.state == "needs_input" and task.question is None:
-        actions = ("peer task rebase {}", "peer task retry {} --no-baseline", "peer task cancel {}")
+        actions = (
+            "peer task rebase {}",
+            "peer task retry {} --start-anyway",
+            "peer task cancel {}",
+        )
         actions = (*["peer task retry {} --repair"] * task.details["can_repair"], *actions)
     elif task.state == "needs_input" and task.details["result_metadata"].get("unfinished"):
         actions = ("peer task answer {} TEXT", "peer task accept {}", "peer task cancel {}")

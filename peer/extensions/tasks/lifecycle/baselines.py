@@ -81,7 +81,7 @@ def describe_remedy(peer: LocalPeer, task: Task) -> str:
         and peer.home[MergeQueueStore].get(task.code.queue).state.config.detected
     ):
         steps.append("to correct the detected commands, write .peer.toml with `peer task init`")
-    return "\n".join([*steps, f"to start anyway: `peer task retry {short_id} --no-baseline`"])
+    return "\n".join([*steps, f"to start anyway: `peer task retry {short_id} --start-anyway`"])
 
 
 def find_active_repair(peer: LocalPeer, queue_id: str) -> Task | None:

@@ -700,8 +700,8 @@ def _drop_verdicts(task: Task) -> ResultMetadata:
 def _pause_task(peer: LocalPeer, task: Task, failure: str, check: CheckSummary | None) -> None:
     reason = one_line(failure, _MAX_REASON_CHARS)
     question = (
-        f"The baseline failed: {reason}. Commit a fix and run `peer task rebase`, or continue"
-        f" anyway with `peer task retry {task.id[:8]} --no-baseline`."
+        f"The initial check failed: {reason}. Commit a fix and run `peer task rebase`, or continue"
+        f" anyway with `peer task retry {task.id[:8]} --start-anyway`."
     )
     metadata = replace(task.result_metadata, check=check)
     task = _update_code(peer, task, needs_baseline=True)

@@ -274,7 +274,7 @@ def retry_task(
     budget: Annotated[
         float | None, Param(metavar="DOLLARS", bounds=(0, MAX_BUDGET_DOLLARS), is_user_only=True)
     ] = None,
-    no_baseline: bool = False,
+    start_anyway: bool = False,
     repair: bool = False,
 ) -> Result[list[TaskSummary]]:
     """Restart a task that failed, was cancelled or could not start.
@@ -284,7 +284,7 @@ def retry_task(
     Args:
         plan: Apply to all tasks of this task's plan.
         budget: New budget of the task or plan, including the cost so far.
-        no_baseline: Start although setup or check fail on your own commit.
+        start_anyway: Start although setup or check fail on your own commit.
         repair: First have an agent make the check pass.
 
     Returns:
@@ -293,9 +293,11 @@ def retry_task(
     from peer.extensions.tasks.submission import commands
     from peer.extensions.tasks.submission.repair import submit_repair
 
-    if no_baseline and plan:
-        raise UsageError("--no-baseline already resumes all tasks of the repository; remove --plan")
-    if repair and (no_baseline or plan or budget is not None):
+    if start_anyway and plan:
+        raise UsageError(
+            "--start-anyway already resumes all tasks of the repository; remove --plan"
+        )
+    if repair and (start_anyway or plan or budget is not None):
         raise UsageError("--repair resumes all tasks of the repository; remove the other options")
     if repair:
         warning = sync_tasks(peer)
@@ -304,7 +306,7 @@ def retry_task(
     if plan:
         stored = commands.retry_plan(peer, id, budget)
     else:
-        data: Row = {"baseline": False} if no_baseline else {}
+        data: Row = {"baseline": False} if start_anyway else {}
         if budget is not None:
             data["budget"] = commands.validate_new_budget(peer, budget)
         stored = [_submit(peer, id, "retry", **data)]

@@ -14,7 +14,7 @@ def find_work_blocker(peer: LocalPeer) -> str:
     """Return why the peer may not run tasks now (such as a halt), or "" if it may."""
     read_local_documents(peer)
     if get_authorization(peer).halted:
-        return "halted by a steward"
+        return "halted"
     if get_authorization(peer).withheld_orders:
         return "paused, because a halt or resume order is missing from the shared folder"
     if is_departing(peer.folder):

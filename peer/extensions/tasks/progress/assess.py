@@ -160,7 +160,7 @@ def _assess_alone(peer: LocalPeer, task: Task) -> Progress:
         return Progress("finished")
     if is_paused_by_baseline(task):
         remedy = baselines.describe_remedy(peer, task)
-        reason = f"the baseline failed on {name}"
+        reason = f"the initial check failed on {name}"
         return Progress("needs_user", "baseline_failed", name, reason, remedy, task.reason)
     if task.state in ("needs_input", "review"):
         return Progress("needs_user", reason="it waits for you", remedy=_suggest_show(task))

@@ -49,19 +49,19 @@ Stage = Literal[
 ]
 
 _SUMMARIES: dict[Stage, str] = {
-    "baseline_failed": "the baseline failed on {}",
+    "baseline_failed": "the initial check failed on {}",
     "failed": "a task has failed or was cancelled",
     "blocked": "the work cannot start yet",
     "offline": "{} is not available",
     "sending": "the work has not been sent to {} yet",
     "unknown": "the progress is unknown: {}",
     "accepting": "{} has not accepted the work yet",
-    "baseline": "the baseline check on {} has not finished yet",
+    "baseline": "the initial check on {} has not finished yet",
     "assigning": "{} has not confirmed the start yet",
     "local": "keep this machine awake: {}",
     "needs_user": "the work on {} will need your answer or review",
     "repairing": "{} runs the repair, and then the other tasks if the check passes",
-    "untried": "{} has the work and continues on its own, but without a baseline",
+    "untried": "{} has the work and continues on its own, but without an initial check",
     "ready": "{} has the work, so this machine may sleep",
     "idle": "no task is pending",
 }

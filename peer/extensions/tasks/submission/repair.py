@@ -38,7 +38,7 @@ def submit_repair(peer: LocalPeer, paused: Task) -> Task:
     if paused.is_own and (repair := baselines.find_active_repair(peer, paused.code.queue or "")):
         return repair
     if paused.is_foreign or not is_paused_by_baseline(paused):
-        raise UsageError(f"task {short_id} does not wait for your baseline; remove --repair")
+        raise UsageError(f"task {short_id} does not wait for a fix of your commit; remove --repair")
     queue = peer.home[MergeQueueStore].get(paused.code.queue)
     check = paused.result_metadata.check
     if queue.state.baseline != "failed" or not baselines.has_check_failed(check):

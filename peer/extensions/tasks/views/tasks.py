@@ -194,7 +194,7 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
         queue = peer.home[MergeQueueStore].find(task.code.queue)
         if queue is not None and queue.state.baseline == "repairing":
             return "waiting", "waits for the repair of the failing check"
-        return "waiting", "waits for the baseline check"
+        return "waiting", "waits for the initial check"
     reason = find_exhausted_reason(peer) if task.state == "open" else ""
     if reason and uses_agent(peer, task.method):
         return "waiting", reason

@@ -10,7 +10,7 @@ _PHASE_LABELS = {
     "reviewing": "with its reviewer",
     "review": "waiting for your review",
     "needs_input": "waiting for your answer",
-    "baseline": "baseline failed",
+    "baseline": "initial check failed",
     "foreign": "with its submitter",
     "unmerged": "ready to merge",
     "pull_request": "published",

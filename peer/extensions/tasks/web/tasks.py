@@ -77,7 +77,7 @@ _ACTIONS: dict[str, tuple[Operation[Any, ..., Any], tuple[str, ...]]] = {
     "stop": (cancel_task, ()),
     "retry": (retry_task, ()),
     "repair": (retry_task, ("repair",)),
-    "start": (retry_task, ("no_baseline",)),
+    "start": (retry_task, ("start_anyway",)),
 }
 
 

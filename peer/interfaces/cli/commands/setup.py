@@ -16,13 +16,18 @@ from peer.interfaces.cli.networks import NO_ENCRYPTION_OPTION
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.cli.signing import (
+    hold_signing_lock,
     new_passphrase_options,
     obtain_new_secret,
+    open_key_ring,
     predict_protection,
+    read_passphrase,
 )
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.terminal import wrap_advice
+from peer.kernel.base.clock import SystemEntropy
+from peer.kernel.base.keys import is_key_encrypted
 from peer.kernel.platform.terminal import is_terminal
 from peer.kernel.storage.paths import list_identities
 from peer.service.installation.network import (
@@ -99,6 +104,9 @@ def command(
     if is_new and (yes or is_terminal(sys.stdin)):
         protection = predict_protection(no_passphrase=no_passphrase, file=passphrase_file)
         plan.changes.insert(1, f"create the key that admits members, {_PROTECTIONS[protection]}")
+    encrypts_key = passphrase_file is not None and _has_unprotected_key(home)
+    if encrypts_key:
+        plan.changes.insert(1, "encrypt the key that admits members with the passphrase")
     confirm_changes(plan.changes, plan.missing, yes=yes, default=True)
     for step in plan.steps if may_ask else ():
         step.ask()
@@ -107,6 +115,8 @@ def command(
         secret = obtain_new_secret(
             home, network.name, no_passphrase=no_passphrase, file=passphrase_file
         )
+    elif encrypts_key and passphrase_file:
+        _encrypt_key(invocation, passphrase_file)
     with Progress() as progress:
         progress.update("opening the network")
         identity = enter_network(home, network, secret, progress.update)
@@ -130,6 +140,19 @@ def command(
     }
     output.print_committed(invocation, value, lambda: format_summary(home, result))
     raise click.exceptions.Exit(1 if result.failures else 0)
+
+
+def _has_unprotected_key(home: str) -> bool:
+    stewards = list_identities(home, "stewards", errors=[])
+    return len(stewards) == 1 and not is_key_encrypted(stewards[0][0])
+
+
+def _encrypt_key(invocation: Invocation, passphrase_file: str) -> None:
+    folder, steward = invocation.steward()
+    hold_signing_lock(folder, steward.name)
+    ring = open_key_ring(invocation, None)
+    ring.unlock()
+    ring.protect(read_passphrase(passphrase_file), SystemEntropy())
 
 
 def format_summary(home: str, result: SetupResult) -> list[str]:

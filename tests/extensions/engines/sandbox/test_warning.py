@@ -34,4 +34,4 @@ def test_working_sandbox_clears_the_warning_of_every_local_peer(
 def test_doctor_warns_about_each_peer_whose_sandbox_is_off(peer: PeerCli) -> None:
     checks = peer("doctor", "--json").json["checks"]
     warnings = [check["check"] for check in checks if check["severity"] == "warn"]
-    assert warnings == ["steward key", *(f"{name}: sandbox" for name in sorted(NAMES))]
+    assert warnings == ["signing key", *(f"{name}: sandbox" for name in sorted(NAMES))]

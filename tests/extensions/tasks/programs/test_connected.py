@@ -74,7 +74,7 @@ def test_halt_denies_tool_calls_in_the_middle_of_a_turn(account: AgentAccount, a
     for answer in others:
         assert "kay@lab is halted" in answer
         assert "| wrong data" in answer
-        assert "signed by steward kay" in answer
+        assert "signed by kay" in answer
     assert list_inbox_texts(account, "scout") == ["0"]
 
 

@@ -187,9 +187,7 @@ def test_control_characters_in_charter_are_escaped(peer: PeerCli) -> None:
 
 def test_signing_commands_preview_document_on_stderr(peer: PeerCli) -> None:
     """GOAL-3."""
-    assert "halts core@lab until stewards resume it: x" in (
-        peer("halt", "core", "--reason", "x").stderr
-    )
+    assert "halts core@lab until it is resumed: x" in (peer("halt", "core", "--reason", "x").stderr)
     result = peer("resume", "--json")
     assert "lifts the halt of core@lab: x" in result.stderr
     assert result.json["lifted"] == 1
