@@ -285,9 +285,9 @@ def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -
                 f"revokes the key {format_key_fingerprint(key)}{owner} for {target}",
                 "its signatures are no longer valid in that scope; this cannot be undone",
                 (
-                    "if it is a steward's key, its documents become invalid, including its"
-                    " revocations; its halts and denials stay in effect, as does a charter or"
-                    " roster with no earlier version by another steward"
+                    "documents that it has signed become invalid, including revocations; its halts"
+                    " and denials stay in effect, as does a charter or list of members with no"
+                    " earlier version by another signer"
                 ),
             ]
         case Decision(subject=request_hash, until=until):

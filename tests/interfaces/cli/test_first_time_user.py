@@ -61,7 +61,8 @@ def test_no_output_on_one_machine_names_stewards_roots_rosters_or_baselines(
     screen("doctor", code=None)
     screen("join", code=2)
     screen("join", "--name", "second", screen.cli("network", "show", "--json").json["share"])
-    screen("member", "admit", "second")
+    admitted = screen.cli("member", "admit", "second")
+    screen.read("member admit", admitted.stdout + admitted.stderr)
     screen.browse("kay")
     screen("member", "invite", "server", "--mine", "--move-to", str(screen.cli.base / "drive"))
     for line in (

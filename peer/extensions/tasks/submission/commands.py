@@ -217,8 +217,9 @@ def _check_state(task: Task, action: str) -> None:
     if merge_state.is_paused_by_baseline(task) and action in ("answer", "retry"):
         if action == "answer":
             raise UsageError(
-                f"task {short_id} is waiting for the initial check to pass, not for an answer; commit a "
-                f"fix and run `peer task rebase`, or run `peer task retry {short_id} --start-anyway`"
+                f"task {short_id} is waiting for the initial check to pass, not for an answer; "
+                "commit a fix and run `peer task rebase`, or run "
+                f"`peer task retry {short_id} --start-anyway`"
             )
     elif action in _EVENTS and not transitions.is_allowed(task, _EVENTS[action]):
         raise transitions.wrong_state_error(task, _EVENTS[action])

@@ -63,7 +63,7 @@ def show_log(invocation: Invocation, name: str, turn: int | None, limit: int) ->
 def pause(invocation: Invocation, name: str | None, is_all: bool) -> None:
     """Stop an agent's turn, and start no other until `peer agent resume`. Its mail waits.
 
-    This needs neither a steward's key nor the shared folder.
+    This needs neither a signature nor the shared folder.
     """
     agents = _open_agents(invocation.open_peer().local, name, is_all=is_all)
     for agent in agents:

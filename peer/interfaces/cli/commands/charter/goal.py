@@ -57,7 +57,7 @@ def add_network_goal(
 ) -> None:
     """Add the goal ID, described by TEXT.
 
-    Requires a steward's key in this home. An ID always refers to the same goal; adding a retired ID
+    Run it where members are admitted. An ID always refers to the same goal; adding a retired ID
     reactivates it.
     """
     goal_text = _validate_entry("goal", id, text)
@@ -84,7 +84,7 @@ def add_network_goal(
 def retire_network_goal(
     invocation: Invocation, id: str, reason: str, scope: str | None, passphrase_file: str | None
 ) -> None:
-    """Retire the goal ID; requires a steward's key in this home."""
+    """Retire the goal ID."""
     id = validate_goal_id(id)
     reason = require_single_line(reason, "the reason")
     signing = open_signing(invocation, passphrase_file)
@@ -139,7 +139,7 @@ def add_network_value(
 ) -> None:
     """Add the value ID, or replace its TEXT.
 
-    Requires a steward's key in this home.
+    Run it where members are admitted.
     """
     value_text = _validate_entry("value", id, text)
     signing = open_signing(invocation, passphrase_file)
@@ -158,7 +158,7 @@ def add_network_value(
 def retire_network_value(
     invocation: Invocation, id: str, scope: str | None, passphrase_file: str | None
 ) -> None:
-    """Remove the value ID; requires a steward's key in this home."""
+    """Remove the value ID."""
     id = validate_goal_id(id, "value")
     signing = open_signing(invocation, passphrase_file)
     resolved_scope = resolve_scope(signing, scope)

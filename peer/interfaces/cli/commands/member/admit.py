@@ -65,7 +65,7 @@ def command(
 ) -> None:
     """Admit the peer NAME as a member; without NAME, list the peers that asked to join.
 
-    Requires a steward's key in this home. Anyone can join under any name, so get the key's
+    Run it where members are admitted. Anyone can join under any name, so get the key's
     fingerprint from its owner and pass it with --fingerprint. Without it, only peers of this home,
     the agents of your own machines and keys that you confirm at the terminal are admitted.
     """

@@ -23,7 +23,7 @@ def list_outbox(invocation: Invocation) -> None:
     """List the messages that their recipients have not confirmed, oldest first, with reasons.
 
     A "queued" message is still in this home, a "delivered" one is in the shared folder, a "held"
-    one needs a steward's approval, and an "expired" one was not received in time.
+    one needs an approval, and an "expired" one was not received in time.
     """
     peer = invocation.open_peer()
     messages = peer.outbox()
