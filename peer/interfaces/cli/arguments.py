@@ -132,23 +132,6 @@ def require_text(text: str | None) -> str:
     return validate_text(text)
 
 
-def require_single_line(text: str, label: str) -> str:
-    """Validate one line of text for a steward document and strip its trailing newline.
-
-    Args:
-        text: The text, which ends in a newline if it was read from a file.
-        label: The name of the value in error messages, such as "the reason".
-
-    Raises:
-        UsageError: The text is too long, is not valid UTF-8 or contains control characters.
-    """
-    text = text.removesuffix("\n").removesuffix("\r")
-    check_utf8(text, label)
-    if len(text) > limits.line_chars_max or any(ord(c) < 32 or ord(c) == 127 for c in text):
-        raise UsageError(f"{label} must be one line of at most {limits.line_chars_max} characters")
-    return text
-
-
 def parse_name(text: str) -> str:
     """Return `text` if it is a valid peer or steward name, or raise `UsageError`."""
     try:

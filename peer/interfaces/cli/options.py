@@ -34,9 +34,7 @@ _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 _AGENT_COMMANDS = {
     "": "demo doctor help inbox mcp send simulate tick",
     "agent": "briefing list",
-    "charter": "diff goal show value",
-    "charter goal": "list",
-    "charter value": "list",
+    "charter": "diff show",
     "config": "schedule",
     "config schedule": "show",
     "knowledge": "add ask dispute endorse experts feed list retract search show",

@@ -1,7 +1,7 @@
 """Unlock a steward's key and open a signing session for a command.
 
-A new key is protected by the keychain if there is one. A passphrase comes from a named file, a
-named file descriptor or a terminal prompt. It is never read from an argument or the environment,
+A new key is protected by the keychain if there is one. A passphrase comes from a named file,
+stdin or a terminal prompt. It is never read from an argument or the environment,
 where other processes could see it. A summary of each document is printed on stderr before the
 document is signed.
 """
@@ -11,7 +11,6 @@ from __future__ import annotations
 import sys
 from contextlib import suppress
 from functools import partial
-from io import FileIO
 from typing import Any
 
 import click
@@ -40,18 +39,9 @@ from soma_protocol.governance.documents import Charter
 from soma_protocol.names import check_scope
 
 MAX_PASSPHRASE_BYTES = 4_096
-_DESCRIPTOR_KEY = "peer.cli.passphrase"
 _GIVEN_PASSPHRASE_KEY = "peer.cli.given_passphrase"
 _ROOT_KEY_FOLDER_KEY = "peer.cli.root_key"
-_MAX_DESCRIPTOR = 2**31 - 1  # The largest value of a C int.
 
-descriptor_option = context_option(
-    "--passphrase-fd",
-    _DESCRIPTOR_KEY,
-    metavar="N",
-    type=click.IntRange(0, _MAX_DESCRIPTOR),
-    help="Read the passphrase from this file descriptor; 0 is stdin",
-)
 # This supplies an offline root key to the command's signing session.
 root_key_option = context_option(
     "--root-key",
@@ -60,22 +50,15 @@ root_key_option = context_option(
     type=expand_user_path,
     help="Folder to which `peer steward offline` moved your root key",
 )
+passphrase_option = click.option(
+    "--passphrase-file",
+    metavar="F",
+    type=expand_user_path,
+    help="File with the passphrase of your key; - is stdin",
+)
 scope_option = click.option(
     "--scope", metavar="S", help="For a peer, a cluster or a region  [default: the network]"
 )
-
-
-def passphrase_option(command: Any) -> Any:
-    """Add `--passphrase-file` and `--passphrase-fd` for unlocking a steward's key.
-
-    The command receives only `passphrase_file`; this module reads the descriptor from the context.
-    """
-    return click.option(
-        "--passphrase-file",
-        metavar="F",
-        type=expand_user_path,
-        help="File with the passphrase of your key",
-    )(descriptor_option(command))
 
 
 def new_passphrase_options(command: Any) -> Any:
@@ -89,7 +72,7 @@ def new_passphrase_options(command: Any) -> Any:
     no_passphrase_option = click.option(
         "--no-passphrase", is_flag=True, help="Store the key unencrypted; only for tests"
     )
-    return no_passphrase_option(file_option(descriptor_option(command)))
+    return no_passphrase_option(file_option(command))
 
 
 def parse_scope(text: str) -> str:
@@ -129,22 +112,15 @@ def load_charters(
     return list(load_effective_charters(peer.home, identity.network, address)), resolved_scope
 
 
-def _get_descriptor() -> int | None:
-    """Return the value of `--passphrase-fd`, if it was given."""
-    descriptor: int | None = click.get_current_context().meta.get(_DESCRIPTOR_KEY)
-    return descriptor
-
-
 def open_key_ring(invocation: Invocation, passphrase_file: str | None) -> StewardKeys:
     """Return the selected steward's keys, which are unlocked on first use."""
-    _check_single_source(passphrase_file)
     folder, identity = invocation.steward()
     return StewardKeys(
         invocation.home,
         folder,
         identity,
         partial(_obtain_passphrase, file=passphrase_file),
-        prefers_passphrase=is_passphrase_given(passphrase_file),
+        prefers_passphrase=passphrase_file is not None,
     )
 
 
@@ -250,11 +226,6 @@ def print_signing_preview(lines: list[str], heading: str = "signing:") -> None:
         output.print_note(output.style_error(line) if isinstance(text, WarningLine) else line)
 
 
-def is_passphrase_given(file: str | None) -> bool:
-    """Return whether the command has `--passphrase-fd`, or `file` as its `--passphrase-file`."""
-    return (file, _get_descriptor()) != (None, None)
-
-
 def predict_protection(*, no_passphrase: bool, file: str | None) -> str:
     """Return "keychain", "passphrase" or "none": the choice that `obtain_new_secret` would make.
 
@@ -264,7 +235,7 @@ def predict_protection(*, no_passphrase: bool, file: str | None) -> str:
     _check_new_key_options(no_passphrase, file)
     if no_passphrase:
         return "none"
-    if not is_passphrase_given(file):
+    if file is None:
         if keychain.is_keychain_available():
             return "keychain"
         _require_terminal("no keychain is available", "--passphrase-file")
@@ -346,30 +317,25 @@ def _require_terminal(reason: str, option: str) -> None:
 
 
 def _check_new_key_options(no_passphrase: bool, file: str | None) -> None:
-    _check_single_source(file)
-    if no_passphrase and is_passphrase_given(file):
-        option = "--passphrase-fd" if file is None else "--passphrase-file"
-        raise UsageError(f"--no-passphrase and {option} cannot be combined; use only one")
+    if no_passphrase and file is not None:
+        raise UsageError("--no-passphrase and --passphrase-file cannot be combined; use only one")
 
 
-def read_passphrase(source: str | int) -> bytes:
-    """Read a passphrase from a path or file descriptor, without BOM and trailing newline.
+def read_passphrase(path: str) -> bytes:
+    """Read a passphrase from a file, or from stdin for `-`, without BOM and trailing newline.
 
     Raises:
-        UsageError: The source is unreadable, a terminal, empty or too long.
+        UsageError: The file is unreadable, a terminal, empty or too long.
     """
-    label = f"descriptor {source}" if isinstance(source, int) else source
+    label = "stdin" if path == "-" else path
+    if path == "-" and is_terminal(sys.stdin):
+        raise UsageError("stdin is a terminal; omit --passphrase-file to be prompted instead")
     try:
-        # The caller owns a descriptor, so it is left open.
-        with open(source, "rb", buffering=0, closefd=not isinstance(source, int)) as file:
-            if isinstance(source, int) and is_terminal(file):
-                raise UsageError(
-                    f"{label} is a terminal; omit --passphrase-fd to be prompted instead"
-                )
-            data = _read_limited(file)
+        with click.open_file(path, "rb") as file:
+            # This allows for UTF-16, with a byte order mark and CRLF.
+            data: bytes = file.read(2 * (MAX_PASSPHRASE_BYTES + 4))
     except OSError as error:
-        advice = "the path" if isinstance(source, str) else "that it is open for reading"
-        raise UsageError(f"cannot read {label} ({error.strerror}); check {advice}") from error
+        raise UsageError(f"cannot read {label} ({error.strerror}); check the path") from error
     with suppress(UnicodeDecodeError):  # A passphrase need not be text.
         data = decode_text(data).encode()
     passphrase = data.removesuffix(b"\n").removesuffix(b"\r")
@@ -378,33 +344,15 @@ def read_passphrase(source: str | int) -> bytes:
     return passphrase
 
 
-def _read_limited(file: FileIO) -> bytes:
-    """Read until the end of the file or until the passphrase limit is exceeded."""
-    max_bytes = 2 * (MAX_PASSPHRASE_BYTES + 3)  # UTF-16, with a byte order mark and CRLF.
-    data = b""
-    while len(data) <= max_bytes and (chunk := file.read(MAX_PASSPHRASE_BYTES)):
-        data += chunk
-    return data
-
-
-def _check_single_source(file: str | None) -> None:
-    """Reject a command that names both a passphrase file and a descriptor."""
-    if file is not None and _get_descriptor() is not None:
-        raise UsageError("--passphrase-file and --passphrase-fd cannot be combined; use only one")
-
-
 def _read_given_passphrase(file: str | None) -> bytes | None:
-    """Read the passphrase from the given file or descriptor; return None if there is neither."""
-    source = _get_descriptor() if file is None else file
-    if source is None:
+    """Read the passphrase from the given file, or return None if there is none."""
+    if file is None:
         return None
     # A pipe can be read only once.
-    given: dict[str | int, bytes] = click.get_current_context().meta.setdefault(
-        _GIVEN_PASSPHRASE_KEY, {}
-    )
-    if source not in given:
-        given[source] = read_passphrase(source)
-    return given[source]
+    given: dict[str, bytes] = click.get_current_context().meta.setdefault(_GIVEN_PASSPHRASE_KEY, {})
+    if file not in given:
+        given[file] = read_passphrase(file)
+    return given[file]
 
 
 def _obtain_passphrase(label: str, file: str | None) -> bytes:
@@ -413,8 +361,7 @@ def _obtain_passphrase(label: str, file: str | None) -> bytes:
         return given
     if not is_terminal(sys.stdin):
         raise HumanNeededError(
-            f"{label} is encrypted; give --passphrase-file or --passphrase-fd, or run"
-            " this at a terminal"
+            f"{label} is encrypted; give --passphrase-file F, or run this at a terminal"
         )
     return str(
         click.prompt(

@@ -41,7 +41,7 @@ _STEWARD_COMMANDS = (
     "squad",
 )
 # These belong to a group of steward commands, but act as a peer.
-_PEER_SUBCOMMANDS = ("steward approvals", "charter goal list")
+_PEER_SUBCOMMANDS = ("steward approvals",)
 _SETUP_COMMANDS = ("join", "network create", "init")
 _PEERLESS_COMMANDS = (
     *_SETUP_COMMANDS,

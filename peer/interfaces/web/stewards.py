@@ -96,7 +96,7 @@ def run_as_steward(peer: Peer, words: Sequence[str], passphrase: str) -> str:
     ]
     if passphrase:
         end = words.index("--")
-        words = [*words[:end], "--passphrase-fd", "0", *words[end:]]
+        words = [*words[:end], "--passphrase-file", "-", *words[end:]]
     try:
         result = subprocess.run(
             [*PEER_COMMAND, *options, *words],

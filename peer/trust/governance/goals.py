@@ -64,24 +64,16 @@ def _parse_charters(home: Home, effective: EffectiveDocuments) -> tuple[Charter,
     return build_policy(bodies).charters
 
 
-def list_goals(
-    charters: Iterable[Charter], *, include_inactive: bool = False
-) -> list[dict[str, Any]]:
-    """Return the goals of some charters as JSON rows with `id`, `text` and `scope`.
+def list_goals(charters: Iterable[Charter]) -> list[dict[str, Any]]:
+    """Return the active goals of some charters as JSON rows with `id`, `text` and `scope`.
 
     If nested scopes use the same goal id, the broadest charter defines the goal.
-
-    Args:
-        charters: The charters, in any order.
-        include_inactive: Also list retired and overridden goals, and add `state` and `reason`.
     """
     rows: list[dict[str, Any]] = []
     for charter in build_policy(list(charters)).charters:
         for goal in charter.goals:
             row: dict[str, Any] = {"id": goal.id, "text": goal.text, "scope": charter.scope}
-            if include_inactive:
-                rows.append(row | {"state": goal.state, "reason": goal.reason})
-            elif goal.state == "active" and not _is_overridden(rows, row):
+            if goal.state == "active" and not _is_overridden(rows, row):
                 rows.append(row)
     return rows
 

@@ -258,7 +258,7 @@ def retire_goal(
         scope_name = describe_scope(scope)
         raise NotFoundError(
             f"the charter of {scope_name} has no goal {goal_id}; list the goals with `peer "
-            "charter goal list`"
+            "charter show`"
         )
     retired = replace(existing, state="retired", reason=reason or existing.reason)
     changed = tuple(retired if other.id == goal_id else other for other in goals)
@@ -311,7 +311,7 @@ def require_value(signing: SigningSession, scope: str, value_id: str) -> None:
     if not any(parse_value(line)[0] == value_id for line in values):
         raise NotFoundError(
             f"the charter of {describe_scope(scope)} has no value {value_id}",
-            "list the values with `peer charter value list`",
+            "list the values with `peer charter show`",
         )
 
 

@@ -350,7 +350,7 @@ def test_agent_cannot_act_as_another_peer(cli: PeerCli) -> None:
     assert {message["from"] for message in cli("inbox", "--as", "librarian", "--json").json} == {
         "scout"
     }
-    cli("charter", "goal", "list", env=agent)
+    cli("charter", "show", env=agent)
     assert "Usage" in cli("halt", "--help", env=agent).stdout
 
 

@@ -19,7 +19,7 @@ _FOR_USERS = (
 )
 _FOR_AGENTS = (
     "send, inbox, tick, doctor, status, member list, message reply, "
-    "message show, knowledge add, knowledge search, charter show, charter goal list, "
+    "message show, knowledge add, knowledge search, charter show, "
     "steward approvals, squad list"
 )
 _REFUSED = ["refused"] * 3

@@ -143,7 +143,7 @@ def test_new_goal_is_listed_before_the_next_tick(peer: PeerCli) -> None:
         in peer("charter", "goal", "add", "Keep it dry", code=2).stderr
     )
     assert "peer agent add" in peer("charter", "goal", "add", "dry", "Keep it dry").stdout
-    assert "Keep it dry" in peer("charter", "goal").stdout
+    assert "Keep it dry" in peer("charter").stdout
 
 
 @pytest.mark.integration

@@ -205,7 +205,7 @@ def test_charter_with_broadest_scope_wins_when_two_define_the_same_goal_id(
     assert all_goals == [("*", "Everywhere."), ("other", "There."), ("us", "Over there.")]
     applicable = load_effective_charters(home, network.network, network.peers["core"].address)
     assert [charter.scope for charter in applicable] == ["*", CLUSTER]
-    assert [row["scope"] for row in list_goals(applicable, include_inactive=True)] == ["*", CLUSTER]
+    assert [row["scope"] for row in list_goals(applicable)] == ["*"]
     assert list(load_effective_charters(home, network.network)) == list_charters(
         network.signing.load_readable_catalog()
     )

@@ -6,11 +6,12 @@ from collections.abc import Callable, Iterable
 
 import click
 
-from peer.interfaces.cli.arguments import reason_option, require_single_line
+from peer.interfaces.cli.arguments import reason_option
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.signing import open_key_ring, open_signing_with_ring, passphrase_option
 from peer.interfaces.formatting import output
+from peer.interfaces.parameters import parse_line
 from peer.kernel.base.validation import parse_duration_ms
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.paths import Identity
@@ -46,7 +47,7 @@ def command(
     Halted peers still receive messages, but process and send nothing until `peer resume`. With
     --for, each peer resumes that long after the tick in which it saw the order.
     """
-    reason = require_single_line(reason, "the reason")
+    reason = parse_line(reason, "the reason")
     duration_ms = None if duration is None else parse_duration_ms(duration, "the pause")
     try:
         ring = open_key_ring(invocation, passphrase_file)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Annotated
 
-from peer.interfaces.cli.arguments import require_single_line
+from peer.interfaces.parameters import parse_line
 from peer.interfaces.cli.signing import (
     parse_scope,
 )
@@ -64,7 +64,7 @@ def revoke(
         scope: A cluster or region, by default that of WHO.
         reason: The reason, visible to all members.
     """
-    reason = require_single_line(reason, "the reason")
+    reason = parse_line(reason, "the reason")
     if scope is None and (cancelled := _cancel_ticket(signing, subject)):
         return cancelled
     before = signing.load_catalog()

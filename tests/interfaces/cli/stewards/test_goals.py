@@ -43,12 +43,11 @@ def test_added_goal_is_listed_in_its_scope_until_retired(peer: PeerCli) -> None:
     peer.tick_all()
     wide = {"id": "clean-stock", "text": "Know what we have.", "scope": "*"}
     narrow = {"id": "dry", "text": "Keep it dry.", "scope": "core@lab"}
-    assert peer("charter", "goal", "list", "--json").json == [wide, narrow]
-    assert peer("charter", "goal", "list", "--as", "core", "--json").json == [wide, narrow]
-    assert peer("charter", "goal", "list", "--as", "scout", "--json").json == [wide]
-    assert peer("charter", "goal", "list", "--as", "core", "--scope", "core", "--json").json == [
-        narrow
+    assert [row["id"] for row in peer("status", "--as", "scout", "--json").json["goals"]] == [
+        "clean-stock"
     ]
+    shown = peer("charter", "show", "--as", "core", "--scope", "core", "--json").json
+    assert [row["id"] for row in shown["goals"]] == ["dry"]
     status = peer("status", "--as", "core", "--json").json
     assert [row | {"signed": ""} for row in (wide, narrow)] == [
         row | {"signed": ""} for row in status["goals"]
@@ -61,16 +60,16 @@ def test_added_goal_is_listed_in_its_scope_until_retired(peer: PeerCli) -> None:
     assert "Keep it dry." in peer("network", "show").stdout
     retired = peer("charter", "goal", "retire", "clean-stock", "--reason", "we know", "--json").json
     assert (retired["state"], retired["reason"], retired["charter"]) == ("retired", "we know", 3)
-    assert peer("charter", "goal", "list", "--scope", "*", "--json").json == []
-    (row,) = peer("charter", "goal", "list", "--all", "--scope", "*", "--json").json
-    assert row == wide | {"state": "retired", "reason": "we know"}
-    assert "[retired: we know]" in peer("charter", "goal", "list", "--all").stdout
+    assert peer("network", "show", "--json").json["goals"] == [narrow]
+    (row,) = peer("charter", "show", "--json").json["goals"]
+    assert (row["state"], row["reason"]) == ("retired", "we know")
+    assert "we know" in peer("charter", "show").stdout
     assert peer("charter", "goal", "retire", "clean-stock", "--json").json["changed"] is False
 
 
 @pytest.mark.integration
 def test_empty_goal_list_suggests_goal_add(peer: PeerCli) -> None:
-    assert "peer charter goal add" in peer("charter", "goal", "list").stdout
+    assert "peer charter goal add" in peer("charter", "show").stdout
     assert "  goals  " not in peer("status", "--as", "core").stdout
     assert peer("status", "--as", "core", "--json").json["goals"] == []
 
@@ -83,7 +82,7 @@ def test_goal_commands_reject_invalid_id_text_or_scope(peer: PeerCli) -> None:
     peer("charter", "goal", "add", "a", "A.", "--scope", "nowhere", code=3)
     peer("charter", "goal", "add", "a", "A.")
     assert "'A.'" in peer("charter", "goal", "add", "a", "B.", code=2).stderr
-    assert "peer charter goal list" in peer("charter", "goal", "retire", "b", code=3).stderr
+    assert "peer charter show" in peer("charter", "goal", "retire", "b", code=3).stderr
     peer("charter", "goal", "retire", "a", "--reason", "two\nlines", code=2)
 
 
@@ -92,7 +91,7 @@ def test_home_without_steward_key_lists_goals_but_cannot_sign(peer: PeerCli) -> 
     peer.tick_all()
     (peer.home / "stewards").rename(peer.base / "stewards")
     assert [
-        row["id"] for row in peer("charter", "goal", "list", "--as", "core", "--json").json
+        row["id"] for row in peer("charter", "show", "--as", "core", "--json").json["goals"]
     ] == ["a"]
     assert "`peer steward create" in peer("charter", "goal", "add", "b", "B.", code=3).stderr
     peer("charter", "goal", "retire", "a", code=3)
@@ -139,7 +138,7 @@ def test_charter_draft_based_on_an_outdated_version_cannot_be_signed(peer: PeerC
     stderr = peer("charter", "sign", str(file), code=2).stderr
     assert "version 1" in stderr
     assert "version 2" in stderr
-    assert [row["id"] for row in peer("charter", "goal", "list", "--json").json] == ["a"]
+    assert [row["id"] for row in peer("charter", "show", "--json").json["goals"]] == ["a"]
 
 
 def test_first_charter_of_a_scope_starts_from_empty_draft(peer: PeerCli) -> None:
@@ -179,7 +178,7 @@ def test_control_characters_in_charter_are_escaped(peer: PeerCli) -> None:
     file.write_text('[[goals]]\nid = "a"\ntext = "\\u001b[2J\\u202enot"\n')
     printed = peer("charter", "sign", str(file)).stderr + peer("charter", "show").stdout
     printed += peer("charter", "show", "--toml").stdout + peer("charter", "diff", str(file)).stdout
-    printed += peer("charter", "goal", "list").stdout + peer("network", "show").stdout
+    printed += peer("charter", "show").stdout + peer("network", "show").stdout
     assert "\x1b" not in printed
     assert "\u202e" not in printed
     assert "<1b>" in printed
@@ -204,15 +203,15 @@ def test_document_to_sign_is_previewed_before_the_passphrase_is_needed(tmp_path:
     peer("network", "create", str(peer.share), *CREATE, "--passphrase-file", "right")
     stderr = peer("charter", "goal", "add", "a", "A.", code=6).stderr
     assert "new: goal a: A." in stderr
-    assert peer("charter", "goal", "list", "--json").json == []
+    assert peer("charter", "show", "--json").json["goals"] == []
 
 
-def test_passphrase_is_read_from_file_descriptor(tmp_path: Path) -> None:
+def test_passphrase_is_read_from_stdin(tmp_path: Path) -> None:
     """GOAL-4: a wrong passphrase exits with 6."""
     peer = PeerCli(tmp_path)
     right = "correct horse"
     share = str(peer.share)
-    fd = ("--passphrase-fd", "0")
+    fd = ("--passphrase-file", "-")
     assert peer("network", "create", share, *CREATE, *fd, "--json", stdin=right).json["encrypted"]
     peer("join", share, "--name", "core")
     assert (
@@ -238,10 +237,10 @@ def test_passphrase_written_to_pipe_in_chunks_is_read_completely(tmp_path: Path)
     peer("network", "create", str(peer.share), *CREATE, "--passphrase-file", "right")
     read_fd, write_fd = os.pipe()
     with subprocess.Popen(
-        peer.build_argv("charter", "goal", "add", "a", "A.", "--passphrase-fd", str(read_fd)),
+        peer.build_argv("charter", "goal", "add", "a", "A.", "--passphrase-file", "-"),
         env=peer.environment,
         cwd=peer.base,
-        pass_fds=[read_fd],
+        stdin=read_fd,
         stderr=subprocess.PIPE,
     ) as process:
         os.close(read_fd)
@@ -251,28 +250,18 @@ def test_passphrase_written_to_pipe_in_chunks_is_read_completely(tmp_path: Path)
         assert process.wait(60) == 0
 
 
-def test_invalid_or_conflicting_passphrase_descriptor_is_usage_error(
+def test_invalid_or_conflicting_passphrase_source_is_usage_error(
     peer: PeerCli, tmp_path: Path
 ) -> None:
     base = tmp_path / "encrypted"
     base.mkdir()
     other = PeerCli(base)
     create = ("network", "create", str(other.share), *CREATE)
-    assert "descriptor 97" in other(*create, "--passphrase-fd", "97", code=2).stderr
-    assert "4096" in other(*create, "--passphrase-fd", "0", code=2).stderr
-    too_long = "x" * 4097
-    assert "4096" in other(*create, "--passphrase-fd", "0", stdin=too_long, code=2).stderr
-    for value in ("-1", "x", "99999999999", ""):
-        other(*create, "--passphrase-fd", value, code=2)
-    for option in (("--passphrase-file", "f"), ("--no-passphrase",)):
-        result = other(*create, "--passphrase-fd", "0", *option, stdin="x", code=2)
-        assert option[0] in result.stderr
-        assert "--passphrase-fd" in result.stderr
+    other(*create, "--passphrase-file", "missing", code=2)
+    for text in ("", "x" * 4097):
+        assert "4096" in other(*create, "--passphrase-file", "-", stdin=text, code=2).stderr
+    other(*create, "--passphrase-file", "-", "--no-passphrase", stdin="x", code=2)
     assert not other.share.exists()
-    both = ("--passphrase-fd", "0", "--passphrase-file", "f")
-    stderr = peer("halt", *both, stdin="x", code=2).stderr
-    assert "--passphrase-file" in stderr
-    assert "--passphrase-fd" in stderr
 
 
 def test_value_is_added_replaced_and_retired_by_its_id(peer: PeerCli) -> None:
@@ -283,14 +272,11 @@ def test_value_is_added_replaced_and_retired_by_its_id(peer: PeerCli) -> None:
     assert not peer(*value, "add", "consent", "Ask first.", "--json").json["changed"]
     peer(*value, "add", "thrift", "Spend little.")
     peer(*value, "add", "consent", "Never buy lists.")
-    assert [(row["id"], row["text"]) for row in peer(*value, "list", "--json").json] == [
-        ("", "Be kind."),
-        ("consent", "Never buy lists."),
-        ("thrift", "Spend little."),
-    ]
+    values = ["Be kind.", "consent: Never buy lists.", "thrift: Spend little."]
+    assert peer("charter", "--json").json["values"] == values
     peer(*value, "retire", "consent")
     peer(*value, "retire", "consent", code=3)
-    assert [row["id"] for row in peer(*value, "--json").json] == ["", "thrift"]
+    assert peer("charter", "--json").json["values"] == values[::2]
 
 
 def test_value_commands_refuse_bad_input_and_agents(peer: PeerCli) -> None:
@@ -299,4 +285,4 @@ def test_value_commands_refuse_bad_input_and_agents(peer: PeerCli) -> None:
     agent = {"PEER_AGENT": "core"}
     peer("charter", "value", "add", "kind", "Be kind.", env=agent, code=6)
     peer("charter", "value", "retire", "kind", env=agent, code=6)
-    assert peer("charter", "value", "list", "--json", env=agent).json == []
+    assert peer("charter", "show", "--json", env=agent).json["values"] == []

@@ -30,7 +30,6 @@ def test_member_of_another_network_views_the_sample(root: Path, tmp_path: Path) 
     options = ("--network", "sample", "--json")
     assert len(peer("network", "show", *options).json["members"]) == 5
     assert peer("charter", "show", *options).json["goals"]
-    assert peer("charter", "goal", "list", *options).json
 
 
 def test_member_does_not_read_a_replaced_folder_as_a_non_member(root: Path, tmp_path: Path) -> None:

@@ -8,13 +8,14 @@ from typing import Any
 import click
 
 from peer.agents.turns.schedule import NEVER
-from peer.interfaces.cli.arguments import parse_directory, parse_name, require_single_line
+from peer.interfaces.cli.arguments import parse_directory, parse_name
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.scheduling import select_identity
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
+from peer.interfaces.parameters import parse_line
 from peer.kernel.base.agent_config import AgentConfig
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
@@ -95,7 +96,7 @@ def add_command(
     if given["directory"] is not None:
         given["directory"] = parse_directory(given["directory"])
     if given["role"] is not None:
-        given["role"] = require_single_line(given["role"], "the role")
+        given["role"] = parse_line(given["role"], "the role")
     host = _open_host(invocation, "add agents")
     options = AgentOptions(**given)
     plan = plan_agent(host, name, options)

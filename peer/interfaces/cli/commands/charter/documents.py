@@ -30,7 +30,11 @@ from soma_protocol.names import describe_scope
 Json = dict[str, Any]
 
 
-@group.command("show", examples=["peer charter show", "peer charter show --toml > charter.toml"])
+@group.command(
+    "show",
+    callers=["agent"],
+    examples=["peer charter show", "peer charter show --toml > charter.toml"],
+)
 @click.option(
     "--toml",
     is_flag=True,
@@ -40,7 +44,7 @@ Json = dict[str, Any]
 def show_charter(invocation: Invocation, toml: bool, scope: str | None) -> None:
     """Show the effective charter of the whole network or of --scope.
 
-    A steward's home reads the shared folder. A peer's home shows the state of its last tick.
+    A home that can sign reads the shared folder. Any other shows the state of its last tick.
     """
     if toml and invocation.json:
         raise UsageError("--toml and --json cannot be combined; use only one")
@@ -59,7 +63,9 @@ def show_charter(invocation: Invocation, toml: bool, scope: str | None) -> None:
 
 
 @group.command(
-    "diff", examples=["peer charter diff charter.toml", "peer charter diff lab.toml --json"]
+    "diff",
+    callers=["agent"],
+    examples=["peer charter diff charter.toml", "peer charter diff lab.toml --json"],
 )
 @click.argument("file", type=parse_path)
 @scope_option
@@ -139,6 +145,8 @@ def _format_charter(charter: Charter, other_scopes: list[str]) -> Iterator[str]:
     heading, *body = describe_document(charter)
     yield output.bold(output.sanitize_line(heading))
     yield from (f"  {output.sanitize_line(text)}" for text in body)
+    if not charter.goals:
+        yield "No goals yet; add one with `peer charter goal add ID TEXT`"
     if other_scopes:
         yield output.dim(
             f"other charters exist for {', '.join(other_scopes)}: peer charter show --scope "

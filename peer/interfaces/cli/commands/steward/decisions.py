@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.cli.arguments import id_argument, reason_option, require_single_line
+from peer.interfaces.cli.arguments import id_argument, reason_option
 from peer.interfaces.cli.commands.steward import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
+from peer.interfaces.parameters import parse_line
 from peer.kernel.platform.shell import quote_argument
 from peer.trust.governance.decision_subjects import DecisionSubject
 from peer.trust.stewards.decisions import find_decision_subject, sign_decision
@@ -42,7 +43,7 @@ def deny_request(invocation: Invocation, id: str, reason: str, passphrase_file: 
     The peer is given the reason and does not send the item. This also works for an item that was
     approved but has not been sent yet.
     """
-    reason = require_single_line(reason, "the reason")
+    reason = parse_line(reason, "the reason")
     _decide_request(invocation, id, passphrase_file, approve=False, reason=reason)
 
 

@@ -15,7 +15,6 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import (
     ask_new_passphrase,
     hold_signing_lock,
-    is_passphrase_given,
     make_key_portable,
     new_passphrase_options,
     obtain_default_secret,
@@ -128,7 +127,7 @@ def protect_key(
     """
     folder, identity = invocation.steward()
     option = "--new-passphrase-file"
-    if is_passphrase_given(passphrase_file) and not keys.read_protection(folder).has_passphrase:
+    if passphrase_file is not None and not keys.read_protection(folder).has_passphrase:
         raise UsageError(f"the key has no passphrase yet; set one with {option} F")
     hold_signing_lock(folder, identity.name)
     ring = open_key_ring(invocation, passphrase_file)
@@ -165,7 +164,7 @@ def back_up_key(invocation: Invocation, dir: str, passphrase_file: str | None) -
     folder, identity = invocation.steward()
     destination = parse_directory(dir)
     ring = open_key_ring(invocation, passphrase_file)
-    if is_passphrase_given(passphrase_file):
+    if passphrase_file is not None:
         if not keys.is_key_encrypted(folder):
             raise UsageError("the key is not encrypted; run `peer steward protect` first")
         ring.unlock()  # The user expects this passphrase to open the copy.

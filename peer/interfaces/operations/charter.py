@@ -1,0 +1,138 @@
+"""`peer charter goal` and `value`: add and retire the network's goals and values."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated
+
+from peer.interfaces.formatting import output
+from peer.interfaces.operation import Param, Result, operation
+from peer.interfaces.parameters import Line
+from peer.kernel.base.text import Row
+from peer.kernel.base.validation import validate_goal_id
+from peer.trust.stewards import charters
+from peer.trust.stewards.halts import resolve_scope
+from peer.trust.stewards.signing import SigningSession
+from soma_protocol.errors import UsageError
+from soma_protocol.governance.documents import Charter
+
+Scope = Annotated[str | None, Param(metavar="S")]
+
+
+@operation(
+    "charter goal add",
+    signs=True,
+    examples=[
+        'peer charter goal add clean-stock "Know what we have."',
+        'peer charter goal add dry-store "Keep it dry." --scope store.eu',
+    ],
+)
+def add_goal(
+    signing: SigningSession, id: str, text: Line = "", *, scope: Scope = None
+) -> Result[Row]:
+    """Add the goal ID, described by TEXT.
+
+    An ID always refers to the same goal; adding a retired ID reactivates it.
+
+    Args:
+        scope: For a peer, a cluster or a region, instead of the network.
+    """
+    _check_entry("goal", id, text)
+    target = resolve_scope(signing, scope)
+    charter, changed = signing.retry_on_conflict(
+        lambda: charters.add_goal(signing, target, id, text)
+    )
+    outcome = "is now a goal" if changed else "is already a goal"
+    return _report(charter, _describe_goal(charter, id), outcome, changed=changed)
+
+
+@operation(
+    "charter goal retire",
+    signs=True,
+    examples=['peer charter goal retire clean-stock --reason "We know it."'],
+)
+def retire_goal(
+    signing: SigningSession, id: str, *, reason: Line = "", scope: Scope = None
+) -> Result[Row]:
+    """Retire the goal ID.
+
+    Args:
+        reason: The reason, visible to all members.
+        scope: For a peer, a cluster or a region, instead of the network.
+    """
+    validate_goal_id(id)
+    target = resolve_scope(signing, scope)
+    charter, changed = signing.retry_on_conflict(
+        lambda: charters.retire_goal(signing, target, id, reason)
+    )
+    outcome = "is retired" if changed else "is already retired"
+    return _report(charter, _describe_goal(charter, id), outcome, changed=changed)
+
+
+@operation(
+    "charter value add",
+    signs=True,
+    examples=['peer charter value add consent "Never buy addresses."'],
+)
+def add_value(
+    signing: SigningSession, id: str, text: Line = "", *, scope: Scope = None
+) -> Result[Row]:
+    """Add the value ID, or replace its TEXT.
+
+    Args:
+        scope: For a peer, a cluster or a region, instead of the network.
+    """
+    _check_entry("value", id, text)
+    target = resolve_scope(signing, scope)
+    charter, changed = signing.retry_on_conflict(
+        lambda: charters.set_value(signing, target, id, text)
+    )
+    outcome = "is now a value" if changed else "is already a value"
+    return _report(charter, {"value": id, "text": text}, outcome, changed=changed)
+
+
+@operation("charter value retire", signs=True, examples=["peer charter value retire consent"])
+def retire_value(signing: SigningSession, id: str, *, scope: Scope = None) -> Result[Row]:
+    """Remove the value ID.
+
+    Args:
+        scope: For a peer, a cluster or a region, instead of the network.
+    """
+    validate_goal_id(id, "value")
+    target = resolve_scope(signing, scope)
+    charters.require_value(signing, target, id)
+    charter, changed = signing.retry_on_conflict(
+        lambda: charters.set_value(signing, target, id, None)
+    )
+    return _report(charter, {"value": id}, "is retired", changed=changed)
+
+
+def _check_entry(noun: str, id: str, text: str) -> None:
+    """Raise `UsageError` unless a new goal or value has a valid id and a text."""
+    if not text and " " in id:
+        raise UsageError(
+            f"a {noun} needs a short name before its text: `peer charter {noun} add ID TEXT`"
+        )
+    validate_goal_id(id, noun)
+    if not text.strip():
+        raise UsageError(f"the {noun}'s text is empty; describe the {noun}")
+
+
+def _describe_goal(charter: Charter, id: str) -> Row:
+    goal = next(goal for goal in charter.goals if goal.id == id)
+    fields: Row = {"goal": goal.id, "text": goal.text, "state": goal.state}
+    return fields | {"reason": goal.reason} if goal.reason else fields
+
+
+def _report(charter: Charter, fields: Row, outcome: str, *, changed: bool) -> Result[Row]:
+    def format_lines() -> Iterator[str]:
+        id = output.bold(fields.get("goal") or fields["value"])
+        scope = "the network" if charter.scope == "*" else charter.scope
+        yield f"{id} {outcome}, by charter {charter.version} of {scope}"
+        if changed:
+            yield "peers see the change at their next tick"
+        if changed and fields.get("state") == "active":
+            yield "to have an agent work on goals: peer agent add NAME DIR"
+
+    version = {"scope": charter.scope, "charter": charter.version, "changed": changed}
+    return Result(fields | version, format_lines())
