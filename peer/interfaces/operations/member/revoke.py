@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Annotated
 
-from peer.interfaces.parameters import parse_line
 from peer.interfaces.cli.signing import (
     parse_scope,
 )
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Param, Result, operation
+from peer.interfaces.parameters import parse_line
 from peer.interfaces.views.revocation import (
     build_revocation_report,
     list_names_to_review,
