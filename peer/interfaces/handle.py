@@ -79,11 +79,6 @@ class PeerHandle:
         finally:
             self.caller = original
 
-    @property
-    def _agent_peer(self) -> LocalPeer | None:
-        """The peer whose trust limits an agent's view, or None for a user, who sees everything."""
-        return self.local if self.caller.is_agent else None
-
     def close(self) -> None:
         """Close the database. This is idempotent, and committed data is safe without it."""
         if self._home is not None:

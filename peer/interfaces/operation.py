@@ -53,6 +53,7 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 S = TypeVar("S")
+T_co = TypeVar("T_co", covariant=True)
 T = TypeVar("T")
 # The user may always call an operation, as a command or from Python. `agent` allows the same to
 # agents. The others add it to the dashboard, the chat, or the tools of one kind of MCP server.
@@ -74,25 +75,30 @@ class IdLine(str):
     __slots__ = ()
 
 
-class Result(NamedTuple, Generic[T]):
+class Result(NamedTuple, Generic[T_co]):
     """The outcome of an operation, for programs and for people.
 
     Attributes:
         value: The return value in Python, and the JSON document.
         lines: The text. A generator runs only if the text is shown.
         warnings: Sentences that are shown with both the text and the JSON document.
-        json: The JSON document, if it differs from `value`.
+        json: The JSON document, or a function that builds it, if it differs from `value`.
         error: An error that is reported after the result, such as that it awaits an approval.
             In Python, `value` states the same.
         on_shown: Runs once the result has reached the caller, for example to mark it as read.
     """
 
-    value: T
+    value: T_co
     lines: Iterable[str]
     warnings: Iterable[str | None] = ()
     json: object = None
     error: SomaError | None = None
     on_shown: Callable[[], None] = lambda: None
+
+    def to_json(self) -> Any:
+        """Return the JSON document."""
+        document = self.json() if callable(self.json) else self.json
+        return self.value if document is None else document
 
     def list_problems(self) -> list[str]:
         """Return the warnings and the error, for an interface that shows them with the text."""

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from typing import Annotated
 
 from peer.interfaces.operation import Param
 from peer.kernel.base.validation import check_utf8, validate_text
-from soma_protocol import limits
-from soma_protocol.errors import UsageError
+from peer.kernel.storage.paths import expand_user_path
+from soma_protocol import limits, names
+from soma_protocol.errors import RuleError, UsageError
 
 
 def parse_id(value: str) -> str:
@@ -28,6 +30,25 @@ def parse_line(text: str, label: str = "the text") -> str:
     return text
 
 
+def parse_path(path: str) -> str:
+    """Expand `~` in a path. Raise `HumanNeededError` if it is closed to a calling agent."""
+    from peer.trust.governance.secret_screening import refuse_closed_path
+
+    expanded = expand_user_path(path)
+    refuse_closed_path(expanded)
+    return expanded
+
+
+def parse_peer(text: str) -> str:
+    """Return `text` if it is a valid short name or full address, or raise `UsageError`."""
+    try:
+        return str(names.Address.parse(text)) if "@" in text else names.check_name(text)
+    except RuleError as error:
+        raise UsageError(f"{error.reason}; run `peer member list` to list the members") from error
+
+
 Id = Annotated[str, Param(metavar="ID", parse=parse_id)]
 Text = Annotated[str, Param(metavar="TEXT", parse=validate_text, is_text=True)]
 Line = Annotated[str, Param(metavar="TEXT", parse=parse_line, is_text=True)]
+Reason = Annotated[str, Param(metavar="TEXT", is_text=True)]
+Topics = Annotated[Iterable[str], Param("--topic", "T")]

@@ -50,7 +50,7 @@ def test_turn_cannot_read_the_reply_of_a_guest_that_it_has_asked(laptop: Machine
     laptop("tick", "--as", "asker")
     for command in (
         ["inbox"],
-        ["message", "thread", question_id],
+        ["message", "show", question_id],
         ["message", "trace", question_id],
     ):
         assert "Injected" not in str(laptop(*command, "--json", env=as_agent).json)

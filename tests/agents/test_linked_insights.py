@@ -183,7 +183,7 @@ def test_third_cluster_does_not_undo_a_cut_link() -> None:
     team.publish("pia", *list_lies(1))
     run_all_rounds(networks, 6)
     user = Peer("", team.lab.peers["core"].identity, local=team.lab.peers["core"])
-    hits = user.recall("Kalomi valve", kinds="insight", hybrid=False).hits
+    hits = user.recall("Kalomi valve", kinds="insight").hits
     assert [hit.unverified for hit in hits] == [False, False]
     assert team.brief("ada", QUESTION) == []
 

@@ -58,7 +58,7 @@ def test_cost_of_turns_is_reported_in_the_heartbeat_and_by_peer(make_team) -> No
     ask(team)
     [reported] = list_remote_usage(team["writing"], "research", 0)
     assert (reported.model, reported.tokens, reported.micro_usd) == ("api small", 100, 1_000_000)
-    [group] = team.api().spending("peer")["groups"]
+    [group] = team.api().spending(by="peer")["groups"]
     assert (group["peer"], group["cost"]) == (team["research"].address, 1.0)
 
 

@@ -151,7 +151,7 @@ def test_every_rule_id_that_the_code_mentions_is_defined_in_the_specification(
 
 @pytest.fixture(scope="module")
 def commands() -> dict[str, click.Command]:
-    """Return all commands by path, such as `peer message cancel`."""
+    """Return all commands by path, such as `peer message erase`."""
     by_path = {
         context.command_path: context.command
         for context in walk_commands(cli, click.Context(cli, info_name="peer"))

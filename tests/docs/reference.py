@@ -26,7 +26,8 @@ the corresponding environment variables:
 
 You can omit `--home`, `--network` and `--as` if there is only one candidate.
 
-Without a subcommand, `peer status` runs `show`, and `peer knowledge` and `peer squad` run `list`.
+Without a subcommand, `peer status` runs `show`, `peer knowledge` runs `search`, and
+`peer squad` runs `list`.
 
 ## Exit codes
 

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 READ_COMMANDS = (
     "inbox --as core",
-    "message outbox --as core",
+    "message trace --as core",
     "knowledge feed --as core",
     "member list --as core",
     "status --as core",

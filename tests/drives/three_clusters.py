@@ -71,16 +71,18 @@ def main() -> None:
     message_id = kay("send", "pia@plant", "the figures", "--attach", "figures").stdout.strip()
     insight_id = kay("knowledge", "add", "valves stick in frost").stdout.strip()
     outbound_rounds = tick_until(lambda: pia("inbox", "--json").json)
-    west("knowledge", "endorse", insight_id)  # An endorsed insight is forwarded without delay.
-    pia("message", "save", message_id)
+    west(
+        "knowledge", "rate", insight_id, "helped"
+    )  # An endorsed insight is forwarded without delay.
+    pia("message", "show", message_id, "--save", ".")
     assert (pia.base / "figures").read_bytes() == figures
     pia("send", "kay@lab", "thank you", "--encrypt")
     return_rounds = tick_until(
-        lambda: all("have been received" in cli("message", "outbox").stdout for cli in (kay, pia))
+        lambda: all("have been received" in cli("message", "trace").stdout for cli in (kay, pia))
     )
     for cli, text in ((pia, "the figures"), (kay, "thank you")):
         assert [message["text"] for message in cli("inbox", "--all", "--json").json] == [text]
-    east("knowledge", "endorse", insight_id, "--as", "plant")
+    east("knowledge", "rate", insight_id, "helped", "--as", "plant")
     tick_until(lambda: "frost" in east.run(["message", "show", insight_id, "--as", "gate"]).stdout)
     assert len(problems) <= int(os.environ["STALLS"]), problems
     summary = (

@@ -95,9 +95,9 @@ def test_search_of_a_session_needs_an_endorsement_and_a_verified_author(
     assert bool(filter_for_agent(core, nodes)) == has_pinned_roots
     assert not is_trustworthy(core, insight)
     reader = Peer("", core.identity, local=core)
-    [hit] = reader.recall("fact", kinds="insight", hybrid=False).hits
+    [hit] = reader.recall("fact", kinds="insight").hits
     assert hit.unverified != has_pinned_roots
-    assert reader.read(insight).details["unverified"] != has_pinned_roots
+    assert reader.message(insight).details["unverified"] != has_pinned_roots
 
 
 @pytest.mark.integration

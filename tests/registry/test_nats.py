@@ -62,7 +62,7 @@ def test_init_invite_join_and_send_work_on_nats(tmp_path: Path) -> None:
     kay("tick")
     assert "hello" in kay("inbox").stdout
     bob("tick")
-    assert bob("message", "outbox", "--json").json == []
+    assert bob("message", "trace", "--json").json == []
     checks = bob("doctor", "--json").json["checks"]
     assert "critical" not in {check["severity"] for check in checks}
     assert any("`http: " in str(check["remedy"]) for check in checks), "monitoring is not enabled"
@@ -426,7 +426,7 @@ def test_network_moves_to_nats_and_back_with_messages_in_flight(tmp_path: Path) 
         assert target in cli("network", "move", target).stdout
         cli.tick_all(3)
         assert cli("network", "show", "--json").json["unmoved_members"] == []
-        assert cli("message", "outbox", "--as", "core", "--json").json == []
+        assert cli("message", "trace", "--as", "core", "--json").json == []
         if target == locations[0]:
             shutil.rmtree(cli.share)
     messages = cli("inbox", "--as", "scout", "--json").json

@@ -102,7 +102,7 @@ def test_encrypted_message_and_attachment_arrive_intact_in_each_direction(
         [received] = [message for message in recipient.run_peer("inbox") if message["text"] == TEXT]
         (drive / f"from-{sender.name}").mkdir()
         recipient.run_peer(
-            "message", "save", received["id"], "--to", f"{recipient.drive}/from-{sender.name}"
+            "message", "show", received["id"], "--save", f"{recipient.drive}/from-{sender.name}"
         )
         assert (drive / f"from-{sender.name}" / "menü.bin").read_bytes() == content
 

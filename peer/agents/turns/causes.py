@@ -17,6 +17,7 @@ from peer.agents.turns.schedule import compute_next_turn_ms
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
+from peer.kernel.mail.message import FYI_PRIORITY
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage import state_keys, statistics
 from peer.kernel.storage.mail.messages import StoredMessage
@@ -29,7 +30,6 @@ from soma_protocol.page import ALL
 
 MAX_CHAIN_TURNS = 10
 TEAM_ANSWER_TIMEOUT_MS = DAY_MS  # For a question to `all`, which has no recipient to watch.
-FYI_PRIORITY = 4  # A reply with this priority needs no answer, and so starts no turn.
 UNKNOWN = "UNKNOWN"  # The final text with which an agent passes on a question to the whole team.
 MESSAGE_KINDS = ("note", "question", "answer", "alert")
 _SCAN_BATCH = 500

@@ -45,7 +45,7 @@ as the answer. Otherwise others see only what you send with these shell commands
   peer message reply ID TEXT
   peer send NAME TEXT --kind question
   peer knowledge add TEXT, peer knowledge search WORDS
-  peer knowledge endorse ID, peer knowledge dispute ID REASON
+  peer knowledge rate ID helped, peer knowledge rate ID wrong --reason TEXT
   peer message alert TEXT --severity critical"""
 
 _LINKED_NOTICE = """\

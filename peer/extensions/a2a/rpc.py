@@ -24,6 +24,7 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.tasks import AGENT
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.views.status import list_neighbours
 from peer.kernel.base.text import Row
 from peer.kernel.mail.send import build_message_body, send_items
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
@@ -35,7 +36,11 @@ _MAX_PAGE_SIZE = 100
 
 def list_recipients(peer: Peer) -> list[str]:
     """Return the names of the other members of the gateway's cluster."""
-    return [member.name for member in peer.peers() if not member.left and member.name != peer.name]
+    return [
+        member.name
+        for member in list_neighbours(peer.local)
+        if not member.left and member.name != peer.name
+    ]
 
 
 @contextmanager
@@ -173,7 +178,7 @@ def cancel_request(peer: Peer, entry: Entry) -> None:
             cancel_task(peer.local, entry.id, reason="the A2A client cancelled it")
         return
     try:
-        peer.cancel(entry.id)
+        peer.erase(entry.id)
     except SomaError as error:
         raise RpcError(ErrorCode.TASK_NOT_CANCELABLE, "the message was already sent") from error
 

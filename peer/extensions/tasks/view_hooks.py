@@ -49,6 +49,14 @@ def _has_added_skills(peer: LocalPeer) -> bool:
 class TaskViewHooks(ViewHooks):
     """The tasks, the skills, and the work of other members."""
 
+    def fetch_updates(self, peer: LocalPeer) -> str | None:
+        """Tick if tasks on other machines may have changed."""
+        if not has_tasks(peer):
+            return None
+        from peer.extensions.tasks.syncing import sync_tasks
+
+        return sync_tasks(peer)
+
     def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterable[ActionItem]:
         """Return the questions, failures and reviews of tasks."""
         if not has_tasks(peer):

@@ -1,4 +1,4 @@
-"""The places at which a command calls extensions. `peer status` loads every subclass."""
+"""The places at which a command calls extensions."""
 
 from __future__ import annotations
 
@@ -11,9 +11,6 @@ if TYPE_CHECKING:
 
 class CommandHooks:
     """An extension's part in the commands of the core."""
-
-    def fetch_updates(self, peer: Peer) -> None:
-        """Read news from the shared folder before a view, or set `peer.warning`."""
 
     def admits_task_agent(self, peer: Peer, attempt_id: str) -> bool:
         """Return whether it runs the attempt in `PEER_TASK`, whose agent may then use commands.

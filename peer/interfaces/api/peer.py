@@ -15,31 +15,92 @@ A `Peer` keeps no thread or process, and can only be used in the thread that cre
 of threads and processes may each open one for the same identity: sequence numbers stay unique, and
 only one tick runs at a time.
 
-An extension's API is a class in its module `api`, which wraps a `Peer`.
-
-The mixins import their dependencies lazily, because every command loads this module.
+Most methods are operations, which `peer.interfaces.operations` defines and documents. Each is
+imported when it is first used.
 """
 
 from __future__ import annotations
 
 import os
-from typing import Self
+import time
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Self
 
-from peer.interfaces.api.inbox import InboxApi
-from peer.interfaces.api.knowledge import KnowledgeApi
-from peer.interfaces.api.outbox import OutboxApi
-from peer.interfaces.api.reputation import ReputationApi
-from peer.interfaces.api.runtime import RuntimeApi
+from peer.interfaces.handle import PeerHandle
 from peer.interfaces.locator import Locator
+from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.caller import UNREGISTERED, Caller, get_agent_name
+from soma_protocol.errors import ShareError, ShareUnavailableError
+from soma_protocol.records import replace
 
 
-class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, RuntimeApi):
-    """A local identity that sends and receives messages and shares knowledge.
+class _Deferred:
+    """A name within `peer.interfaces`. In a class, it is the method that has this name."""
 
-    Attributes:
-        warning: The reason why the last `inbox` call could not receive new messages, or None.
-    """
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    def __getattr__(self, name: str) -> _Deferred:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return _Deferred(f"{self._path}.{name}")
+
+    def __get__(self, peer: PeerHandle | None, owner: type) -> Any:
+        module, _, name = self._path.rpartition(".")
+        return getattr(import_module(f"peer.interfaces.{module}"), name).__get__(peer, owner)
+
+
+if TYPE_CHECKING:
+    import peer.interfaces.operations.knowledge.add
+    import peer.interfaces.operations.knowledge.feed
+    import peer.interfaces.operations.knowledge.mute
+    import peer.interfaces.operations.knowledge.search
+    import peer.interfaces.operations.knowledge.show
+    import peer.interfaces.operations.member.list
+    import peer.interfaces.operations.message.reply
+    import peer.interfaces.operations.message.show
+    import peer.interfaces.operations.message.trace
+    import peer.interfaces.operations.send
+    import peer.interfaces.operations.status.show
+    import peer.interfaces.operations.status.spend  # noqa: F401
+    from peer.interfaces import operations, reading
+    from peer.interfaces.views.briefing import Briefing
+    from peer.kernel.base.local_peer import LocalPeer
+    from peer.kernel.base.tick_report import TickReport
+    from peer.kernel.mail.replies import Stage
+    from peer.kernel.mail.send import Sent
+else:
+    operations, reading = _Deferred("operations"), _Deferred("reading")
+
+
+class Peer(PeerHandle):
+    """A local identity that sends and receives messages and shares knowledge."""
+
+    send = operations.send.send
+    reply = operations.message.reply.reply
+    alert = operations.message.reply.alert
+    erase = operations.message.reply.erase
+    trace = operations.message.trace.trace_message
+    save = operations.message.show.save_files
+    inbox = reading.list_inbox
+    outbox = reading.list_outbox
+    message = reading.get_message
+    thread = reading.list_thread
+    mark_read = reading.mark_read
+    share = operations.knowledge.add.share
+    ask = operations.knowledge.add.ask
+    rate = operations.knowledge.add.rate
+    retract = operations.knowledge.add.retract
+    feed = operations.knowledge.feed.feed
+    mute = operations.knowledge.mute.mute
+    recall = operations.knowledge.search.recall
+    why = operations.knowledge.show.why
+    peers = operations.member.list.show_members
+    status = operations.status.show.show
+    action_items = operations.status.show.attention
+    spending = operations.status.spend.spending
 
     @classmethod
     def open(
@@ -73,8 +134,140 @@ class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, RuntimeApi):
             peer.caller = Caller(UNREGISTERED)
         return peer
 
+    @classmethod
+    def from_local(cls, local: LocalPeer) -> Self:
+        """Wrap an open `LocalPeer`, and keep its caller."""
+        peer = cls(local.folder or "", local.identity, local=local)
+        peer.caller = local.caller
+        return peer
+
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
         self.close()
+
+    def tick(self, progress: Callable[[int, int, str], None] | None = None) -> TickReport:
+        """Run one tick: receive, process, check liveness, deliver and write a heartbeat.
+
+        Its agents and bridges are ticked too. A tick is safe to repeat and to kill.
+
+        Args:
+            progress: Called during long work with the completed count, the total and a label.
+
+        Returns:
+            The tick's report. Its `state` is "busy" if another tick of this peer is running, and
+            "paused" if the peer may not act; `required_action` then describes the required action.
+            A peer that only links two clusters reports "outage" instead of raising if its shared
+            folder is unavailable, because that may be a removable drive.
+
+        Raises:
+            ShareError: The shared folder cannot be used.
+        """
+        from peer.kernel.base.clock import SystemClock
+        from peer.kernel.base.tick_report import TickReport
+        from peer.kernel.health.self_checks import enable_builtin_checks
+        from peer.service.ticks.runner import (
+            announce_next_tick,
+            reporting_errors,
+            run_monitored_tick,
+        )
+        from peer.trust.governance.authorization import get_authorization
+
+        with reporting_errors(self.folder, self.name, SystemClock()):
+            peer = self.local
+            enable_builtin_checks(peer)
+            announce_next_tick(peer)
+        if progress is not None:
+            peer.progress = progress
+        try:
+            report = run_monitored_tick(peer)
+            if list_agent_folders(self.folder):
+                from peer.service.ticks.agents import tick_agents
+
+                tick_agents(peer, report)
+            if (roster := get_authorization(peer).roster) and roster.linked:
+                from peer.service.ticks.hosted_bridges import tick_bridges
+
+                tick_bridges(peer, report)
+            return report
+        except ShareUnavailableError:
+            if not peer.identity.is_removable:
+                raise
+            return TickReport(self.name, state="outage")
+
+    def wait(
+        self,
+        ids: Sequence[str],
+        stage: Stage = "processed",
+        timeout: float = 60.0,
+        on_poll: Callable[[], object] = lambda: None,
+    ) -> None:
+        """Block until every given message has reached a delivery stage.
+
+        The agents of this machine are ticked meanwhile, unless its service does that.
+
+        Args:
+            ids: The ids of sent messages.
+            stage: "received", "processed" or "answer". While waiting for an answer, the peer ticks
+                to receive it.
+            timeout: The maximum time to wait, in seconds.
+            on_poll: Called every few seconds.
+
+        Raises:
+            TimedOutError: A message did not reach the stage in time.
+        """
+        from peer.kernel.base.validation import validate_timeout
+        from peer.kernel.mail.replies import wait_for_stage
+
+        def receive() -> None:
+            from peer.service.ticks.runner import run_monitored_tick
+
+            with suppress(ShareError):  # The shared folder may return before the timeout.
+                run_monitored_tick(self.local)
+
+        def sleep(seconds: float) -> None:
+            from peer.service.ticks.agents import tick_unattended_agents
+
+            with suppress(ShareError):
+                tick_unattended_agents(self.local)
+            on_poll()
+            time.sleep(seconds)
+
+        wait_for_stage(self.local, ids, stage, validate_timeout(timeout), sleep, receive)
+
+    def announce(self, text: str, *, topics: Iterable[str] = (), goals: Iterable[str] = ()) -> Sent:
+        """Publish what this peer is working on.
+
+        Args:
+            text: A description of the work.
+            topics: Its topics.
+            goals: The ids of the stewards' goals that the work serves.
+
+        Returns:
+            The sent item. Its `goal_warning` is "no-goal" if goals exist and the work serves none
+            of them, or "unknown-goal" if a given goal is not in effect. The item is published in
+            both cases.
+        """
+        from peer.kernel.mail.send import build_announcement, send_items
+        from peer.trust.governance.authorization import get_authorization
+
+        body = build_announcement(text, topics, goals)
+        sent = send_items(self.local, ["all"], [body])
+        return replace(
+            sent, goal_warning=get_authorization(self.local).policy.check_goals(body.goals)
+        )
+
+    def briefing(self, max_tokens: int = 2000, *, since: str | None = None) -> Briefing:
+        """Build a summary that lets an agent resume work after losing its context.
+
+        Args:
+            max_tokens: The maximum size, from 400 to 100,000 tokens of 3 UTF-8 bytes each.
+            since: The `cursor` of an earlier briefing. Defaults to that of the last one.
+
+        Raises:
+            UsageError: The budget or the cursor is invalid.
+        """
+        from peer.interfaces.views.briefing import build_briefing
+
+        return build_briefing(self.local, max_tokens, since)

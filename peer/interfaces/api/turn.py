@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Literal
 
 from peer.agents.turns import lifecycle
 from peer.agents.turns.briefing import TurnBriefing, TurnMessage, build_briefing
-from peer.agents.turns.causes import FYI_PRIORITY
 from peer.agents.turns.launcher import TURN_LOCK
 from peer.agents.turns.prompt import fit_briefing, format_briefing
 from peer.agents.turns.result import TurnResult
@@ -34,10 +33,7 @@ from peer.kernel.base.caller import TURN_PROGRAM, UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.text import Row
-from peer.kernel.base.validation import validate_text
-from peer.kernel.mail.replies import send_reply
 from peer.kernel.storage.turns import TurnRecord
-from peer.knowledge.insights.feedback import send_feedback
 from peer.knowledge.insights.team_work import select_overlapping_work
 from peer.knowledge.reputation.scores import ReputationScorer
 from soma_protocol.errors import UsageError
@@ -96,10 +92,7 @@ class Turn:
                 recipient's question.
         """
         message_id = message if isinstance(message, str) else message.id
-        priority = FYI_PRIORITY if fyi else 2
-        return send_reply(self.peer.local, message_id, validate_text(text), priority=priority).ids[
-            0
-        ]
+        return self.peer.reply(message_id, text, fyi=fyi).ids[0]
 
     def share(self, text: str, *, topics: Iterable[str] = (), confidence: float = 0.5) -> str:
         """Publish an insight with a confidence from 0 to 1, and return its id."""
@@ -124,7 +117,7 @@ class Turn:
 
     def rate(self, insight_id: str, verdict: Literal["helped", "wrong"], reason: str = "") -> None:
         """Report that another peer's insight has helped, or give the reason why it is wrong."""
-        send_feedback(self.peer.local, insight_id, verdict, reason)
+        self.peer.rate(insight_id, verdict, reason=reason)
 
     def alert(self, text: str, severity: Severity = "critical") -> str:
         """Publish an alert, and return its id. A critical one starts a turn of each teammate."""
@@ -192,9 +185,7 @@ def run_turn_in_process(agent: LocalPeer, function: TurnFunction) -> TurnRecord 
 
 def _call_function(agent: LocalPeer, turn: TurnRecord, function: TurnFunction) -> None:
     briefing = fit_briefing(agent, build_briefing(agent, turn))
-    caller = Caller(UNREGISTERED, program=TURN_PROGRAM)
-    peer = Peer(agent.folder or "", agent.identity, local=replace(agent, caller=caller))
-    peer.caller = caller
+    peer = Peer.from_local(replace(agent, caller=Caller(UNREGISTERED, program=TURN_PROGRAM)))
     outcome: str | BaseException | None
     try:
         outcome = call_safely(function, Turn(peer, briefing, format_briefing(agent, briefing)))

@@ -1,41 +1,62 @@
-"""Wait for the answers to a question and print them, for `peer send --wait answer`."""
+"""Send a message and wait for its recipients, for `peer send --wait`."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from typing import Any
 
-from peer.interfaces.api.outbox import OutboxApi
+from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.operation_commands import print_operation_result
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message
+from peer.interfaces.operation import Result
+from peer.interfaces.operations.send import send
+from peer.interfaces.reading import open_mailbox
 from peer.interfaces.views.agents import list_agents
+from peer.kernel.base.validation import validate_timeout
 from peer.kernel.mail.access import may_read
-from peer.kernel.mail.mailbox import Mailbox
-from peer.kernel.mail.message import Message
+from peer.kernel.mail.replies import Stage
 from peer.kernel.mail.send import Sent
-from peer.kernel.mail.wake_report import NotWoken
+from peer.kernel.mail.wake_report import explain_sent
 from peer.trust.governance.home_peers import has_agents
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import SomaError, UsageError
 
 
-def print_answers(
-    invocation: Invocation,
-    peer: OutboxApi,
-    sent: Sent,
-    not_woken: Sequence[NotWoken],
-    timeout_s: float,
+def send_and_wait(
+    invocation: Invocation, arguments: dict[str, Any], stage: Stage, timeout_s: float | None
 ) -> None:
-    """Wait for a reply from each recipient, and print the replies.
-
-    The JSON document has the fields of `peer send`, and `answers`. It is also printed on an error.
+    """Run `send`, print its result, and wait until each message has reached a stage.
 
     Raises:
-        TimedOutError: A recipient has not replied in time.
-        SomaError: A recipient has sent only an automatic notice, for example about a failure.
+        TimedOutError: A message has not reached the stage in time.
+        SomaError: A recipient has answered only with an automatic notice, such as of a failure.
     """
+    if arguments["to"].strip() == "all":
+        raise UsageError("broadcasts are not acknowledged; remove --wait")
+    default_timeout_s = 600.0 if stage == "answer" else 60.0
+    timeout_s = validate_timeout(default_timeout_s if timeout_s is None else timeout_s)
+    if stage == "answer":
+        arguments["kind"] = arguments["kind"] or "question"
+    peer = invocation.open_peer()
+    result = send.run(peer.local, arguments)
+    if stage != "answer" or result.error or not invocation.json:
+        print_operation_result(invocation, result)
+    if stage == "answer":
+        _print_answers(invocation, peer, result, timeout_s)
+    else:
+        peer.wait(result.value.ids, stage, timeout_s)
     if not invocation.json:
-        output.print_sent(invocation, sent, not_woken)
-    reported = {entry.to for entry in not_woken}
+        verb = "answered" if stage == "answer" else stage
+        output.print_note(f"{verb} by {', '.join(result.value.to)}")
+
+
+def _print_answers(
+    invocation: Invocation, peer: Peer, result: Result[Sent], timeout_s: float
+) -> None:
+    """Wait for the replies, and print those that have arrived, also before raising an error."""
+    sent = result.value
+    document = result.to_json()
+    reported = {entry.to for entry in explain_sent(peer.local, sent)}
 
     def report_stopped_agents() -> None:
         for agent in list_agents(peer.local) if has_agents(peer.local) else ():
@@ -46,29 +67,16 @@ def print_answers(
     try:
         peer.wait(sent.ids, "answer", timeout_s, report_stopped_agents)
     finally:
-        replies = _print_replies(invocation, peer, sent, not_woken)
+        replies = [
+            reply
+            for item_id in sent.ids
+            for stored, reply in open_mailbox(peer).list_replies(peer.home.messages.get(item_id))
+            if may_read(peer.local, stored, item_id)
+        ]
+        lines = (line for reply in replies for line in format_message(reply))
+        output.print_committed(invocation, document | {"answers": replies}, lambda: lines)
     answered = {reply.sender for reply in replies if not (reply.auto and reply.kind == "note")}
     for name in {reply.sender for reply in replies} - answered:
         is_agent = any(agent.name == name for agent in list_agents(peer.local))
         remedy = f"see `peer agent log {name}`" if is_agent else "check `peer inbox` later"
         raise SomaError(f"{name} has not answered", remedy)
-    if not invocation.json:
-        output.print_note(f"answered by {', '.join(sent.to)}")
-
-
-def _print_replies(
-    invocation: Invocation, peer: OutboxApi, sent: Sent, not_woken: Sequence[NotWoken]
-) -> list[Message]:
-    mailbox = Mailbox(peer.home, peer.identity)
-    replies = [
-        reply
-        for item_id in sent.ids
-        for stored, reply in mailbox.list_replies(peer.home.messages.get(item_id))
-        if may_read(peer.local, stored, item_id)
-    ]
-    if invocation.json:
-        output.print_sent(invocation, sent, not_woken, answers=replies)
-    else:
-        lines = [line for reply in replies for line in format_message(reply)]
-        output.print_result(invocation, replies, lambda: lines)
-    return replies

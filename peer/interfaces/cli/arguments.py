@@ -16,15 +16,14 @@ from typing import Any, TypeVar
 import click
 
 from peer.interfaces.cli.options import PeerCommand, context_option
-from peer.interfaces.parameters import parse_id
-from peer.kernel.base.text import UNITS_MS
+from peer.interfaces.parameters import parse_id, parse_path
 from peer.kernel.base.validation import (
     check_utf8,
     validate_text,
 )
 from peer.kernel.platform.encoding import decode_text
 from peer.kernel.platform.terminal import END_OF_INPUT_KEYS, is_terminal
-from peer.kernel.storage.paths import expand_user_path, is_git_url, is_url
+from peer.kernel.storage.paths import is_git_url, is_url
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
 
@@ -140,14 +139,6 @@ def parse_name(text: str) -> str:
         raise UsageError(f"{error.reason}; choose another name") from error
 
 
-def parse_peer(text: str) -> str:
-    """Return `text` if it is a valid short name or full address, or raise `UsageError`."""
-    try:
-        return str(names.Address.parse(text)) if "@" in text else names.check_name(text)
-    except RuleError as error:
-        raise UsageError(f"{error.reason}; run `peer member list` to list the members") from error
-
-
 def parse_shared_folder(path: str) -> str:
     """Normalize a shared folder argument to an absolute path or a valid URL."""
     check_utf8(path, "the path")
@@ -156,15 +147,6 @@ def parse_shared_folder(path: str) -> str:
 
         parse_git_location(path)
     return path.removesuffix("/") if is_url(path) else parse_directory(path)
-
-
-def parse_path(path: str) -> str:
-    """Expand `~` in a path. Raise `HumanNeededError` if it is closed to a calling agent."""
-    from peer.trust.governance.secret_screening import refuse_closed_path
-
-    expanded = expand_user_path(path)
-    refuse_closed_path(expanded)
-    return expanded
 
 
 def parse_directory(path: str) -> str:
@@ -200,13 +182,3 @@ def _read_text_file(path: str) -> str:
         raise UsageError(
             f"{path} is not valid UTF-8 (byte {error.start}); convert it first, e.g. with iconv"
         ) from error
-
-
-def parse_age_ms(text: str) -> int:
-    """Convert a duration such as `90s`, `30min`, `1h` or `2d` to milliseconds."""
-    match = re.fullmatch(r"(\d{1,6})\s*(s|m|min|h|d)", text.strip())
-    if match is None:
-        raise UsageError(
-            f"invalid duration {text[:40]!r}; use a value such as 90s, 30min, 1h or 2d"
-        )
-    return int(match[1]) * UNITS_MS[match[2][0]]

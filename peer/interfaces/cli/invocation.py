@@ -16,11 +16,9 @@ from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_age
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.hooks import MailHooks
 from peer.kernel.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
-from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.errors import SomaError
 
 if TYPE_CHECKING:
-    from peer.interfaces.api.inbox import InboxApi
-    from peer.interfaces.api.outbox import OutboxApi
     from peer.interfaces.api.peer import Peer
     from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.storage import Home
@@ -78,20 +76,6 @@ class Invocation(Locator):
             PeerHandle(*self.identity(), exit_on_hang=True, defer_key=defer_key)
         )
 
-    def open_outbox(self, *, defer_key: bool = False) -> OutboxApi:
-        """Open only the sending API of the selected peer, which loads faster than `Peer`."""
-        from peer.interfaces.api.outbox import OutboxApi
-
-        return self._bind_caller(
-            OutboxApi(*self.identity(), exit_on_hang=True, defer_key=defer_key)
-        )
-
-    def open_inbox(self) -> InboxApi:
-        """Open only the reading API of the selected peer, which loads faster than `Peer`."""
-        from peer.interfaces.api.inbox import InboxApi
-
-        return self._bind_caller(InboxApi(*self.identity(), exit_on_hang=True))
-
     def _bind_caller(self, peer: PeerT) -> PeerT:
         """Tell an opened peer on whose behalf this command runs, and return the peer."""
         directory = None
@@ -107,7 +91,7 @@ class Invocation(Locator):
 
     def open_context(self) -> LocalPeer:
         """Return the selected peer's internal context, for commands that `Peer` does not cover."""
-        return self.open_peer().local
+        return self.open_handle().local
 
     def open_home(self) -> tuple[Home, Identity]:
         """Open the selected peer's database without loading its key; also return its identity."""
@@ -123,18 +107,3 @@ def _omit_running(folders: list[str]) -> list[str]:
     from peer.kernel.base import lock
 
     return [folder for folder in folders if not lock.is_held(folder, lock.DAEMON_LOCK)]
-
-
-def fetch_updates(peer: Peer) -> None:
-    """Read the changes since the last tick, which is hours ago on a machine that has just woken.
-
-    A failure leaves the stored state, and sets `peer.warning` if it may be out of date.
-    """
-    from peer.interfaces.api.hooks import CommandHooks
-    from peer.kernel.tick.receiving import fetch_presence
-
-    for hooks in list_hooks(CommandHooks):
-        hooks.fetch_updates(peer)
-    if not peer.warning:
-        with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
-            fetch_presence(peer.local)

@@ -11,13 +11,14 @@ import click
 from peer.interfaces.cli.arguments import TextCommand, file_option, resolve_text
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import allow_secret_option
+from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Note, Operation, Parameter, Result
 
 
 def build_command(
     operation: Operation[Any, ..., Any], function: Callable[..., None] | None = None
-) -> click.Command:
+) -> TextCommand:
     """Return the command that runs an operation and prints its result.
 
     Args:
@@ -34,9 +35,13 @@ def build_command(
             subject = open_signing(invocation, arguments.pop("passphrase_file"))
         else:
             subject = operation.get_subject(invocation.open_handle(defer_key=operation.is_query))
-        print_operation_result(
-            invocation, operation.run(subject, arguments), is_query=operation.is_query
-        )
+        with Progress() as progress:
+            if operation.is_query and hasattr(subject, "progress"):
+                subject.progress = lambda done, total, unit: progress.update(
+                    f"{done} of {total} {unit}"
+                )
+            result = operation.run(subject, arguments)
+        print_operation_result(invocation, result, is_query=operation.is_query)
 
     callback = function or run
     for decorate in reversed(list(_list_decorators(operation))):
@@ -110,13 +115,15 @@ def print_operation_result(
 
     def select_output() -> Iterator[str]:
         for line in result.lines:
-            if isinstance(line, Note):
-                output.print_note(line)
-            else:
+            if not isinstance(line, Note):
                 yield line
+            elif isinstance(line, output.Verbatim) or output.MARGIN in line:
+                output.print_line(line, err=True)
+            else:
+                output.print_note(line)
 
     print_value = output.print_result if is_query else output.print_committed
-    print_value(invocation, result.value if result.json is None else result.json, select_output)
+    print_value(invocation, result.to_json() if invocation.json else None, select_output)
     for warning in result.warnings:
         output.print_warning(warning)
     if is_query:

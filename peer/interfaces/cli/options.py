@@ -1,7 +1,7 @@
 """The options that all commands share, and limits for agents.
 
 `PeerCommand` passes an `Invocation` to each command. The common options may appear anywhere on
-the command line, as in `peer --as core message cancel ID`. The innermost occurrence wins, and an
+the command line, as in `peer --as core message erase ID`. The innermost occurrence wins, and an
 option overrides its environment variable.
 
 If PEER_AGENT or PEER_TASK is set, the caller is an agent and commands for humans are refused. This

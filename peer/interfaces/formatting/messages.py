@@ -17,7 +17,6 @@ from peer.interfaces.formatting.output import (
     dim,
     format_size,
     get_terminal_width,
-    print_note,
     sanitize_line,
     sanitize_text,
 )
@@ -39,6 +38,7 @@ OPINION_LABELS = {
     "refutes": "disputes it",
     "supersedes": "replaced it",
 }
+PREVIEW_LINES = 6
 _DEFAULT_PRIORITY = 2
 
 
@@ -84,7 +84,7 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
         for file in message.attachments
     ]
     if message.attachments:
-        lines.append(dim(f"    peer message save {short_id}"))
+        lines.append(dim(f"    peer message show {short_id} --save ."))
     return [indent + line for line in lines]
 
 
@@ -127,15 +127,6 @@ def format_quoted_text(
         if omitted <= 0
         else [*lines[:max_lines], dim(f"    … {omitted} more lines: {full_text_command}")]
     )
-
-
-def print_muted_hint(muted: Sequence[str]) -> None:
-    """List the muted topics and peers on stderr, as a possible reason for an empty result."""
-    if muted:
-        print_note(
-            f"hidden because muted: {sanitize_line(', '.join(muted))}; unmute with `peer "
-            "knowledge mute WHAT --remove`"
-        )
 
 
 def is_urgent(message: Message) -> bool:
@@ -188,13 +179,8 @@ def format_caveats(caveats: tuple[Caveat, ...]) -> list[str]:
     return lines
 
 
-def format_insight(insight: RatedInsight, max_lines: int | None = None) -> list[str]:
-    """Format an insight with its certainty, author, text, endorsements and disputes.
-
-    Args:
-        insight: The insight.
-        max_lines: The maximum number of text lines to show, or None for all.
-    """
+def format_insight(insight: RatedInsight) -> list[str]:
+    """Format an insight with its certainty, author, text, endorsements and disputes."""
     short_id = insight.id[:ID_CHARS]
     tags = _list_insight_warnings(insight)
     tags += ["a message to you"] if insight.private else []
@@ -205,7 +191,7 @@ def format_insight(insight: RatedInsight, max_lines: int | None = None) -> list[
     tag_text = f"  ({', '.join(tags)})" if tags else ""
     header += dim(f"{insight.kind}  {format_minute(insight.at)}{tag_text}")
     text = prefix_scope(insight.text, insight.paths)
-    lines = [header, *format_quoted_text(text, max_lines, f"peer message show {short_id}")]
+    lines = [header, *format_quoted_text(text)]
     if insight.supported_by:
         lines.append(f"    endorsed by {sanitize_line(', '.join(insight.supported_by))}")
     for dispute in insight.disputed_by:

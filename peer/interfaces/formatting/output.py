@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
     from peer.kernel.base.text import JsonModel
-    from peer.kernel.mail.cancel import Cancelled
     from peer.kernel.mail.send import Sent
     from peer.kernel.mail.wake_report import NotWoken
 
@@ -224,17 +223,6 @@ def describe_delivery(sent: Sent) -> str:
             f"{sent.ids[0][:ID_CHARS]}`"
         )
     return f"delivered to {recipients}; track it with `peer message trace {sent.ids[0][:ID_CHARS]}`"
-
-
-def print_cancelled(options: OutputOptions, cancelled: Cancelled) -> None:
-    """Confirm that a queued message was cancelled or an expired one was removed."""
-    expired = f"{cancelled.id} had expired and was removed from the outbox"
-    summary = (
-        expired
-        if cancelled.previous_state == "expired"
-        else f"{cancelled.id} is cancelled and will not be sent"
-    )
-    print_committed(options, cancelled, lambda: [summary])
 
 
 def _describe_held(sent: Sent) -> str:

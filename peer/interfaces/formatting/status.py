@@ -171,7 +171,7 @@ def _format_message_counts(status: Status) -> str:
         f"{count} {state}" for state, count in status.outbox_by_state.items() if count
     )
     outgoing = f"{status.outbox} not received yet" + (
-        f" ({states}: `peer message outbox`)" if states else ""
+        f" ({states}: `peer message trace`)" if states else ""
     )
     return f"{unread}, {outgoing}"
 

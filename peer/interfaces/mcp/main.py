@@ -81,10 +81,10 @@ def build_server(
     if kind != "turn" and kind not in _TOOLS.list_names():
         raise UsageError(f"no extension supplies the tools of a {kind}; install one that does")
     toolbox = Toolbox(locator, ToolRunner(locator, get_session_id))
-    if kind == "turn":
-        toolbox.add(*turn_tools.HANDLERS)
     if kind != "task":  # The tools of a task depend on its rights, which its extension knows.
         toolbox.add(*list_operation_handlers(kind))
+    if kind == "turn":
+        toolbox.add(*turn_tools.HANDLERS)
     for add_tools in _TOOLS.load_all(kind):
         add_tools(toolbox)
     return toolbox.build_server()

@@ -110,7 +110,7 @@ class ToolRunner:
             raise ToolError(
                 f"the call timed out after {CALL_TIMEOUT_S} s; the shared folder may be "
                 "unresponsive. Check whether it took effect before repeating it: "
-                "`peer message outbox` or `peer status`"
+                "`peer message trace` or `peer status`"
             ) from error
 
     async def wait_until(self, condition: Callable[[Peer], bool], wait_s: int) -> None:

@@ -1,6 +1,7 @@
 """The MCP tools of an agent's turn, which present the methods of `Turn` to a model.
 
-The briefing already has the mail, so no tool reads it or waits for it.
+The briefing already has the mail, so no tool reads it or waits for it. The operations
+`message reply`, `message alert` and `knowledge rate` declare their own tools.
 """
 
 from __future__ import annotations
@@ -42,14 +43,6 @@ def send_message(
         yield f"Sent as {turn.ask(to, text)[:ID_CHARS]}. End your turn; the answer will wake you."
 
 
-def reply(peer: Peer, id: str, text: str, *, fyi: bool = False) -> Iterator[str]:
-    """Answer a message by its id. A question gets one reply, so send it when you have the result.
-
-    fyi: true if the recipient need not act on it, and so need not be woken.
-    """
-    yield f"Sent as {open_turn(peer).reply(id, text, fyi=fyi)[:ID_CHARS]}."
-
-
 def share_insight(
     peer: Peer, text: str, topics: str = "", confidence: float = 0.5
 ) -> Iterator[str]:
@@ -72,24 +65,6 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
         yield quote_untrusted(one_line(hit["text"], _MAX_HIT_CHARS))
 
 
-def rate_insight(
-    peer: Peer, id: str, verdict: Literal["helped", "wrong"], reason: str = ""
-) -> Iterator[str]:
-    """Report that an insight proved right or wrong, which sets its author's score.
-
-    reason: why it is wrong.
-    """
-    open_turn(peer).rate(id, verdict, reason)
-    yield "Recorded."
-
-
-def raise_alert(
-    peer: Peer, text: str, severity: Literal["critical", "warn"] = "critical"
-) -> Iterator[str]:
-    """Tell everyone about a problem. critical wakes your teammates and notifies your owner."""
-    yield f"Published as {open_turn(peer).alert(text, severity)[:ID_CHARS]}."
-
-
 def announce_work(peer: Peer, text: str, goal: str = "") -> Iterator[str]:
     """Announce work that spans several turns, to prevent duplicate work. goal: a goal's id."""
     overlaps = open_turn(peer).announce(text, goals=goal.split())
@@ -108,13 +83,4 @@ def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
     yield "Recorded. End your turn now, with your answer if you still owe one."
 
 
-HANDLERS = (
-    send_message,
-    reply,
-    share_insight,
-    recall,
-    rate_insight,
-    raise_alert,
-    announce_work,
-    finish,
-)
+HANDLERS = (send_message, share_insight, recall, announce_work, finish)

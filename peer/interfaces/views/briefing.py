@@ -72,9 +72,9 @@ _SECTIONS = (
     SectionSpec("announcements", "You are working on", "peer knowledge feed NAME"),
     SectionSpec("approvals", "Waiting for a steward's approval", "peer steward approvals"),
     SectionSpec("own_questions", "Your unanswered questions", "peer knowledge feed NAME"),
-    SectionSpec("outbox", "Sent but not yet received", "peer message outbox"),
+    SectionSpec("outbox", "Sent but not yet received", "peer message trace"),
     SectionSpec("members", "Membership changes", "peer member list"),
-    SectionSpec("sent", "Your last messages", "peer message outbox"),
+    SectionSpec("sent", "Your last messages", "peer message trace"),
     SectionSpec("own_insights", "Your latest insights", "peer knowledge feed NAME"),
     SectionSpec(
         "new_insights", "New insights from other peers", "peer knowledge search --kind insight"

@@ -60,6 +60,10 @@ class Exposure(NamedTuple):
 class ViewHooks:
     """An extension's part in the views of a peer."""
 
+    def fetch_updates(self, peer: LocalPeer) -> str | None:
+        """Read news from the shared folder, and return why a view may be out of date, if so."""
+        return None
+
     def refresh(self, peer: LocalPeer) -> None:
         """Store the changes that were made on this machine, but outside peer."""
 

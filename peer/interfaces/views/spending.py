@@ -13,12 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
-from typing import Final, NamedTuple
+from typing import Literal, NamedTuple
 
 from peer.interfaces.views.hooks import ViewHooks
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.base.validation import DIMENSIONS, format_label, select_dimension
+from peer.kernel.base.validation import format_label, select_dimension
 from peer.kernel.delivery import spending
 from peer.kernel.delivery.cluster_budgets import list_cluster_budgets
 from peer.kernel.extension_points import list_hooks
@@ -26,9 +26,9 @@ from peer.kernel.storage.paths import get_home_root, list_identities
 from peer.kernel.storage.usage import Usage
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import SomaError
 
-GROUPINGS: Final = ("peer", "project", "model", "label", *DIMENSIONS)
+Grouping = Literal["peer", "project", "model", "label", "pillar", "department"]
 _NO_NAME = "(none)"
 _PRIVATE = "(private)"
 _NOT_ITEMIZED = "(not itemized)"
@@ -126,16 +126,11 @@ def summarize_spending(peer: LocalPeer, members: Sequence[MemberUsage], by: str)
     Args:
         peer: The local peer.
         members: The result of `collect_usage`.
-        by: One of `GROUPINGS`. An agent run counts towards each of its labels.
+        by: The grouping. An agent run counts towards each of its labels.
 
     Returns:
         The JSON of `peer status spend`; see `Peer.spending`.
-
-    Raises:
-        UsageError: The grouping is unknown.
     """
-    if by not in GROUPINGS:
-        raise UsageError(f"cannot group by {by[:40]!r}; choose from {', '.join(GROUPINGS)}")
     counted = [member for member in members if member.state != "removed"]
     groups: dict[str, list[Usage]] = {}
     for member in counted:

@@ -11,7 +11,7 @@ from hashlib import blake2b
 
 from markupsafe import Markup, escape
 
-# The CSS class, top and height of the stroke for each `Peer.liveness_history` symbol.
+# The CSS class, top and height of the stroke for each symbol of a liveness history.
 _STROKES = {"|": ("s", 1, 13), ":": ("s", 8, 6), "x": ("s-bad", 11, 3), "-": ("s-edge", 6, 3)}
 
 
@@ -47,7 +47,7 @@ def draw_identicon(key: str) -> Markup:
 
 
 def draw_liveness_history(history: str, label: str) -> Markup:
-    """Draw a peer's liveness history, with one stroke per symbol of `Peer.liveness_history`.
+    """Draw a peer's liveness history, with one stroke per period of six hours.
 
     A stroke is full height if alive, half height if late, short and red if silent, and a dash if
     halted.

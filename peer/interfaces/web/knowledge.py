@@ -9,15 +9,19 @@ from itertools import pairwise
 
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import OPINION_LABELS
+from peer.interfaces.views.knowledge import open_provenance, search_knowledge
 from peer.interfaces.web import filters
 from peer.interfaces.web.graphs import Drawing, Edge, Node, draw_graph
 from peer.interfaces.web.models import Page, PageRequest
 from peer.kernel.base.text import Row
+from peer.kernel.base.validation import validate_topics
 from peer.knowledge.insights.beliefs import RATED_KINDS
 from peer.knowledge.insights.curation.activity import describe_activity, list_learned
 from peer.knowledge.insights.curation.similar import find_similar
+from peer.knowledge.insights.graph import build_graph
 from peer.knowledge.insights.models import KnowledgeItem
 from peer.knowledge.insights.provenance import InsightExplanation
+from peer.knowledge.insights.recall import Query
 from peer.knowledge.insights.scope import describe_repository
 from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.reputation.scores import ReputationScorer
@@ -47,13 +51,13 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
         view = ""
         # Use full-text search only, because the embedding model takes seconds to load.
         kinds = RATED_KINDS if query else ("insight",)  # Agents' answers would bury the insights.
-        result = peer.recall(query, author=author, kinds=kinds, limit=MAX_HITS, hybrid=False)
-        hits = result.hits
+        search = Query(text=query, author=author, kinds=kinds, limit=MAX_HITS, private=True)
+        hits = search_knowledge(peer.local, search, hybrid=False).hits
     values: Row = {"query": query, "author": author, "hits": hits, "topics": {}, "open": []}
     values |= {"view": view, "activities": describe_activity(peer.local, [hit.id for hit in hits])}
     if not (query or author or view):
         unanswered = _list_open_questions(peer)
-        values |= {"open": unanswered, "topics": dict(list(peer.topics().items())[:MAX_TOPICS])}
+        values |= {"open": unanswered, "topics": _count_topics(peer)}
     title = "Knowledge"
     if query:
         title = f"Results for {query}"
@@ -62,10 +66,15 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     return Page("knowledge.html", "Knowledge", title, values)
 
 
+def _count_topics(peer: Peer) -> dict[str, int]:
+    return dict(list(open_provenance(peer.local).count_topics().items())[:MAX_TOPICS])
+
+
 def _list_open_questions(peer: Peer) -> list[KnowledgeItem]:
     """Return the published questions that still wait for an answer."""
     since = f"{limits.question_open_days}d"
-    hits = peer.recall(kinds=("question",), since=since, limit=MAX_LISTED, hybrid=False).hits
+    search = Query(kinds=("question",), since=since, limit=MAX_LISTED)
+    hits = search_knowledge(peer.local, search, hybrid=False).hits
     nodes = peer.home.knowledge.get_many([hit.id for hit in hits])
     published = {node.id: node for node in nodes.values() if node.audience == ALL}
     open_ids = published.keys() - find_closed_ids(peer.local, published.values())
@@ -75,14 +84,15 @@ def _list_open_questions(peer: Peer) -> list[KnowledgeItem]:
 def build_graph_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page that draws the newest insights, on all topics or on the query's `topic`."""
     topic = request.query.get("topic", "")
-    graph = peer.graph([topic] if topic else [], limit=MAX_DRAWN_INSIGHTS + 1)
+    topics = validate_topics([topic] if topic else [])
+    graph = build_graph(open_provenance(peer.local), topics, MAX_DRAWN_INSIGHTS + 1)
     insight_ids = [node["id"] for node in graph["nodes"] if node["kind"] == "insight"]
     drawing = (
         _draw_knowledge(peer, graph, insight_ids[:MAX_DRAWN_INSIGHTS]) if insight_ids else None
     )
     values = {
         "topic": topic,
-        "topics": dict(list(peer.topics().items())[:MAX_TOPICS]),
+        "topics": _count_topics(peer),
         "drawing": drawing,
         "limit": MAX_DRAWN_INSIGHTS if insight_ids[MAX_DRAWN_INSIGHTS:] else None,
     }
@@ -90,7 +100,7 @@ def build_graph_page(peer: Peer, request: PageRequest) -> Page:
 
 
 def _draw_knowledge(peer: Peer, graph: Row, insight_ids: Sequence[str]) -> Drawing:
-    """Draw some insights of `Peer.graph` between their authors and their topics.
+    """Draw some insights of `build_graph` between their authors and their topics.
 
     Ratings are only counted, because a line for each would hide the authors.
     """
@@ -115,7 +125,7 @@ def _draw_knowledge(peer: Peer, graph: Row, insight_ids: Sequence[str]) -> Drawi
 
 
 def _describe_insight(row: Row, edges: Sequence[Row]) -> Node:
-    """Return the node of an insight of `Peer.graph`, with its certainty and its ratings."""
+    """Return the node of an insight of `build_graph`, with its certainty and its ratings."""
     ratings = {(edge["link"], edge["from"]) for edge in edges if edge["to"] == row["id"]}
     counts = Counter(link for link, _ in ratings)
     facts = [f"certainty {row['certainty']:.2f}"]

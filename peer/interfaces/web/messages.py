@@ -10,7 +10,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.reading import open_mailbox
 from peer.interfaces.views.agents import list_agents
+from peer.interfaces.views.status import list_neighbours
 from peer.interfaces.web import filters
 from peer.interfaces.web.models import Page, PageRequest
 from peer.kernel.base.text import Row
@@ -27,7 +29,7 @@ def describe_conversation(latest: Message, agent: str = "") -> Row:
     """Return the row of a conversation in a list.
 
     Args:
-        latest: A result of `Peer.conversations`.
+        latest: A result of `Mailbox.list_conversations`.
         agent: The name of the agent from whose mailbox it comes, or "" for the user's.
     """
     names = ["all peers" if name == "all" else name for name in latest.details["participants"]]
@@ -58,7 +60,7 @@ def _open_mailbox(peer: Peer, agent: str) -> Iterator[Peer]:
                 f"{agent} is not an agent of this machine, so its mail cannot be read here",
                 "run `peer web` on its machine",
             )
-        yield Peer(local.folder or "", local.identity, local=local)
+        yield Peer.from_local(local)
 
 
 def build_messages_page(peer: Peer, request: PageRequest) -> Page:
@@ -74,7 +76,9 @@ def build_messages_page(peer: Peer, request: PageRequest) -> Page:
         unread = [message for message in thread if not (message.read or _awaits_answer(message))]
         if unread and request.is_seen and not agent:
             peer.mark_read(unread)
-        latest = mailbox.conversations(limit=MAX_CONVERSATIONS, before=request.query.get("before"))
+        before = request.query.get("before")
+        before_row_id = mailbox.home.messages.get(before).row_id if before else None
+        latest = open_mailbox(mailbox).list_conversations(before_row_id, MAX_CONVERSATIONS)
         if latest and not message_id:
             thread = mailbox.thread(latest[0].id)
         trace = mailbox.trace(trace_id) if trace_id else None
@@ -114,6 +118,9 @@ def _awaits_answer(message: Message) -> bool:
 
 def build_compose_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page with the form for a new message."""
-    names = [neighbour.name for neighbour in peer.peers() if not neighbour.left]
-    values = {"names": names, "to": request.query.get("to", "")}
+    names = [neighbour.name for neighbour in list_neighbours(peer.local) if not neighbour.left]
+    to = request.query.get("to", "")
+    # An agent's final text is sent only as the answer to a question.
+    is_question = any(map(get_authorization(peer.local).get_host, [to] if to else names))
+    values = {"names": names, "to": to, "is_question": is_question}
     return Page("compose.html", "Messages", "New message", values)

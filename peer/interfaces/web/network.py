@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.models import Neighbour
-from peer.interfaces.views.status import describe_invitations
+from peer.interfaces.views.status import describe_invitations, list_neighbours
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.models import Page, PageRequest
 from peer.kernel.base.text import Row, format_count
@@ -21,7 +21,7 @@ _STATES_WORST_FIRST = ("dead", "suspect", "halted", "late", "unknown", "alive", 
 
 def build_network_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of the bridges, and of each peer with its liveness and its controls."""
-    peers = _list_peer_rows(peer, peer.peers())
+    peers = _list_peer_rows(peer, list_neighbours(peer.local))
     online = len([row for row in peers if row["state"] in ("alive", "late")])
     member_count = sum(row["state"] != "revoked" for row in peers)
     title = (
@@ -45,8 +45,8 @@ def build_network_page(peer: Peer, request: PageRequest) -> Page:
 
 def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
     """Return template rows for the other members, the unhealthy ones first."""
-    histories = peer.liveness_history()
     now_ms = peer.local.clock.wall_ms()
+    histories = peer.home.neighbours.get_history(now_ms)
     rows = [
         neighbour.to_json()
         | {

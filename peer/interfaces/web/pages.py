@@ -14,6 +14,8 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.operation import find_operation
+from peer.interfaces.views.action_items import list_action_items
+from peer.interfaces.views.hooks import refresh_views
 from peer.interfaces.web import (
     actions,
     charts,
@@ -119,9 +121,10 @@ def render_login_redirect() -> str:
 
 def _render_template(peer: Peer, page: Page, form_result: FormResult | None = None) -> str:
     now_ms = peer.local.clock.wall_ms()
-    action_items = (
-        page.values["action_items"] if "action_items" in page.values else peer.action_items()
-    )
+    action_items = page.values.get("action_items")
+    if action_items is None:
+        refresh_views(peer.local)
+        action_items = list_action_items(peer.local)
     template = _load_templates().get_template(page.template)
     return template.render(
         page.values,

@@ -1,6 +1,6 @@
 """The dashboard's opening page, and the page of one agent.
 
-Both start from `Peer.status`, so that they agree with `peer status`. Only the summaries of turns
+Both start from `build_status`, so that they agree with `peer status`. Only the summaries of turns
 and the conversations are added. They come from the databases of this machine's agents, and are
 therefore unavailable for an agent of another machine.
 """
@@ -12,9 +12,12 @@ from typing import NamedTuple
 
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.status import describe_obstacle
+from peer.interfaces.reading import open_mailbox
 from peer.interfaces.views.action_items import summarize_action_items
+from peer.interfaces.views.activity import summarize_activity
 from peer.interfaces.views.agents import TurnSummary, list_agent_turns
 from peer.interfaces.views.models import AgentSummary, Status
+from peer.interfaces.views.status import build_status, list_approvals
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.messages import describe_conversation
 from peer.interfaces.web.models import Page, PageRequest
@@ -42,7 +45,8 @@ class ItemLink(NamedTuple):
 def _describe_team(peer: Peer, status: Status) -> Row:
     """Return the `agents`, `conversations`, `goals`, `values` and `daily_cost`."""
     conversations = [
-        describe_conversation(message) for message in peer.conversations(limit=MAX_CONVERSATIONS)
+        describe_conversation(message)
+        for message in open_mailbox(peer).list_conversations(None, MAX_CONVERSATIONS)
     ]
     agents = []
     for agent in status.agents:
@@ -88,7 +92,7 @@ def _describe_agent(
 
 def build_team_page(peer: Peer, request: PageRequest) -> Page:
     """Build the opening page: problems, action items, agents, conversations and the charter."""
-    status = peer.status()
+    status = build_status(peer.local)
     problems = _list_headline_problems(status)
     items = status.action_items
     action_items = [item for item in items if item.needs_user]
@@ -108,12 +112,14 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
         "warnings": [item for item in items if not item.needs_user],
         "max_warnings": MAX_WARNINGS,
         "records": {
-            "approval": {approval.request: approval for approval in peer.approvals()},
+            "approval": {approval.request: approval for approval in list_approvals(peer.local)},
             "question": {message.id: message for message in peer.inbox(offline=True, limit=50)},
         },
         "steward": stewards.find_local_steward(peer),
         "activity": [
-            entry for entry in peer.activity(since_ms) if not subjects & {entry.id, entry.id[:8]}
+            entry
+            for entry in summarize_activity(peer.local, since_ms)
+            if not subjects & {entry.id, entry.id[:8]}
         ][::-1],
         "active_count": sum(
             (agent.last_turn_at or "") >= format_timestamp(since_ms) for agent in status.agents
@@ -155,7 +161,7 @@ def build_agent_page(peer: Peer, request: PageRequest) -> Page:
     Raises:
         NotFoundError: The user has no agent with that name.
     """
-    status = peer.status()
+    status = build_status(peer.local)
     name = request.path["name"]
     agent = next((agent for agent in status.agents if agent.name == name), None)
     if agent is None:

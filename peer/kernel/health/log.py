@@ -12,9 +12,8 @@ from __future__ import annotations
 import json
 import os
 import threading
-from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any
 
 from peer.kernel.base import lock
 from peer.kernel.base.clock import Clock
@@ -26,7 +25,6 @@ from soma_protocol.errors import HomeError
 
 FOLDER = "log"
 FILE = "peer.jsonl"
-LEVELS: Final = {"info": 20, "warning": 30, "error": 40}
 MAX_FILE_BYTES = 1 << 20
 MAX_FILES = 5
 MAX_VALUE_CHARS = 2_000
@@ -51,7 +49,7 @@ class PeerLog:
         self._thread_lock = threading.RLock()
 
     def write(self, level: str, event: str, **fields: object) -> None:
-        """Append an event with its fields at one of the `LEVELS`."""
+        """Append an event with its fields at the level `info`, `warning` or `error`."""
         if not self._folder:
             return
         time = format_log_time(self._clock.wall_ms())
@@ -87,57 +85,6 @@ class PeerLog:
             )
             for index in range(len(paths) - 1 if gap is None else gap, 0, -1):
                 os.replace(paths[index - 1], paths[index])
-
-
-def read_recent_entries(
-    folder: str, max_entries: int, level: str = "info", since_ms: int = 0
-) -> list[LogEntry]:
-    """Return the most recent log entries, oldest first, skipping malformed lines.
-
-    Args:
-        folder: The identity's directory.
-        max_entries: The maximum number of entries.
-        level: The minimum log level.
-        since_ms: The earliest Unix time to include.
-    """
-    entries: list[LogEntry] = []
-    since = format_log_time(since_ms)
-    for path in _list_log_files(os.path.join(folder, FOLDER)):
-        for entry in _read_entries(path):
-            if len(entries) >= max_entries:
-                return entries[::-1]
-            if LEVELS.get(entry.get("level", ""), 0) >= LEVELS[level] and entry["time"] >= since:
-                entries.append(entry)
-    return entries[::-1]
-
-
-def _list_log_files(folder: str) -> list[str]:
-    """Return the paths of the log files, newest first."""
-    try:
-        names = os.listdir(folder)
-    except OSError:
-        return []
-    numbers = [name.removeprefix(f"{FILE}.") for name in names]
-    rotated = sorted(int(number) for number in numbers if number.isdecimal())
-    return [
-        os.path.join(folder, name) for name in (FILE, *(f"{FILE}.{number}" for number in rotated))
-    ]
-
-
-def _read_entries(path: str) -> Iterator[LogEntry]:
-    """Yield the valid entries of one log file, newest first."""
-    try:
-        with open(path, "rb") as file:
-            lines = file.read().splitlines()
-    except OSError:
-        return
-    for line in reversed(lines):
-        try:
-            entry = json.loads(line)
-        except ValueError:
-            continue
-        if isinstance(entry, dict) and isinstance(entry.get("time"), str):
-            yield entry
 
 
 def _has_partial_last_line(descriptor: int) -> bool:

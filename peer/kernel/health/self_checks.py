@@ -160,10 +160,7 @@ def check_missed_ticks(peer: LocalPeer) -> list[HealthIssue]:
     outage = peer.home.problems.get_outage()
     if outage is not None:
         text += f"; the shared folder was unavailable since {_format_utc_minute(outage.since_ms)}"
-    remedy = (
-        "check whether the machine was off, then run `peer config schedule show` and `peer "
-        "status log`"
-    )
+    remedy = "check whether the machine was off, then run `peer config schedule show`"
     return [HealthIssue("missed", "warn", text, remedy)]
 
 

@@ -113,20 +113,14 @@ def _delete_attachments(peer: LocalPeer, item_id: str) -> None:
 def _check_erasable(message: StoredMessage) -> None:
     short_id = message.id[:8]
     if message.state in ("held", "dropped"):
-        raise UsageError(
-            f"{short_id} was never published; if it is awaiting approval, cancel it with `peer "
-            f"message cancel {short_id}`"
-        )
+        raise UsageError(f"{short_id} was never published, so there is nothing to erase")
     if not message.is_local:
         raise UsageError(
             f"{short_id} is not your item, and only its author can erase it; dispute it with "
-            f"`peer knowledge dispute {short_id} --reason TEXT`"
+            f"`peer knowledge rate {short_id} wrong --reason TEXT`"
         )
     if message.audience != ALL:
-        raise UsageError(
-            f"{short_id} is a direct message and cannot be erased; if it is still queued, cancel "
-            f"it with `peer message cancel {short_id}`"
-        )
+        raise UsageError(f"{short_id} is a direct message, which can only be cancelled")
     if refusal := find_refusal("erase", message.kind):
         raise UsageError(f"{short_id} {refusal}")
     if message.kind == Erasure.kind:

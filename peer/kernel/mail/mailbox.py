@@ -166,7 +166,7 @@ class Mailbox:
         ]
 
     def list_conversations(self, before: int | None, limit: int) -> list[Message]:
-        """Return the latest message of each thread, newest first; see `Peer.conversations`."""
+        """Return the latest message of each thread, with its `unread` and `participants`."""
         threads: dict[str, list[StoredMessage]] = {}
         for message in self.home.messages.list_latest(_MAX_SCANNED_MESSAGES, before):
             threads.setdefault(message.thread, []).append(message)

@@ -12,6 +12,8 @@ from soma_protocol.records import record, replace
 if TYPE_CHECKING:
     from datetime import datetime
 
+FYI_PRIORITY = 4  # A reply with this priority needs no answer, and so starts no turn.
+
 
 @record
 class Message(JsonModel):

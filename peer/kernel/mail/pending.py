@@ -1,4 +1,4 @@
-"""Explain why each sent message is still unacknowledged, for `peer message outbox`.
+"""Explain why each sent message is still unacknowledged, for `peer message trace`.
 
 The diagnosis uses the home's state as of the last tick. The shared folder is probed only on
 request, and only if a message has not been written to it yet.
@@ -99,7 +99,7 @@ def _diagnose_message(
         return DelayCause(
             "expired",
             "the message expired before it was received",
-            f"send the message again, or remove it with `peer message cancel {short_id}`",
+            f"send the message again, or remove it with `peer message erase {short_id}`",
         )
     if message.state == "held":
         return DelayCause(
@@ -173,7 +173,7 @@ class _RecipientDiagnosis:
             return DelayCause(
                 "not-a-member",
                 f"{name} is no longer a member",
-                "ask a steward, or cancel the message with `peer message cancel`",
+                "ask a steward, or cancel the message with `peer message erase`",
             )
         if self._peer.is_encrypted and keyring.find_member_key(self._peer, name) is None:
             return DelayCause(

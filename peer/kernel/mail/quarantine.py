@@ -1,4 +1,4 @@
-"""Describe quarantined files and items, suggest a remedy, and release or delete them.
+"""Describe quarantined files and items, suggest a remedy, and release them.
 
 Quarantined bytes broke a rule, so nothing in them is trusted: their fields are reported only as
 claims. This module does not read the shared folder.
@@ -41,14 +41,6 @@ def release_entry(home: Home, entry_id: int) -> tuple[QuarantineEntry, bool]:
         requeued = entry.item is not None and home.received.requeue_quarantined(entry.item)
         home.quarantine.delete(entry_id)
     return entry, requeued
-
-
-def delete_entry(home: Home, entry_id: int) -> QuarantineEntry:
-    """Delete a quarantine entry with its stored content, and return it."""
-    with home.transaction():
-        entry = get_entry(home, entry_id)
-        home.quarantine.delete(entry_id)
-    return entry
 
 
 def get_claimed_author(entry: QuarantineEntry) -> str:

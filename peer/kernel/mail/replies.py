@@ -143,8 +143,8 @@ def _publish_answer(
     if message.kind != Question.kind:
         raise UsageError(
             f"{short_id} was published in another cluster, and only its questions and alerts can "
-            f"be replied to; endorse it with `peer knowledge endorse {short_id}`, or publish your "
-            "own insight"
+            f"be replied to; endorse it with `peer knowledge rate {short_id} helped`, or "
+            "publish your own insight"
         )
     body = Answer(text=text)
     thread = message.thread
@@ -256,7 +256,7 @@ def get_retractable_item(peer: LocalPeer, prefix: str) -> StoredMessage:
     if not message.is_local:
         raise UsageError(
             f"{short_id} is not your item and you cannot retract it; dispute it with `peer "
-            f"knowledge dispute {short_id} --reason TEXT`"
+            f"knowledge rate {short_id} wrong --reason TEXT`"
         )
     if message.audience != ALL or message.kind not in RETRACTABLE_KINDS:
         raise UsageError(

@@ -41,19 +41,16 @@ class Saved(JsonModel):
     size: int
 
 
-def save_attachments(
-    peer: LocalPeer, message: StoredMessage, folder: str, name: str | None = None
-) -> list[Saved]:
+def save_attachments(peer: LocalPeer, message: StoredMessage, folder: str) -> list[Saved]:
     """Write a message's attachments to a folder, downloading published ones if necessary.
 
     Args:
         peer: The local peer.
         message: The message.
         folder: An existing destination folder.
-        name: If set, only attachments with this name are saved.
 
     Raises:
-        NotFoundError: There is no such attachment, or it was erased or deleted.
+        NotFoundError: There is no attachment, or it was erased or deleted.
         RuleError: An attachment cannot be decrypted.
         ShareError: An attachment cannot be downloaded.
         UsageError: The folder does not exist or is not writable.
@@ -61,15 +58,10 @@ def save_attachments(
     if message.state == "erased":
         raise NotFoundError(f"{message.id[:8]} and its attachments were erased by the author")
     head = load_stored_item(message.data, understood=False).head
-    files = [file for file in head.attachments if name is None or file.name == name]
-    if not files:
-        suffix = "" if name is None else f" called {name!r}"
-        raise NotFoundError(
-            f"{message.id[:8]} has no attachment{suffix}; list the attachments with `peer message "
-            "show`"
-        )
+    if not (files := head.attachments):
+        raise NotFoundError(f"{message.id[:8]} has no attachment; remove --save")
     if not os.path.isdir(folder):
-        raise UsageError(f"{folder} is not a folder; create it, or choose another one with --to")
+        raise UsageError(f"{folder} is not a folder; create it, or choose another one")
     for file in files:
         if peer.blobs.get_size(file.sha256) is None:
             _download_attachment(peer, message, file)

@@ -209,7 +209,7 @@ def _check_rate_limits(peer: LocalPeer, effect: Effect, received: Received) -> s
         "auto_send_limit",
         "warn",
         f"an automatic {effect.name} was suppressed: {reason}",
-        f"review the conversation with `peer message thread {thread[:8]}` and reply manually if "
+        f"review the conversation with `peer message show {thread[:8]}` and reply manually if "
         "needed",
         peer.clock.wall_ms(),
     )

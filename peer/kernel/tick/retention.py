@@ -180,7 +180,7 @@ def _report_expired(peer: LocalPeer, expired: dict[str, int], report: TickReport
             f"{_format_message_count(total, recipient)} expired before {recipient} had received"
             f" {'it' if total == 1 else 'them'}",
             f"check that {recipient} is still running and resend any important messages; list the "
-            "expired ones with `peer message outbox` and dismiss them with `peer message cancel "
+            "expired ones with `peer message trace` and dismiss them with `peer message erase "
             "ID`",
             peer.clock.wall_ms(),
             audience,

@@ -13,9 +13,9 @@ from collections.abc import Iterable, Sequence
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights import models
-from peer.knowledge.insights.beliefs import MAX_NODES_PER_TOPIC, RATED_KINDS, Beliefs
+from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
 from peer.knowledge.insights.curation.caveats import Caveat
-from peer.trust.governance.muting import is_muted, list_muted
+from peer.trust.governance.muting import list_muted
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.knowledge import OPINION_EDGES, Belief, EdgeKind, IncomingEdge
 from soma_protocol.messages import Answer, Insight, Question
@@ -86,15 +86,6 @@ class Provenance:
         return {
             topic: count for topic, count in self._knowledge.count_by_topic() if topic not in muted
         }
-
-    def list_insights(self, topics: Sequence[str], max_rows: int) -> list[RatedInsight]:
-        """Return the unmuted insights on any of the topics, current and well supported first."""
-        hits = [
-            hit
-            for hit in self._beliefs.list_topic_insights(topics, MAX_NODES_PER_TOPIC)
-            if not is_muted(self._beliefs.home, hit.node.author, hit.topics)
-        ]
-        return self._build_insights([(hit.node, hit.belief, hit.topics) for hit in hits[:max_rows]])
 
     def list_newest_insights(self, topics: Sequence[str], max_rows: int) -> list[RatedInsight]:
         """Return the newest insights and answers, on the given topics if there are any.
@@ -201,8 +192,7 @@ class Provenance:
         matches = self._beliefs.select_visible(self._knowledge.find_by_prefix(prefix))
         if not matches:
             raise NotFoundError(
-                f"no knowledge item has the id {prefix}; find ids with `peer knowledge list "
-                "TOPIC` or `peer knowledge search WORDS`"
+                f"no knowledge item has the id {prefix}; find ids with `peer knowledge search`"
             )
         if len(matches) > 1:
             raise UsageError(

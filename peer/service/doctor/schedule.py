@@ -99,7 +99,7 @@ def _check_service(home: str, folder: str, identity: Identity) -> Findings:
         yield finding_critical(check, f"the service cannot start: {problem}", remedy, fix)
     elif status.error:
         text = f"the service cannot sync: {status.error}"
-        yield finding_warn(check, text, "see `peer status log`", fix)
+        yield finding_warn(check, text, "run `peer tick` to see why", fix)
     elif status.state in ("stopped", "hung"):
         yield finding_warn(check, f"the service is {status.state}", remedy, fix)
     else:

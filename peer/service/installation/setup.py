@@ -10,7 +10,7 @@ import os
 from collections.abc import Mapping
 from contextlib import closing, suppress
 
-from peer.interfaces.api.runtime import RuntimeApi
+from peer.interfaces.api.peer import Peer
 from peer.kernel.base.agent_access import FORMER_HOME
 from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.git_remote.access import describe_unattended_problem
@@ -103,7 +103,7 @@ def apply_setup(home: str, plan: SetupPlan, identity: Identity) -> SetupResult:
         step.apply(folder, result)
     with (
         result.attempt("sync", "the first sync failed"),
-        closing(RuntimeApi(folder, identity, exit_on_hang=True)) as peer,
+        closing(Peer(folder, identity, exit_on_hang=True)) as peer,
     ):
         record_user_environment(peer.local)
         if action := peer.tick().required_action:

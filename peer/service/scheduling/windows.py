@@ -112,8 +112,8 @@ class TaskScheduler:
         """Return the log location, test command and caveats for a schedule in Task Scheduler."""
         return ScheduleAdvice(
             log=(
-                f"`peer status log --as {plan.name}`; for the start times, see Event Viewer, "
-                f"TaskScheduler/Operational, task {plan.label}"
+                f"log/peer.jsonl in the directory of {plan.name}; for the start times, see "
+                f"Event Viewer, TaskScheduler/Operational, task {plan.label}"
             ),
             test=subprocess.list2cmdline(plan.test_command),
             notes=("the schedule runs only while you are logged in",),

@@ -218,7 +218,7 @@ def test_commands_report_failures_without_showing_the_urls(
     service.status = 500
     with open_local_peer(cli, "core") as core:
         homes.open_problem(core, "disk", "critical", "the disk is full", "delete something")
-    results += [cli("work"), cli("config", "show"), cli("status", "log"), cli("status", "--json")]
+    results += [cli("work"), cli("config", "show"), cli("status", "--json")]
     assert sum(row["kind"] == "notification" for row in results[-1].json["action_items"]) == 2
     results.append(cli("doctor", "--json", code=1))
     checks = [row for row in results[-1].json["checks"] if row["check"] == "core: notifications"]

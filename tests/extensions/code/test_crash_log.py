@@ -1,4 +1,4 @@
-"""An unexpected exception in a worker appears in `peer status log`."""
+"""An unexpected exception in a worker appears in the log."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.tasks.commands import work
-from peer.kernel.health.log import read_recent_entries
+from tests.support.logs import read_log
 from tests.support.peer_cli import make_network
 
 
@@ -21,7 +21,7 @@ def test_crash_of_the_merge_thread_and_its_worker_is_logged(
     monkeypatch.setattr("peer.extensions.code.queue.merge_queue.run_merge_queues", lambda *_: 1 / 0)
     with pytest.raises(ZeroDivisionError):
         work.command.main(["--home", str(cli.home), "--as", "core"], standalone_mode=False)
-    entries = read_recent_entries(str(cli.get_peer_dir("core")), 10, "error")
+    entries = read_log(str(cli.get_peer_dir("core")), "error")
     assert [entry["error"] for entry in entries] == ["ZeroDivisionError"] * 2
     assert "merge_thread.py" in entries[0]["traceback"]
-    assert "ZeroDivisionError" in cli("status", "log", "--as", "core").stdout
+    assert "ZeroDivisionError" in str(entries)

@@ -80,7 +80,7 @@ _USER_ACTIONS: dict[str, Callable[[Peer, str], object]] = {
     "mute": lambda peer, id: peer.mute("core"),
     "retract": lambda peer, id: peer.retract(id),
     "erase": lambda peer, id: peer.erase(id),
-    "cancel": lambda peer, id: peer.cancel(id),
+    "cancel": lambda peer, id: peer.erase(id),
     "supersede": lambda peer, id: peer.share("new", supersedes=[id]),
     "endorse": lambda peer, id: peer.send("all", Endorsement(), reply_to=id),
 }

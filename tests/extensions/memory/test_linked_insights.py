@@ -38,5 +38,5 @@ def test_linked_text_enters_a_session_or_task_only_through_a_search(is_task: boo
     user.caller = Caller(program="claude")
     session = Peer("", user.identity, local=user)
     session.caller = user.caller
-    hits = session.recall("Kalomi valve", hybrid=False).hits
+    hits = session.recall("Kalomi valve").hits
     assert {hit.id for hit in hits} == {linked_id, *ids.values()}

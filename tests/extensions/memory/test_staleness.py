@@ -95,7 +95,7 @@ def test_search_marks_a_removed_path(checkout: Path, tmp_path: Path) -> None:
     with Peer.open(home=str(make_network(tmp_path).home), name="core") as peer:
         peer.caller = Caller(directory=str(checkout))
         peer.share(TEXT)
-        [hit] = peer.recall("tax rates", hybrid=False).hits
+        [hit] = peer.recall("tax rates").hits
     assert [caveat.kind for caveat in hit.caveats] == ["stale"]
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from peer import Peer
 from peer.extensions.sessions.runtime.registry import end_dead_sessions
+from peer.interfaces.reading import count_inbox
 from peer.kernel.base.caller import Caller
 from soma_protocol.errors import HumanNeededError, TimedOutError, UsageError
 from tests.support.agents.sessions import SessionOpener, make_repository, open_session
@@ -67,7 +68,7 @@ def test_message_within_one_peer_needs_no_shared_folder_and_can_be_answered(
     (saved,) = core.save(question_id, str(open_session.base))
     assert Path(saved.path).read_text() == "attached"
     cli("message", "reply", question_id, "to myself", code=2)
-    cli("message", "cancel", question_id, code=1)
+    cli("message", "erase", question_id, code=1)
     with pytest.raises(TimedOutError):
         core.wait([question_id], "answer", 0.01)
     shop.reply(question_id, "yes")
@@ -136,12 +137,12 @@ def test_peer_that_is_bound_to_a_session_lists_and_marks_only_its_messages(
     shop_id, api_id = sent["ids"]
     core.caller = Caller(shop.id)
     assert [message.id for message in core.inbox()] == [shop_id]
-    assert core.count_inbox() == 1
+    assert count_inbox(core) == 1
     briefed_ids = {entry.id for section in core.briefing().sections for entry in section.entries}
     assert briefed_ids & {shop_id, api_id} == {shop_id}
-    core.read(shop_id)
+    core.mark_read([core.message(shop_id)])
     with pytest.raises(HumanNeededError):
-        core.read(api_id)
+        core.mark_read([core.message(api_id)])
     assert core.inbox() == []
     assert [message.id for message in api.read_all()] == [api_id]
     assert [message.id for message in core.inbox(unread=False)] == [shop_id]

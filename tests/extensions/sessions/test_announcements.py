@@ -231,7 +231,7 @@ def test_receipt_that_arrived_between_ticks_is_applied_with_the_heartbeats(tmp_p
     cli("send", "scout", "hello", "--as", "core")
     cli("tick", "--as", "scout")
     cli("agent", "sessions", "--as", "core")
-    assert cli("message", "outbox", "--as", "core", "--json").json == []
+    assert cli("message", "trace", "--as", "core", "--json").json == []
 
 
 def test_peer_is_alive_as_soon_as_its_new_heartbeat_is_read(machines: Machines) -> None:

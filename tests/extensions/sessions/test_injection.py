@@ -148,7 +148,7 @@ def test_untrusted_insight_enters_no_prompt_until_a_person_endorses_it(team: Tea
     assert FACT not in team.call_hook("SessionStart") + team.submit()
     assert FACT not in team.core.briefing().as_text()
     team.scout.tick()
-    team.scout.endorse(insight_id)
+    team.scout.rate(insight_id, "helped")
     team.core.tick()
     assert FACT in team.submit()
 
@@ -159,7 +159,7 @@ def test_author_is_left_out_as_soon_as_it_is_discredited(team: Team) -> None:
     team.share()
     assert FACT in team.submit()
     for insight_id in ids:
-        team.core.dispute(insight_id, "It is false.")
+        team.core.rate(insight_id, "wrong", reason="It is false.")
     assert team.submit(session_id="second") == ""
     team.core.tick()
     assert team.submit(session_id="third") == ""
@@ -169,7 +169,7 @@ def test_agents_briefing_quotes_only_trustworthy_insights_in_its_scope(team: Tea
     """INJECT-1."""
     team.share("Rule of the shop.", repository=SHOP)
     team.share("Rule of the firmware.", repository=team.firmware)
-    team.core.dispute(team.share("Disputed rule."), "It is false.")
+    team.core.rate(team.share("Disputed rule."), "wrong", reason="It is false.")
     team.core.caller = Caller(UNREGISTERED, team.shop)
     assert re.findall(r"(?im)^\| (.*rule.*)", team.core.briefing().as_text()) == [
         "Rule of the shop."

@@ -214,7 +214,7 @@ def test_blocked_tool_call_times_out_without_blocking_others(
                 with monkeypatch.context() as patched:
                     patched.setattr(runner, "CALL_TIMEOUT_S", 0.1)
                     error = await core("send_message", to="scout", text="hi", fails=True)
-                assert "`peer message outbox`" in error
+                assert "`peer message trace`" in error
                 assert "No matching knowledge" in await scout("recall", query="copper")
                 home.execute("ROLLBACK")
             home.close()
@@ -310,4 +310,4 @@ def test_tool_call_after_upgrade_is_refused_with_restart_hint(
             assert "restart" in await core("send_message", fails=True, to="scout", text="hello")
 
     run_async(scenario)
-    assert peer("message", "outbox", "--as", "core", "--json").json == []
+    assert peer("message", "trace", "--as", "core", "--json").json == []

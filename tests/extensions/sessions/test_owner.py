@@ -96,7 +96,7 @@ def test_message_to_the_owner_reaches_only_the_user(
     item_id = sender.send("kay", text)
     assert other.list_texts() == list_texts(script) == []
     with pytest.raises(HumanNeededError):
-        script.read(item_id)
+        script.mark_read([script.message(item_id)])
     script.mark_read(act_as(kay).inbox(offline=True))
     assert [item.needs_user for item in list_action_items(kay, offline=True)] == [True]
     act_as(kay).reply(item_id, "Fine.")

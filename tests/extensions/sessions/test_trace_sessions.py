@@ -118,7 +118,7 @@ def test_failed_withheld_and_end_of_turn_deliveries_are_not_shown_as_wake_ups(te
 def test_reading_by_the_user_is_not_attributed_to_the_session(team: Team) -> None:
     item_id = team.send()
     team.wake()
-    team.scout.read(item_id)
+    team.scout.mark_read([team.scout.message(item_id)])
     assert team.list_events(item_id)[-1] == ("read", None)
 
 
@@ -138,7 +138,7 @@ def test_receipt_is_rewritten_once_for_many_events_and_stays_bounded(team: Team)
     assert {entry.item for entry in receipt.progress or ()} == set(ids[1:])
     assert list_session_events(team.core, ids[-1], check_share=False)[-1] == ("woken", "shop")
 
-    team.scout.read(ids[0])
+    team.scout.mark_read([team.scout.message(ids[0])])
     assert team.list_events(ids[0])[-1] == ("read", None)
 
 

@@ -112,9 +112,9 @@ def test_agent_that_uses_the_command_line_gives_feedback(
     insight_id = share(peer)
     with monkeypatch.context() as patch:
         patch.setenv("PEER_AGENT", "core")
-        peer("knowledge", "dispute", insight_id, "--reason", "cold", "--as", "core")
+        peer("knowledge", "rate", insight_id, "wrong", "--reason", "cold", "--as", "core")
     assert list_evidence(peer) == [("wrong", insight_id)]
-    peer("knowledge", "endorse", insight_id, "--as", "core")
+    peer("knowledge", "rate", insight_id, "helped", "--as", "core")
     assert list_evidence(peer) == [("endorsement", insight_id)]
     assert peer("knowledge", "show", insight_id, "--as", "core", "--json").json["supported_by"] == [
         "core"

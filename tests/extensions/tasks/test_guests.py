@@ -116,7 +116,7 @@ def test_no_command_shows_an_agent_the_text_of_a_guest(
         "inbox",
         f"message show {message_id}",
         "inbox --all",
-        f"message thread {message_id}",
+        f"message show {message_id}",
         "knowledge search billing",
         "knowledge feed",
         f"knowledge show {insight_id}",

@@ -74,7 +74,6 @@ def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) ->
     views = [
         ("knowledge", "search", "glaze"),
         ("knowledge", "search", "--since", "1d"),
-        ("knowledge", "list", "kiln"),
         (
             "knowledge",
             "feed",

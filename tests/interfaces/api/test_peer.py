@@ -132,8 +132,6 @@ def test_encrypted_attachment_is_delivered_and_saved(peers: PeersByName, tmp_pat
     assert saved == Saved("figures.csv", str(tmp_path / "figures-2.csv"), 5)
     assert saved.to_json()["size"] == 5
     assert Path(saved.path).read_bytes() == b"1,2,3"
-    with pytest.raises(NotFoundError):
-        peers["scout"].save(message.id, str(tmp_path), name="other")
     with pytest.raises(UsageError, match="--encrypt"):
         peers["core"].send("all", "x", encrypt=True)
     with pytest.raises(UsageError, match=re.escape(str(tmp_path / "none"))):
@@ -233,7 +231,7 @@ def test_question_and_reply_appear_in_inbox_thread_and_trace(peers: PeersByName)
     (answer,) = core.inbox()
     assert (answer.kind, answer.re, answer.thread) == ("answer", message.id, message.id)
     assert core.message(answer.id[:8]) == answer
-    assert core.read(answer.id).read is False, "the result shows the state before the call"
+    core.mark_read([answer])
     assert core.inbox() == []
     assert [item.read for item in core.inbox(unread=False)] == [True]
     assert [item.text for item in core.thread(answer.id)] == ["why?", "because"]
@@ -276,8 +274,8 @@ def test_published_items_reach_feed_and_question_is_answered_automatically(
     assert feed["insight"].to_json()["topics"] == ["metal"]
     assert [item.severity for item in scout.action_items()] == ["critical"]
     assert scout.status().action_items == tuple(scout.action_items())
-    scout.endorse(insight.ids[0])
-    scout.dispute(insight.ids[0], "it is aluminium")
+    scout.rate(insight.ids[0], "helped")
+    scout.rate(insight.ids[0], "wrong", reason="it is aluminium")
     asked = scout.ask("what conducts?", topics=["metal"])
     run_rounds(peers, 2)
     assert [item.kind for item in scout.feed("scout", limit=9)] == [
@@ -291,7 +289,7 @@ def test_published_items_reach_feed_and_question_is_answered_automatically(
 
 def test_send_with_wait_times_out_but_message_stays_in_outbox(peers: PeersByName) -> None:
     with pytest.raises(TimedOutError):
-        peers["core"].send("scout", "x", wait="received", timeout=0)
+        peers["core"].wait(peers["core"].send("scout", "x").ids, "received", 0)
     (message,) = peers["core"].outbox()
     assert message.state == "delivered"
 
@@ -415,13 +413,12 @@ def test_work_announcement_is_flagged_if_it_names_no_goal_or_an_unknown_one(
 ) -> None:
     """GOAL-1."""
     core = peers["core"]
-    assert core.goals() == []
+    assert core.status().goals == ()
     assert core.announce("I sort alloys").goal_warning is None
     cli("charter", "goal", "add", "clean", "Clean up.")
     core.tick()
-    (goal,) = core.goals()
+    (goal,) = core.status().goals
     assert (goal.id, goal.text, goal.scope) == ("clean", "Clean up.", "*")
-    assert core.status().goals == (goal,)
     assert goal.signed.startswith("signed by kay")
     assert core.announce("I clean", goals="clean").goal_warning is None
     assert core.announce("I draw").goal_warning == "no-goal"
@@ -493,11 +490,11 @@ def test_cancel_removes_queued_message_but_rejects_delivered_one(
     core = peers["core"]
     cli.share.rename(cli.base / "away")
     (item,) = core.send("scout", "never mind, copper").ids
-    cancelled = core.cancel(item[:6])
+    cancelled = core.erase(item[:6])
     assert isinstance(cancelled, public.Cancelled)
     assert (cancelled.id, cancelled.previous_state) == (item, "queued")
     assert core.outbox() == []
-    for call in (core.cancel, core.message, core.thread, core.read):
+    for call in (core.erase, core.message, core.thread):
         with pytest.raises(NotFoundError, match=f"peer message trace {item[:8]}"):
             call(item)
     assert b"copper" not in b"".join(
@@ -506,11 +503,11 @@ def test_cancel_removes_queued_message_but_rejects_delivered_one(
     (cli.base / "away").rename(cli.share)
     (sent,) = core.send("scout", "this one stays").ids
     with pytest.raises(SomaError, match=f"--reply-to {sent[:8]}"):
-        core.cancel(sent)
+        core.erase(sent)
     peers["scout"].tick()
     assert [message.text for message in peers["scout"].inbox()] == ["this one stays"]
     with pytest.raises(UsageError, match=sent[:8]):
-        peers["scout"].cancel(sent)
+        peers["scout"].erase(sent)
 
 
 def test_erasing_a_published_item_returns_its_id_and_erased_state(peers: PeersByName) -> None:

@@ -28,14 +28,13 @@ def test_attachment_is_delivered_saved_and_removed_from_shared_folder(peer: Peer
     assert [(row["name"], row["size"]) for row in row["attachments"]] == [("figures.csv", 300_000)]
     listing = peer("inbox", "--as", "librarian").stdout
     assert "+ figures.csv  293.0 KiB" in listing
-    assert f"peer message save {id_[:8]}" in listing
-    saved = peer("message", "save", "--as", "librarian", id_[:8], "--to", ".", "--json").json
+    assert f"peer message show {id_[:8]} --save ." in listing
+    saved = peer("message", "show", "--as", "librarian", id_[:8], "--save", ".", "--json").json
     assert saved["id"] == id_
     assert [row["path"] for row in saved["saved"]] == [str(peer.base / "figures-2.csv")]
     assert (peer.base / "figures-2.csv").read_bytes() == data
-    assert peer("message", "save", "--as", "core", id_[:8]).stdout.startswith(
-        str(peer.base / "figures-3.csv")
-    )
+    output = peer("message", "show", "--as", "core", id_[:8], "--save", ".").stdout
+    assert str(peer.base / "figures-3.csv") in output
     assert list((peer.share / "peers/core/blobs").iterdir()) == []
 
 
@@ -57,7 +56,7 @@ def test_encrypted_message_and_attachment_never_reach_shared_folder_in_plaintext
         "--json",
     )
     (id_,) = sent.json["ids"]
-    waiting = peer("message", "outbox", "--as", "core", "--json").json
+    waiting = peer("message", "trace", "--as", "core", "--json").json
     assert [(row["text"], row["encrypted"], row["kind"]) for row in waiting] == [
         ("the vault", True, "note")
     ]
@@ -68,12 +67,12 @@ def test_encrypted_message_and_attachment_never_reach_shared_folder_in_plaintext
         assert [(row["name"], row["size"]) for row in row["attachments"]] == [("plan.txt", 162_000)]
     peer("message", "reply", "--as", "librarian", id_, "well hidden")
     peer.tick_all()
-    thread = peer("message", "thread", "--as", "core", id_, "--json").json
+    thread = peer("message", "show", "--as", "core", id_, "--json").json["conversation"]
     assert [(row["text"], row["encrypted"]) for row in thread] == [
         ("the vault", True),
         ("well hidden", True),
     ]
-    peer("message", "save", "--as", "librarian", id_, "--name", "plan.txt")
+    peer("message", "show", "--as", "librarian", id_, "--save", ".")
     assert (peer.base / "plan-2.txt").read_bytes() == (peer.base / "plan.txt").read_bytes()
     for file in peer.share.rglob("*"):
         if file.is_file():
@@ -94,7 +93,7 @@ def test_encrypted_message_and_attachment_never_reach_shared_folder_in_plaintext
         (("send", "librarian", "x", "--attach", "."), 2, f". ({os.strerror(errno.EISDIR)})"),
         (("send", "all", "x", "--encrypt"), 2, "--encrypt"),
         (("send", "nobody", "x", "--attach", "file"), 3, "nobody"),
-        (("message", "save", "aaaaaaaa"), 3, "aaaaaaaa"),
+        (("message", "show", "aaaaaaaa", "--save", "."), 3, "aaaaaaaa"),
     ],
 )
 def test_invalid_attachment_or_encryption_arguments_are_rejected(

@@ -10,6 +10,7 @@ import pytest
 
 from peer.kernel.base import lock
 from peer.kernel.base.config import settings, settings_editor
+from tests.support.logs import read_log
 from tests.support.peer_cli import PeerCli, make_network
 
 
@@ -159,13 +160,13 @@ def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_comma
         "member list",
         "status",
         "inbox",
-        "message outbox",
+        "message trace",
         "status attention",
         "config schedule remove",
         "config show",
     ):
         peer(*command.split(), "--as", "core")
-    entries = peer("status", "log", "--as", "core", "--level", "error", "--json").json
+    entries = read_log(peer.get_peer_dir("core"), "error")
     assert [(row["event"], row["exit"]) for row in entries] == [("failure", 2)] * 3
     assert "0 9 30 2 *" in entries[0]["text"]
     result = peer("doctor", "--as", "core", "--json", code=1)
@@ -184,7 +185,7 @@ def test_invalid_settings_are_reported_by_log_and_doctor(peer: PeerCli) -> None:
     ):
         file.write_text(damaged)
         peer("tick", "--spread", "--as", "core", code=2)
-        *_, entry = peer("status", "log", "--as", "core", "--json").json
+        *_, entry = read_log(peer.get_peer_dir("core"))
         assert (entry["event"], entry["exit"]) == ("failure", 2)
         assert expected in entry["text"]
         result = peer("doctor", "--as", "core", "--json", code=1)

@@ -376,25 +376,23 @@ def test_quarantine_entry_can_be_listed_shown_retried_and_dropped(cli: PeerCli) 
     for field in ("rule", "reason", "claimed_author", "content_summary", "remedy"):
         value = row[field].replace("\x1b", "<1b>")
         assert value in listed
-    output = cli("message", "quarantine", "show", entry_id, "--as", "core").stdout
+    output = cli("message", "quarantine", "list", entry_id, "--as", "core").stdout
     assert "not" in output
     assert "\x1b" not in output
+    assert "a page" in cli("message", "quarantine", "list", entry_id, "--as", "core").stdout
     assert (
-        "a page" in cli("message", "quarantine", "show", entry_id, "--raw", "--as", "core").stdout
-    )
-    assert (
-        "content" in cli("message", "quarantine", "show", entry_id, "--as", "core", "--json").json
+        "content" in cli("message", "quarantine", "list", entry_id, "--as", "core", "--json").json
     )
     retried = cli("message", "quarantine", "retry", entry_id, "--as", "core", "--json").json
     assert retried.items() >= {"state": "retried", "item": None}.items()
     assert cli("message", "quarantine", "list", "--as", "core", "--json").json == []
-    cli("message", "quarantine", "drop", entry_id, "--as", "core", code=3)
-    cli("message", "quarantine", "show", "0", "--as", "core", code=2)
-    cli("message", "quarantine", "show", str(10**30), "--as", "core", code=3)
+    cli("message", "quarantine", "retry", entry_id, "--as", "core", code=3)
+    cli("message", "quarantine", "list", "0", "--as", "core", code=2)
+    cli("message", "quarantine", "list", str(10**30), "--as", "core", code=3)
     message.symlink_to("/etc/passwd")
     cli("tick", "--as", "core")
     (row,) = cli("message", "quarantine", "list", "--as", "core", "--json").json
-    dropped = cli("message", "quarantine", "drop", str(row["id"]), "--as", "core", "--json").json
+    dropped = cli("message", "quarantine", "retry", str(row["id"]), "--as", "core", "--json").json
     assert dropped["state"] == "dropped"
     assert cli("message", "quarantine", "list", "--as", "core", "--json").json == []
 

@@ -39,7 +39,7 @@ def make_other_network(base: Path) -> PeerCli:
 
 READ_ONLY_COMMANDS = (
     "inbox",
-    "message outbox",
+    "message trace",
     "knowledge feed",
     "member list",
     "status",
@@ -67,7 +67,7 @@ def test_commands_reject_a_shared_folder_that_the_peer_has_not_joined(peer: Peer
             assert "--network" in result.stderr
             assert "`peer join " in result.stderr
             assert result.stdout == ""
-    assert peer("message", "outbox", "--as", "core", "--json").json == []
+    assert peer("message", "trace", "--as", "core", "--json").json == []
     assert os.listdir(peer.base / "empty") == []
 
 
@@ -99,7 +99,7 @@ def test_shared_folder_of_another_network_is_rejected_unchanged(peer: PeerCli) -
         code=5,
     )
     assert {p: p.read_bytes() for p in peer.share.rglob("*") if p.is_file()} == before
-    assert peer("message", "outbox", "--as", "core", "--json").json == []
+    assert peer("message", "trace", "--as", "core", "--json").json == []
 
 
 @pytest.mark.integration
@@ -408,7 +408,7 @@ def test_non_utf8_arguments_are_rejected(peer: PeerCli) -> None:
     (peer.base / "latin").write_bytes("Käse".encode("latin-1"))
     assert "UTF-8" in peer("send", "--as", "core", "librarian", "--file", "latin", code=2).stderr
     peer("inbox", "--home", b"/tmp/\xff", code=3)
-    assert peer("message", "outbox", "--as", "core", "--json").json == []
+    assert peer("message", "trace", "--as", "core", "--json").json == []
 
 
 def test_oversized_arguments_are_rejected_with_short_error(peer: PeerCli) -> None:

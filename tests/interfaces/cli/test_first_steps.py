@@ -85,8 +85,8 @@ def test_as_option_is_required_only_with_several_peers_of_which_none_is_the_stew
     (peer.home / "stewards").rename(tmp_path / "stewards")
     assert "--as" in peer("inbox", code=2).stderr
     # Common options may also come before the command.
-    assert peer("--as", "core", "--json", "message", "outbox").json == []
-    assert peer("message", "outbox", "--as", "core", "--json").json == []
+    assert peer("--as", "core", "--json", "message", "trace").json == []
+    assert peer("message", "trace", "--as", "core", "--json").json == []
 
 
 def test_rejoining_keeps_key_and_updates_shared_folder_path(tmp_path: Path) -> None:

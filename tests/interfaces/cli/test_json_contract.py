@@ -145,7 +145,7 @@ def test_each_error_class_has_its_documented_exit_code(peer: PeerCli) -> None:
     """0 success, 1 failure, 2 usage, 3 not found, 4 timeout, 5 shared folder, 6 human needed."""
     peer("status", "--as", "core")
     sent = peer("send", "--as", "core", "scout", "hello").stdout.strip()
-    peer("message", "cancel", sent, "--as", "core", code=1)
+    peer("message", "erase", sent, "--as", "core", code=1)
     peer("send", "--as", "core", code=2)
     peer("send", "--as", "core", "nobody", "hello", code=3)
     peer("message", "show", "--as", "core", "zzzzzzzz", code=3)
@@ -249,7 +249,7 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
             assert peer("message", "show", item, "--as", name, "--json").json["text"] == "body\n", (
                 args
             )
-    peer("knowledge", "dispute", *as_core, insight, "--reason", "-", stdin="body\n")
+    peer("knowledge", "rate", *as_core, "wrong", insight, "--reason", "-", stdin="body\n")
     for source in (("--reason", "-"), ("--file", "-"), ("--file", "body")):
         assert peer("halt", *source, "--json", stdin="body\n").json["reason"] == "body"
     peer("send", *as_core, "librarian", "text", "--file", "body", code=2)

@@ -54,7 +54,7 @@ def test_link_forwards_insights_once_stewards_of_both_clusters_admit_it(
     assert not hit["unverified"], "the bridge itself can verify the author"
     assert "pia@plant via gate" in lab("message", "show", insight_id, "--as", "gate").stdout
     assert "pia@plant → gate" in lab("message", "trace", insight_id, "--as", "gate").stdout
-    lab("knowledge", "dispute", insight_id, "--reason", "it leaks", "--as", "gate")
+    lab("knowledge", "rate", insight_id, "wrong", "--reason", "it leaks", "--as", "gate")
     reputations = {
         row["name"]: row for row in lab("member", "reputation", "--as", "gate", "--json").json
     }
@@ -160,8 +160,13 @@ def test_muting_hides_a_topic_peer_or_cluster_and_a_muted_topic_is_not_forwarded
         result = lab("knowledge", "search", "wages", "--as", "gate", "--json")
         assert result.json["hits"] == []
         assert full_target in result.stderr, "the output names the muted target"
-        assert lab("knowledge", "list", "payroll", "--as", "gate", "--json").json == []
-        assert lab("knowledge", "experts", "payroll", "--as", "gate", "--json").json == []
+        assert (
+            lab("knowledge", "search", "--topic", "payroll", "--as", "gate", "--json").json["hits"]
+            == []
+        )
+        assert (
+            lab("member", "reputation", "--topic", "payroll", "--as", "gate", "--json").json == []
+        )
         lab("knowledge", "mute", target, "--remove", "--as", "gate")
         lab("knowledge", "mute", target, "--remove", "--as", "gate", code=3)
     assert lab("knowledge", "mute", "--as", "gate", "--json").json == []
@@ -193,7 +198,7 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
     message_id = sent.stdout.strip()
     assert "pia@plant" in sent.stderr
     assert "delivered" not in sent.stderr, "only the bridge has it so far"
-    assert lab("message", "outbox", "--as", "ada", "--json").json[0]["reason"] == "cross-cluster"
+    assert lab("message", "trace", "--as", "ada", "--json").json[0]["reason"] == "cross-cluster"
     sync()
     (message,) = plant("inbox", "--json").json
     assert (message["from"], message["text"], message["via"]) == (
@@ -201,14 +206,14 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
         "the figures",
         ["lab"],
     )
-    plant("message", "save", message_id, "--to", str(plant.base))
+    plant("message", "show", message_id, "--save", str(plant.base))
     assert (plant.base / "figures.csv").read_text() == "1,2,3\n"
     assert "gate" in lab("message", "trace", message_id, "--as", "ada").stdout
     sync()
     events = lab("message", "trace", message_id, "--as", "ada", "--json").json["events"]
     (receipt,) = [event for event in events if event["what"] == "acknowledged"]
     assert "pia@plant" in receipt["where"]
-    assert lab("message", "outbox", "--as", "ada", "--json").json == []
+    assert lab("message", "trace", "--as", "ada", "--json").json == []
     lab("send", "pia@plant", "and the code", "--encrypt", "--as", "ada")
     sync()
     secret = plant("inbox", "--json").json[-1]
@@ -227,7 +232,7 @@ def test_cross_cluster_message_can_be_awaited_and_cancelled_while_queued(
     lab("tick", "--all")
     lab.share.rename(lab.base / "away")
     queued = lab("send", "pia@plant", "never mind", "--as", "kay").stdout.strip()
-    lab("message", "cancel", queued, "--as", "kay")
+    lab("message", "erase", queued, "--as", "kay")
     (lab.base / "away").rename(lab.share)
     argv = lab.build_argv("send", "pia@plant", "hello", "--as", "kay", "--wait", "processed")
     argv += ["--timeout", "600"]
@@ -239,7 +244,7 @@ def test_cross_cluster_message_can_be_awaited_and_cancelled_while_queued(
     [message] = plant("inbox", "--json").json
     assert message["text"] == "hello"
     assert (
-        "already received" in lab("message", "cancel", message["id"], "--as", "kay", code=1).stderr
+        "already received" in lab("message", "erase", message["id"], "--as", "kay", code=1).stderr
     )
 
 

@@ -68,7 +68,7 @@ def test_send_to_unknown_recipient_queues_nothing(peer: PeerCli) -> None:
     for name in ("nobody", "librarian,nobody", "librarian@elsewhere"):
         peer("send", "--as", "core", name, "x", code=3)
     peer("send", "--as", "core", "../x", "x", code=2)
-    assert peer("message", "outbox", "--as", "core", "--json").json == []
+    assert peer("message", "trace", "--as", "core", "--json").json == []
 
 
 def test_message_text_that_looks_like_an_option_or_file_reference_is_sent_literally(
@@ -96,7 +96,7 @@ def test_messages_are_marked_read_only_by_the_read_command_or_mark_read_option(
     assert peer("inbox", *as_librarian, "--json").json == rows
     listing = peer("inbox", *as_librarian).stdout
     assert [row["id"][:8] in listing for row in rows] == [True] * 3
-    peer("message", "thread", *as_librarian, rows[0]["id"])
+    peer("message", "show", *as_librarian, rows[0]["id"])
     assert len(peer("inbox", *as_librarian, "--json").json) == 3
     assert "one" in peer("message", "show", *as_librarian, rows[0]["id"][:6]).stdout
     assert [row["text"] for row in peer("inbox", *as_librarian, "--json").json] == ["two", "three"]
@@ -143,12 +143,12 @@ def test_reply_reaches_sender_in_same_thread(peer: PeerCli) -> None:
     follow_up = peer(
         "send", "--as", "core", "scout", "listen", "--reply-to", answer["id"][:8], "--json"
     ).json["ids"][0]
-    thread = peer("message", "thread", "--as", "core", question, "--json").json
+    thread = peer("message", "show", "--as", "core", question, "--json").json
     assert [row["id"] for row in thread] == [question, answer["id"], follow_up]
     assert [
-        row["id"] for row in peer("message", "thread", "--as", "core", follow_up, "--json").json
+        row["id"] for row in peer("message", "show", "--as", "core", follow_up, "--json").json
     ] == [row["id"] for row in thread]
-    assert peer("message", "thread", "--as", "core", follow_up).stdout.count("  | ") == 3
+    assert peer("message", "show", "--as", "core", follow_up).stdout.count("  | ") == 3
     note = peer("message", "reply", "--as", "core", answer["id"], "thank you", "--json").json[
         "ids"
     ][0]
@@ -162,7 +162,7 @@ def test_blank_text_is_rejected_from_argument_and_stdin(peer: PeerCli, blank: st
         assert "empty" in peer(*args, "--file", "-", "--as", "core", stdin=blank, code=2).stderr
         assert "empty" in peer(*args, blank, "--as", "core", code=2).stderr
     peer("send", "librarian", " x\n", "--as", "core")
-    assert [row["text"] for row in peer("message", "outbox", "--as", "core", "--json").json] == [
+    assert [row["text"] for row in peer("message", "trace", "--as", "core", "--json").json] == [
         " x\n"
     ]
 
@@ -170,13 +170,13 @@ def test_blank_text_is_rejected_from_argument_and_stdin(peer: PeerCli, blank: st
 def test_outbox_explains_missing_shared_folder(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     peer("send", "librarian", "hello", "--as", "core")
-    (row,) = peer("message", "outbox", "--as", "core", "--json").json
+    (row,) = peer("message", "trace", "--as", "core", "--json").json
     assert (row["reason"], row["state"]) == ("share", "queued")
-    stdout = peer("message", "outbox", "--as", "core").stdout
+    stdout = peer("message", "trace", "--as", "core").stdout
     assert "cannot be reached" in stdout
     assert "`peer tick" not in stdout
     (peer.base / "away").rename(peer.share)
-    (row,) = peer("message", "outbox", "--as", "core", "--json").json
+    (row,) = peer("message", "trace", "--as", "core", "--json").json
     assert row["reason"] == "queued"
 
 
@@ -186,7 +186,7 @@ def test_id_prefix_needs_at_least_four_characters(peer: PeerCli) -> None:
     peer("message", "show", "--as", "core", item[:3], code=2)
     peer("message", "show", "--as", "core", "zzzzzzzz", code=3)
     peer("message", "trace", "--as", "core", "zzzzzzzz", code=3)
-    peer("message", "thread", "--as", "core", "zzzzzzzz", code=3)
+    peer("message", "show", "--as", "core", "zzzzzzzz", code=3)
     peer("message", "reply", "--as", "core", "zzzzzzzz", "x", code=3)
 
 
@@ -194,24 +194,24 @@ def test_message_leaves_the_outbox_when_it_is_cancelled_or_acknowledged(peer: Pe
     peer.share.rename(peer.base / "away")
     queued = peer("send", "--as", "core", "librarian", "first").stdout.strip()
     unwanted = peer("send", "--as", "core", "librarian", "second").stdout.strip()
-    rows = peer("message", "outbox", "--as", "core", "--json").json
+    rows = peer("message", "trace", "--as", "core", "--json").json
     assert [(row["id"], row["state"]) for row in rows] == [(queued, "queued"), (unwanted, "queued")]
-    cancelled = peer("message", "cancel", unwanted[:6], "--as", "core", "--json").json
+    cancelled = peer("message", "erase", unwanted[:6], "--as", "core", "--json").json
     assert cancelled == {"id": unwanted, "previous_state": "queued", "state": "cancelled"}
-    peer("message", "cancel", unwanted, "--as", "core", code=3)
+    peer("message", "erase", unwanted, "--as", "core", code=3)
     (peer.base / "away").rename(peer.share)
     peer("tick", "--as", "core")
-    (row,) = peer("message", "outbox", "--as", "core", "--json").json
+    (row,) = peer("message", "trace", "--as", "core", "--json").json
     assert (row["state"], row["to"]) == ("delivered", "librarian")
-    assert "delivered" in peer("message", "outbox", "--as", "core").stdout
+    assert "delivered" in peer("message", "trace", "--as", "core").stdout
     assert (
         f"--reply-to {queued[:8]}"
-        in peer("message", "cancel", queued, "--as", "core", code=1).stderr
+        in peer("message", "erase", queued, "--as", "core", code=1).stderr
     )
     peer.tick_all()
     peer("tick", "--as", "core")
-    assert peer("message", "outbox", "--as", "core", "--json").json == []
-    assert queued[:8] not in peer("message", "outbox", "--as", "core").stdout
+    assert peer("message", "trace", "--as", "core", "--json").json == []
+    assert queued[:8] not in peer("message", "trace", "--as", "core").stdout
     texts = [row["text"] for row in peer("inbox", "--as", "librarian", "--all", "--json").json]
     assert texts == ["first"]
 
@@ -259,7 +259,7 @@ def test_send_wait_timeout_leaves_message_in_outbox(peer: PeerCli) -> None:
     result = peer(*args, "--json", code=4)
     assert "peer message trace" in result.stderr
     assert result.json["state"] == "delivered"
-    assert len(peer("message", "outbox", "--as", "core", "--json").json) == 1
+    assert len(peer("message", "trace", "--as", "core", "--json").json) == 1
     assert (
         "--wait" in peer("send", "--as", "core", "all", "x", "--wait", "processed", code=2).stderr
     )

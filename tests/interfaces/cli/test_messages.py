@@ -39,23 +39,23 @@ def test_out_of_range_number_error_states_allowed_range(peer: PeerCli) -> None:
             "peer: --priority must be a number from 0 to 4;",
         ),
         (["knowledge", "feed", "--limit", "0"], "peer: --limit must be a number from 1 to 10000;"),
-        (["message", "quarantine", "show", "0"], "peer: N must be a number of at least 1;"),
+        (["message", "quarantine", "list", "0"], "peer: N must be a number of at least 1;"),
     ):
         assert peer(*args, "--as", "core", code=2).stderr.startswith(expected)
 
 
 def test_cancelling_delivered_item_fails_and_suggests_alternatives(peer: PeerCli) -> None:
     sent = peer("send", "--as", "core", "scout", "hello", "--json").json["ids"][0]
-    stderr = peer("message", "cancel", sent, "--as", "core", code=1).stderr
+    stderr = peer("message", "erase", sent, "--as", "core", code=1).stderr
     assert "already signed and sent" in stderr
     assert "--expires" in stderr
     assert "--reply-to" in stderr
     peer.tick_all(2)
-    assert "already received" in peer("message", "cancel", sent, "--as", "core", code=1).stderr
-    peer("message", "cancel", sent, "--as", "scout", code=2)
+    assert "already received" in peer("message", "erase", sent, "--as", "core", code=1).stderr
+    peer("message", "erase", sent, "--as", "scout", code=2)
     published = peer("knowledge", "add", "--as", "core", "news", "--json").json["ids"][0]
     assert (
-        "peer message erase" in peer("message", "cancel", published, "--as", "core", code=1).stderr
+        "peer message erase" in peer("message", "erase", published, "--as", "core", code=1).stderr
     )
 
 
@@ -68,7 +68,7 @@ def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     (message,) = peer("send", "--as", "core", "scout", "hello", "--json").json["ids"]
     peer.tick_all(2)
     peer("message", "erase", "--as", "core", "zzzzzz", code=3)
-    assert "message cancel" in peer("message", "erase", "--as", "core", message, code=2).stderr
+    assert "message erase" in peer("message", "erase", "--as", "core", message, code=2).stderr
     peer("message", "erase", "--as", "scout", id, code=2)
     erasure = peer("message", "erase", "--as", "core", id[:8], "--json").json
     assert (erasure["id"], erasure["state"], erasure["share"]) == (id, "erased", "delivered")
@@ -115,7 +115,7 @@ def test_message_text_is_wrapped_and_escaped_on_terminal(peer: PeerCli) -> None:
     for args in (
         ["message", "show", id],
         ["inbox", "--all"],
-        ["message", "thread", id],
+        ["message", "show", id],
     ):
         screen = run_on_terminal(peer, [*args, "--as", "scout"], columns=60)
         assert "\x1b[31m" not in screen
@@ -137,12 +137,12 @@ def test_thread_indents_replies_by_depth(peer: PeerCli) -> None:
     peer.tick_all(2)
     peer("message", "reply", first, "second", "--as", "scout")
     peer.tick_all(2)
-    rows = peer("message", "thread", first, "--as", "core", "--json").json
+    rows = peer("message", "show", first, "--as", "core", "--json").json
     assert [(row["text"], row["level"], row["orphan"]) for row in rows] == [
         ("first", 0, False),
         ("second", 1, False),
     ]
-    assert "\n    | second" in peer("message", "thread", first, "--as", "core").stdout
+    assert "\n    | second" in peer("message", "show", first, "--as", "core").stdout
     orphan = peer("send", "--as", "core", "scout", "lost", "--reply-to", first, "--json").json
-    peer("message", "thread", orphan["ids"][0][:6], "--as", "core")
-    peer("message", "thread", "zzzzzz", "--as", "core", code=3)
+    peer("message", "show", orphan["ids"][0][:6], "--as", "core")
+    peer("message", "show", "zzzzzz", "--as", "core", code=3)

@@ -48,7 +48,7 @@ def test_steward_can_search_for_an_insight_and_see_the_peers_that_disputed_it(
 ) -> None:
     insight = peer("knowledge", "add", "copper conducts", *CORE).stdout.strip()
     peer.tick_all()
-    peer("knowledge", "dispute", insight, "--reason", "not mine", "--as", "scout")
+    peer("knowledge", "rate", insight, "wrong", "--reason", "not mine", "--as", "scout")
     peer("tick", *KAY)
     hits = peer("knowledge", "search", "copper", "--json", *KAY).json["hits"]
     assert [row["id"] for row in hits] == [insight]
@@ -180,7 +180,7 @@ def test_inbox_receives_messages_right_after_rekey_admission(peer: PeerCli) -> N
 def test_link_add_shows_how_to_message_linked_cluster(peer: PeerCli, plant: str) -> None:
     assert "`peer send NAME@plant TEXT" in peer("network", "link", "add", plant, *CORE).stdout
     peer("send", "pia@plant", "hello", "--as", "scout")
-    assert "  en route  " in peer("message", "outbox", "--as", "scout").stdout
+    assert "  en route  " in peer("message", "trace", "--as", "scout").stdout
 
 
 @pytest.mark.integration

@@ -17,7 +17,6 @@ import pytest
 
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.local_peer import open_peer
-from peer.kernel.health.log import read_recent_entries
 from peer.kernel.mail.send import send_items
 from peer.kernel.storage.paths import select_identity
 from peer.service.daemon.supervisor import (
@@ -28,6 +27,7 @@ from peer.service.daemon.supervisor import (
 )
 from soma_protocol.messages import Note
 from tests.support.daemon_process import DaemonProcess, read_processed_texts, start_daemon
+from tests.support.logs import read_log
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 
@@ -259,14 +259,14 @@ def test_hung_shared_folder_is_reported_once_and_daemon_recovers(cli: PeerCli) -
     wait_until(lambda: time.monotonic() - started > 3)
     assert supervised.thread.is_alive()
     assert read_processed_texts(cli, "librarian") == []
-    errors = read_recent_entries(str(cli.get_peer_dir("librarian")), 99, "error")
+    errors = read_log(str(cli.get_peer_dir("librarian")), "error")
     assert [entry["error"] for entry in errors] == ["Stalled"]
     assert cli("status", "--as", "librarian", "--json").json["outage_since"]
     (cli.base / "recovered").touch()
     wait_until(lambda: read_processed_texts(cli, "librarian") == ["core: hello"])
     wait_until(lambda: supervised.count("recovered"))
     assert supervised.count("frozen") == supervised.count("recovered") == 1
-    assert len(read_recent_entries(str(cli.get_peer_dir("librarian")), 99, "error")) == 1
+    assert len(read_log(str(cli.get_peer_dir("librarian")), "error")) == 1
     assert cli("status", "--as", "librarian", "--json").json["outage_since"] is None
     assert supervised.stop() == 0
 

@@ -234,7 +234,7 @@ def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
     assert "next tick" not in peer("message", "trace", "--as", "core", item).stdout
     problem = "1 message to librarian expired before librarian had received it"
     assert problem in peer("status", "--as", "core").stdout
-    cancel_output = peer("message", "cancel", item, "--as", "core").stdout
+    cancel_output = peer("message", "erase", item, "--as", "core").stdout
     assert "expired" in cancel_output
     assert "removed" in cancel_output
     trace = peer("message", "trace", "--as", "core", item, "--json").json
@@ -247,19 +247,19 @@ def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
 def test_commands_report_a_cancelled_message_differently_from_an_unknown_id(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
-    assert peer("message", "cancel", item, "--as", "core", "--json").json["id"] == item
+    assert peer("message", "erase", item, "--as", "core", "--json").json["id"] == item
     (peer.base / "away").rename(peer.share)
     trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert (trace["state"], list_stages(trace["events"])) == ("cancelled", ["queued", "cancelled"])
     for args in (
         ["message", "show", item],
-        ["message", "cancel", item],
+        ["message", "erase", item],
         ["send", "scout", "x", "--reply-to", item],
     ):
         assert f"peer message trace {item[:8]}" in peer(*args, "--as", "core", code=3).stderr
     assert "peer inbox --all" in peer("message", "trace", "zzzzzz", "--as", "core", code=3).stderr
     peer("tick", "--as", "core")
-    assert peer("message", "outbox", "--as", "core", "--json").json == []
+    assert peer("message", "trace", "--as", "core", "--json").json == []
 
 
 def test_trace_rejects_receipt_signed_with_wrong_key(peer: PeerCli) -> None:

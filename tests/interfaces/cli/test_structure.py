@@ -102,7 +102,7 @@ def test_frequent_commands_avoid_slow_third_party_imports(peer: PeerCli) -> None
         ("inbox", "--json"),
         (
             "message",
-            "outbox",
+            "trace",
         ),
         (
             "knowledge",
@@ -250,7 +250,7 @@ def test_no_arguments_print_help_and_usage_errors_exit_2_with_a_hint(peer: PeerC
     assert "send" in peer("sned", "x", code=2).stderr, "a suggestion"
     assert "peer send --help" in peer("send", "--bogus", code=2).stderr
     assert "--" in peer("send", "--as", "core", "librarian", "-5 degrees", code=2).stderr
-    assert "peer message cancel --help" in peer("message", "cancel", code=2).stderr
+    assert "peer message erase --help" in peer("message", "erase", code=2).stderr
     peer("tick", "more", code=2)
     assert peer("--version").stdout.startswith("soma-network ")
     assert "Usage: peer send" in peer("send", "-h").stdout

@@ -29,8 +29,8 @@ def cli(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
         insight = core.share("On SMB an open file cannot be replaced.", topics=["drives"]).ids[0]
         core.send("kay", "A name\u202e that turns, and https://example.org/" + "long" * 60)
     network_cli("tick", "--all")
-    network_cli("knowledge", "endorse", insight, "--as", "scout")
-    network_cli("knowledge", "dispute", insight, "--reason", "mine can", "--as", "smith")
+    network_cli("knowledge", "rate", insight, "helped", "--as", "scout")
+    network_cli("knowledge", "rate", insight, "wrong", "--reason", "mine can", "--as", "smith")
     network_cli("tick", "--all")
     return network_cli
 

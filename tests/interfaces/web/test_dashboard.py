@@ -17,11 +17,12 @@ import pytest
 
 from peer import Message
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.api.runtime import RuntimeApi
 from peer.interfaces.views.models import Neighbour, Status
-from peer.interfaces.web import auth, server, sync
+from peer.interfaces.views.status import build_status
+from peer.interfaces.web import auth, network, server, sync, team
 from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
 from peer.kernel.base import lock
+from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 from tests.support import homes
@@ -138,7 +139,7 @@ def test_request_with_foreign_host_or_origin_is_rejected(
 ) -> None:
     """This covers DNS rebinding, other local programs and cross-site forms."""
     form = {"to": "core", "text": "hello", "form": "1"}
-    response = kay.client.post("/messages", data=form, headers=headers)
+    response = kay.client.post("/run/send", data=form, headers=headers)
     assert response.status_code == 403
     if "host" in headers:
         assert kay.client.get("/", headers=headers).status_code == 403
@@ -216,13 +217,12 @@ def test_large_cluster_lists_its_dead_peers_first_and_the_others_on_request(
         replace(template, name=f"w{index}", state="dead" if index in (7, 8) else "alive")
         for index in range(300)
     ]
-    original_status = RuntimeApi.status
 
-    def status(peer: RuntimeApi) -> Status:
-        return replace(original_status(peer), neighbours=tuple(neighbours))
+    def build_large_status(peer: LocalPeer) -> Status:
+        return replace(build_status(peer), neighbours=tuple(neighbours))
 
-    monkeypatch.setattr(RuntimeApi, "peers", lambda peer: neighbours)
-    monkeypatch.setattr(RuntimeApi, "status", status)
+    monkeypatch.setattr(network, "list_neighbours", lambda peer: neighbours)
+    monkeypatch.setattr(team, "build_status", build_large_status)
     assert "2 peers are not responding." in kay.get("/")
     assert ">w7<" in kay.get("/network")
     assert "298 of 300 peers online" in kay.get("/network")
@@ -257,8 +257,8 @@ def test_viewing_a_message_marks_it_read_unless_it_is_a_question_or_a_browser_pr
     kay.get(f"/messages/{note}")
     kay.get(f"/messages/{asked}")
     assert unread() == {asked}
-    assert f"/messages/{asked}/reply" in kay.get("/")
-    kay.post(f"/messages/{asked}/read")
+    assert "/run/message/reply" in kay.get("/")
+    kay.post("/run/message/reply", id=asked, text="because")
     assert unread() == set()
 
 
@@ -336,22 +336,24 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
     insight = core.share("copper conducts", topics=["metal"]).ids[0]
     tick_peer(cli)
     page = kay.get("/")
-    form_id = kay.find_form_id(page, f"/messages/{asked}/reply")
-    body = kay.post(f"/messages/{asked}/reply", form=form_id, text="so that\r\nit works", back="/")
+    form_id = kay.find_form_id(page, "/run/message/reply")
+    body = kay.post(
+        "/run/message/reply", form=form_id, id=asked, text="so that\r\nit works", next="/"
+    )
     assert f"peer message reply {asked[:8]}" in body
-    assert f"/messages/{asked}/reply" not in body
-    kay.post("/messages", form="a", to="core", text="a secret")
-    kay.post(f"/knowledge/{insight}/endorse", form="b")
+    assert "/run/message/reply" not in body
+    kay.post("/run/send", form="a", to="core", text="a secret")
+    kay.post("/run/knowledge/rate", form="b", id=insight, verdict="helped")
     core.tick()
     assert [(message.text, message.encrypted) for message in core.inbox()] == [
         ("so that\nit works", True),
         ("a secret", True),
     ]
     assert core.why(insight).supported_by == ("kay",)
-    kay.post(f"/knowledge/{insight}/dispute", form="c", text="mine does not")
+    kay.post("/run/knowledge/rate", form="c", id=insight, verdict="wrong", reason="mine does not")
     core.tick()
     assert "mine does not" in str(core.why(insight).opinions)
-    kay.post("/peers/core/mute", form="d")
+    kay.post("/run/knowledge/mute", form="d", subject="core")
     assert cli("knowledge", "mute", "--as", "kay", "--json").json == ["core@lab"]
 
 
@@ -362,19 +364,19 @@ def test_form_submitted_repeatedly_is_executed_once(
     """This happens on a double click or a reload."""
     with ThreadPoolExecutor(4) as pool:
         sent = [
-            pool.submit(kay.post, "/messages", form="1", to="core", text="once") for _ in "1234"
+            pool.submit(kay.post, "/run/send", form="1", to="core", text="once") for _ in "1234"
         ]
         assert all("was sent" in future.result() for future in sent)
-    kay.post("/messages", form="2", to="core", text="once")
+    kay.post("/run/send", form="2", to="core", text="once")
     core.tick()
     assert [message.text for message in core.inbox()] == ["once", "once"]
 
 
 def test_failed_form_shows_error_and_preserves_submitted_text(kay: WebClient) -> None:
-    body = kay.post("/messages", 404, form="1", to="nobody-here", text="a long <i>letter</i>")
+    body = kay.post("/run/send", 404, form="1", to="nobody-here", text="a long <i>letter</i>")
     assert "a long &lt;i&gt;letter&lt;/i&gt;" in body
-    assert "text field is empty" in kay.post("/messages", 400, form="1", to="core", text=" ")
-    kay.post("/messages", 413, text="x" * 2_000_000)
+    assert "no text given" in kay.post("/run/send", 400, form="1", to="core", text=" ")
+    kay.post("/run/send", 413, text="x" * 2_000_000)
     kay.post("/knowledge/aaaaaaaa/explode", 404, form="1")
     kay.post("/peers/core/explode", 404, form="1")
     kay.get("/messages/aaaaaaaa", 404)
@@ -474,7 +476,7 @@ def test_running_dashboard_returns_503_and_asks_for_a_restart_after_an_upgrade(
 ) -> None:
     monkeypatch.setattr("peer.service.daemon.upgrade._STARTUP_STAMP", (0, 0))
     assert "start it again" in kay.get("/", 503)
-    kay.post("/messages", 503, to="core", text="hello")
+    kay.post("/run/send", 503, to="core", text="hello")
 
 
 def test_session_expires_while_the_server_keeps_running(
@@ -488,13 +490,13 @@ def test_session_expires_while_the_server_keeps_running(
 
 def test_forms_without_an_id_are_each_executed(kay: WebClient, core: Peer) -> None:
     for text in ("first", "second"):
-        kay.post("/messages", to="core", text=text)
+        kay.post("/run/send", to="core", text=text)
     assert [message.text for message in core.inbox()] == ["first", "second"]
 
 
 def test_queued_message_is_not_reported_as_sent(cli: PeerCli, kay: WebClient) -> None:
     cli.share.rename(cli.base / "away")
-    assert "Your message to core is queued" in kay.post("/messages", to="core", text="hello")
+    assert "queued for core" in kay.post("/run/send", to="core", text="hello")
 
 
 def test_logout_ends_only_its_own_session_and_that_sessions_streams(

@@ -43,9 +43,9 @@ def test_path_of_an_insight_leads_from_its_author_over_each_bridge_to_its_raters
     )
     [insight_id] = author.share("Valves stick in frost.", confidence=0.9).ids
     run_all_rounds(networks, 4)
-    rater.dispute(insight_id, "Ours do not.")
+    rater.rate(insight_id, "wrong", reason="Ours do not.")
     lab.run_rounds(2)
-    nodes, edges = trace_insight(reader, reader._provenance.explain_insight(insight_id))
+    nodes, edges = trace_insight(reader, reader.why(insight_id))
     labels = {node.id: node.label for node in nodes}
     assert [labels[edges[0].source], *(labels[edge.target] for edge in edges)] == [
         *("ada@far", "far", "to-far@middle", "to-middle@lab", "lab", nodes[-1].label)

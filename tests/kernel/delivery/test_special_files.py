@@ -323,8 +323,8 @@ def test_commands_escape_control_characters_from_file_names_and_contents(tmp_pat
         ("doctor",),
         ("inbox",),
         ("message", "quarantine", "list"),
-        ("message", "quarantine", "show", "1"),
-        ("message", "quarantine", "show", "2"),
+        ("message", "quarantine", "list", "1"),
+        ("message", "quarantine", "list", "2"),
     ):
         for extra in ((), ("--json",)):
             result = cli.run([*command, "--as", "scout", *extra])

@@ -203,7 +203,7 @@ def test_message_is_not_shown_as_delivered_before_its_push(team, https_server) -
     https_server.on_push = record_write_times
     team.kay("send", "scout", "hello")
     assert write_times == [None]
-    assert team.kay("message", "outbox", "--json").json[0]["state"] == "delivered"
+    assert team.kay("message", "trace", "--json").json[0]["state"] == "delivered"
 
 
 @pytest.mark.integration

@@ -107,7 +107,7 @@ def test_failures_queue_messages_with_a_reason_and_lose_none(team: GitTeam, http
         errors.add(sent["error"].partition(" (")[0])
         assert team.kay("status", "--json").json["outage_error"]
         team.kay("tick", code=5)
-        assert {message["state"] for message in team.kay("message", "outbox", "--json").json} == {
+        assert {message["state"] for message in team.kay("message", "trace", "--json").json} == {
             "queued"
         }
 
@@ -203,7 +203,7 @@ def test_large_attachment_arrives_and_its_ref_is_deleted(team: GitTeam, https_se
     (team.kay.base / "plan.bin").write_bytes(content)
     (item_id,) = team.kay("send", "scout", "plan", "--attach", "plan.bin", "--json").json["ids"]
     team.tick()
-    team.scout("message", "save", item_id)
+    team.scout("message", "show", item_id, "--save", ".")
     assert (team.scout.base / "plan.bin").read_bytes() == content
     assert len(https_server.run_git("for-each-ref").splitlines()) == 1
 
@@ -261,7 +261,7 @@ def test_message_is_queued_while_its_attachment_is_uploaded(
     (tmp_path / "large").write_bytes(os.urandom(300_000))
     states = set()
     https_server.on_push = lambda _: states.add(
-        team.kay("message", "outbox", "--json").json[0]["state"]
+        team.kay("message", "trace", "--json").json[0]["state"]
     )
     sent = team.kay("send", "scout", "data", "--attach", str(tmp_path / "large"), "--json").json
     assert (states, sent["state"]) == ({"queued"}, "delivered")

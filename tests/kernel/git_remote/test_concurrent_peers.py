@@ -179,5 +179,5 @@ def test_each_message_arrives_once_despite_kills_lost_replies_and_an_outage(
     ]
     assert sorted(received) == sorted(exchange.messages.items())
     for machine in exchange.machines.values():
-        assert machine("message", "outbox", "--json").json == []
+        assert machine("message", "trace", "--json").json == []
     https_server.run_git("fsck", "--strict", "--no-dangling")

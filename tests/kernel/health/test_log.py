@@ -14,8 +14,9 @@ import pytest
 
 from peer.kernel.base import lock
 from peer.kernel.health import log
-from peer.kernel.health.log import FILE, FOLDER, PeerLog, read_recent_entries
-from tests.support.network import START_MS, FakeClock
+from peer.kernel.health.log import FILE, FOLDER, PeerLog
+from tests.support.logs import read_log
+from tests.support.network import FakeClock
 
 
 @pytest.fixture(autouse=True)
@@ -80,12 +81,9 @@ def test_log_rotates_at_size_limit_and_drops_oldest_file(tmp_path: Path) -> None
     sizes = [(tmp_path / FOLDER / name).stat().st_size for name in names]
     assert all(size <= 16 * 1024 for size in sizes)
     assert min(sizes[1:]) > 15 * 1024
-    entries = read_recent_entries(str(tmp_path), 1_000)
+    entries = read_log(tmp_path)
     ticks = [entry["tick"] for entry in entries]
     assert ticks == list(range(ticks[0], 400))
-    assert [entry["tick"] for entry in read_recent_entries(str(tmp_path), 40)] == list(
-        range(360, 400)
-    )
 
 
 @pytest.mark.parametrize("die_at", [0, 1])
@@ -95,7 +93,7 @@ def test_crash_during_log_rotation_loses_at_most_oldest_file(
     peer_log = open_log(tmp_path)
     for number in range(75):
         peer_log.write("info", "tick", tick=number, text="x" * 400)
-    before = [entry["tick"] for entry in read_recent_entries(str(tmp_path), 1_000)]
+    before = [entry["tick"] for entry in read_log(tmp_path)]
     assert (tmp_path / FOLDER / f"{FILE}.2").exists()
     in_oldest = len((tmp_path / FOLDER / f"{FILE}.2").read_text().splitlines())
     replace = os.replace
@@ -118,11 +116,11 @@ def test_crash_during_log_rotation_loses_at_most_oldest_file(
                 peer_log.write("info", "tick", tick=died_at, text="x" * 400)
                 died_at += 1
         assert died_at < 150
-    retained = [entry["tick"] for entry in read_recent_entries(str(tmp_path), 1_000)]
+    retained = [entry["tick"] for entry in read_log(tmp_path)]
     assert retained == list(range(before[in_oldest if die_at else 0], died_at))
     # The next write rotates into the gap that the crash left.
     peer_log.write("info", "tick", tick=died_at, text="x" * 400)
-    after = [entry["tick"] for entry in read_recent_entries(str(tmp_path), 1_000)]
+    after = [entry["tick"] for entry in read_log(tmp_path)]
     assert after[-1] == died_at
     assert after[0] == before[in_oldest]
 
@@ -156,7 +154,7 @@ def test_concurrent_log_writers_lose_no_line(tmp_path: Path) -> None:
     for writer in writers:
         writer.join(60)
     assert [writer.exitcode for writer in writers] == [0, 0]
-    entries = read_recent_entries(str(tmp_path), 10_000)
+    entries = read_log(tmp_path)
     assert len(list((tmp_path / FOLDER).iterdir())) > 5
     for name in ("a", "b"):
         ticks = sorted(entry["tick"] for entry in entries if entry["peer"] == name)
@@ -169,9 +167,8 @@ def test_truncated_log_line_does_not_corrupt_next_entry(tmp_path: Path) -> None:
     path = tmp_path / FOLDER / FILE
     path.write_bytes(path.read_bytes() + b'{"time": "2026-')
     peer_log.write("info", "tick", tick=2)
-    path.write_bytes(path.read_bytes() + b'[1]\n{"level": "info"}\n')
     peer_log.write("info", "tick", tick=3)
-    assert [entry["tick"] for entry in read_recent_entries(str(tmp_path), 10)] == [1, 2, 3]
+    assert [entry["tick"] for entry in read_log(tmp_path)] == [1, 2, 3]
 
 
 def test_log_entry_is_written_even_if_rotation_fails(
@@ -184,7 +181,7 @@ def test_log_entry_is_written_even_if_rotation_fails(
     peer_log = open_log(tmp_path)
     for number in range(60):
         peer_log.write("info", "tick", tick=number, text="x" * 400)
-    assert [entry["tick"] for entry in read_recent_entries(str(tmp_path), 1_000)] == list(range(60))
+    assert [entry["tick"] for entry in read_log(tmp_path)] == list(range(60))
 
 
 def test_unwritable_log_raises_no_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -197,25 +194,8 @@ def test_unwritable_log_raises_no_error(tmp_path: Path, monkeypatch: pytest.Monk
     (tmp_path / "other").mkdir()
     (tmp_path / "other" / FOLDER).write_text("a file where the folder belongs")
     open_log(tmp_path / "other").write("info", "tick")
-    assert read_recent_entries(str(tmp_path / "other"), 10) == []
-    assert read_recent_entries(str(tmp_path), 10) == []
-
-
-def test_recent_log_entries_are_filtered_by_level_and_time(tmp_path: Path) -> None:
-    clock = FakeClock()
-    peer_log = open_log(tmp_path, clock=clock)
-    for level in ("info", "warning", "error"):
-        clock.advance(60_000)
-        peer_log.write(level, "tick")
-    assert [entry["level"] for entry in read_recent_entries(str(tmp_path), 9, "warning")] == [
-        "warning",
-        "error",
-    ]
-    since = START_MS + 150_000
-    assert [entry["level"] for entry in read_recent_entries(str(tmp_path), 9, since_ms=since)] == [
-        "error"
-    ]
-    assert read_recent_entries(str(tmp_path / "nowhere"), 9) == []
+    assert read_log(tmp_path / "other") == []
+    assert read_log(tmp_path) == []
 
 
 def test_logging_without_directory_is_a_no_op() -> None:

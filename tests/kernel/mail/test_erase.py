@@ -428,9 +428,9 @@ def test_erase_rejects_unknown_id_direct_message_foreign_item_and_erasure() -> N
     (message,) = network.send("core", "scout", "a message").ids
     with pytest.raises(NotFoundError):
         erase_item(core, "aaaaaa")
-    with pytest.raises(UsageError, match="peer message cancel"):
+    with pytest.raises(UsageError, match="direct message"):
         erase_item(core, message)
-    with pytest.raises(UsageError, match="peer knowledge dispute"):
+    with pytest.raises(UsageError, match="peer knowledge rate"):
         erase_item(scout, secret)
     result = erase_item(core, secret)
     assert erase_item(core, secret).erasure_id is None

@@ -206,4 +206,4 @@ def test_expired_message_is_reported_with_cancel_command(network: Network) -> No
         network.run_rounds(hours=24, only=others)
     (row,) = list_pending_messages(network.peers["core"])
     assert (row.details["reason"], row.state) == ("expired", "expired")
-    assert "peer message cancel" in row.details["next_step"]
+    assert "peer message erase" in row.details["next_step"]

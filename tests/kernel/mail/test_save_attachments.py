@@ -94,15 +94,6 @@ def test_saving_attachment_numbers_its_name_instead_of_overwriting(tmp_path: Pat
     assert Path(saved[0].path).stat().st_mode & 0o777 == 0o600
 
 
-def test_saving_an_attachment_by_name_writes_only_that_attachment(tmp_path: Path) -> None:
-    network = make_network()
-    scout = network.peers["scout"]
-    message = homes.get_message(scout, send_files(network, "a", "b"))
-    assert [file.name for file in save_attachments(scout, message, str(tmp_path), "b")] == ["b"]
-    with pytest.raises(NotFoundError, match="'c'"):
-        save_attachments(scout, message, str(tmp_path), "c")
-
-
 def test_save_fails_if_folder_is_missing_or_all_numbered_names_are_taken(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,12 +14,13 @@ from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import start_watchdog
 from peer.kernel.base.tick_report import TickReport
-from peer.kernel.health.log import LogEntry, read_recent_entries
+from peer.kernel.health.log import LogEntry
 from peer.kernel.storage import state_keys
 from peer.kernel.tick import phases
 from peer.service.ticks.runner import MAX_LOGGED_PROBLEMS, run_monitored_tick
 from soma_protocol.errors import ShareError
 from tests.support import homes
+from tests.support.logs import read_log
 from tests.support.network import FolderNetwork
 
 
@@ -30,14 +31,14 @@ def network(tmp_path: Path) -> Iterator[FolderNetwork]:
     network.close()
 
 
-def read_log(peer: LocalPeer, level: str = "info") -> list[LogEntry]:
-    return read_recent_entries(str(peer.folder), 1_000, level)
+def list_entries(peer: LocalPeer, level: str = "info") -> list[LogEntry]:
+    return read_log(peer.folder, level)
 
 
 def test_tick_logs_one_entry_with_its_counters(network: FolderNetwork) -> None:
     core = network.peers["core"]
     run_monitored_tick(core)
-    (entry,) = read_log(core)
+    (entry,) = list_entries(core)
     assert (
         entry.items()
         >= {
@@ -68,7 +69,7 @@ def test_tick_logs_only_a_limited_number_of_its_problems_as_warnings(
 
     monkeypatch.setattr(phases, "_run_phases", troubled)
     run_monitored_tick(core)
-    texts = [entry["text"] for entry in read_log(core, "warning")]
+    texts = [entry["text"] for entry in list_entries(core, "warning")]
     assert texts[0] == "problem 0"
     assert len(texts) == MAX_LOGGED_PROBLEMS + 1
     assert "5 more" in texts[-1]
@@ -80,15 +81,15 @@ def test_error_that_aborts_tick_is_logged_stored_and_raised(network: FolderNetwo
     os.rename(network.share, f"{network.share}.away")
     with pytest.raises(ShareError):
         run_monitored_tick(core)
-    *_, entry = read_log(core, "error")
+    *_, entry = list_entries(core, "error")
     assert (entry["event"], entry["exit"]) == ("failure", 5)
     assert entry["text"]
-    assert read_log(core, "info")[-2]["result"] == "failed"
+    assert list_entries(core, "info")[-2]["result"] == "failed"
     assert homes.get_value(core, state_keys.LAST_TICK_ERROR) == entry["text"]
     os.rename(f"{network.share}.away", network.share)
     run_monitored_tick(core)
     assert homes.get_value(core, state_keys.LAST_TICK_ERROR) == ""
-    assert len(read_log(core, "error")) == 1
+    assert len(list_entries(core, "error")) == 1
 
 
 def test_unexpected_tick_exception_is_logged_and_reraised(
@@ -102,7 +103,7 @@ def test_unexpected_tick_exception_is_logged_and_reraised(
     monkeypatch.setattr(phases, "_run_phases", broken)
     with pytest.raises(ValueError, match="a bug"):
         run_monitored_tick(core)
-    (entry,) = read_log(core, "error")
+    (entry,) = list_entries(core, "error")
     assert (entry["error"], entry["text"]) == ("ValueError", "a bug \\udc80")
 
 
@@ -110,14 +111,14 @@ def test_concurrent_tick_reports_busy_and_logs_nothing(network: FolderNetwork) -
     core = network.peers["core"]
     with lock.try_acquire(core.folder):
         assert run_monitored_tick(core).state == "busy"
-    assert read_log(core) == []
+    assert list_entries(core) == []
 
 
 def test_paused_peer_logs_a_failure(network: FolderNetwork) -> None:
     core = network.peers["core"]
     homes.pause_peer(core, "heartbeat 9 is signed by my key")
     assert run_monitored_tick(core).required_action is not None
-    (entry,) = read_log(core, "error")
+    (entry,) = list_entries(core, "error")
     assert "heartbeat 9" in entry["text"]
 
 
@@ -144,7 +145,7 @@ def test_tick_with_read_only_home_raises_and_logs_the_error(network: FolderNetwo
     homes.forbid_writing(core)
     with pytest.raises(Exception, match=r"readonly|cannot be written"):
         run_monitored_tick(core)
-    assert [entry["event"] for entry in read_log(core)][-3:] == ["outcome", "tick", "failure"]
+    assert [entry["event"] for entry in list_entries(core)][-3:] == ["outcome", "tick", "failure"]
 
 
 def test_hung_shared_folder_is_logged_only_during_a_tick(
@@ -158,11 +159,11 @@ def test_hung_shared_folder_is_logged_only_during_a_tick(
 
     monkeypatch.setattr(phases, "_run_phases", frozen)
     run_monitored_tick(core)
-    (entry,) = read_log(core, "error")
+    (entry,) = list_entries(core, "error")
     assert entry["error"] == "Stalled"
     assert "60 s (list peers)" in entry["text"]
     watched.on_fatal_stall("a stall outside a tick")
-    assert len(read_log(core, "error")) == 1
+    assert len(list_entries(core, "error")) == 1
 
 
 HUNG_TICK_SCRIPT = """
@@ -190,7 +191,7 @@ def test_process_with_hung_shared_folder_logs_before_exiting(network: FolderNetw
         cwd=Path(__file__).resolve().parents[3],
     )
     assert result.returncode == 5, result.stderr
-    (entry,) = read_log(network.peers["core"], "error")
+    (entry,) = list_entries(network.peers["core"], "error")
     assert (entry["error"], entry["exit"]) == ("Stalled", 5)
     assert entry["text"] in result.stderr
     # The next tick succeeds once the folder responds again.

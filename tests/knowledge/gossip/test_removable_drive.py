@@ -19,6 +19,7 @@ from tests.support.links import (
     read_inbox_texts,
     run_all_rounds,
 )
+from tests.support.logs import read_log
 
 DAY_MS = 24 * 3_600_000
 
@@ -101,7 +102,7 @@ def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
     )
     assert re.fullmatch(r"20..-.*", into_region["outage_since"])
     assert "region is unavailable since 20" in plant_site("network", "show").stdout
-    assert "failure" not in plant_site("status", "log", "--as", "plant").stdout
+    assert "failure" not in str(read_log(next(plant_site.home.glob("peers/plant.*"))))
 
 
 @pytest.mark.slow

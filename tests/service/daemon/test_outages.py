@@ -16,7 +16,7 @@ from peer.kernel.base.config.settings import ScheduleSettings, Settings
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import WatchdogShare
 from peer.kernel.base.tick_report import TickReport
-from peer.kernel.health.log import LogEntry, read_recent_entries
+from peer.kernel.health.log import LogEntry
 from peer.kernel.storage import state_keys
 from peer.kernel.tick import phases
 from peer.service.daemon.bootstrap import run_daemon
@@ -26,6 +26,7 @@ from peer.service.ticks.runner import run_monitored_tick
 from soma_protocol.errors import HomeError, ShareDeniedError, ShareError
 from tests.support import homes
 from tests.support.daemon_loop import MINUTE_MS, LoopHarness, set_local_time
+from tests.support.logs import read_log
 from tests.support.network import FolderNetwork
 
 CRON = "*/10 * * * *"
@@ -46,14 +47,12 @@ def make_share_mover(network: FolderNetwork, *, back: bool = False) -> Callable[
     return lambda: os.rename(*(names[::-1] if back else names))
 
 
-def read_log(peer: LocalPeer, *events: str) -> list[LogEntry]:
-    return [
-        entry for entry in read_recent_entries(str(peer.folder), 1_000) if entry["event"] in events
-    ]
+def list_entries(peer: LocalPeer, *events: str) -> list[LogEntry]:
+    return [entry for entry in read_log(peer.folder) if entry["event"] in events]
 
 
 def list_failed_slots(peer: LocalPeer) -> list[str]:
-    return [entry["slot"][-5:] for entry in read_log(peer, "failure")]
+    return [entry["slot"][-5:] for entry in list_entries(peer, "failure")]
 
 
 @pytest.mark.integration
@@ -68,17 +67,17 @@ def test_each_tick_due_during_a_shared_folder_outage_is_recorded_as_one_failure(
     ticks = harness.run_for(34 * MINUTE_MS)
     assert [time_ms // MINUTE_MS for _, time_ms in ticks] == [0, 9]
     assert list_failed_slots(core) == ["07:20", "07:30"]
-    assert {entry["exit"] for entry in read_log(core, "failure")} == {5}
+    assert {entry["exit"] for entry in list_entries(core, "failure")} == {5}
     status = build_status(core)
     assert status.last_tick_result == "failed"
     assert (status.outage_since or "").startswith("2026-11-21T06:13:0")  # UTC
     assert status.outage_error
-    assert len(read_log(core, "outage")) == 1
+    assert len(list_entries(core, "outage")) == 1
     ticks = harness.run_for(10 * MINUTE_MS)
     assert [reason for reason, _ in ticks] == ["share", "schedule"]
     assert ticks[1][1] == 39 * MINUTE_MS
     assert build_status(core).outage_since is None
-    (outage_s,) = [entry["outage_s"] for entry in read_log(core, "tick") if "outage_s" in entry]
+    (outage_s,) = [entry["outage_s"] for entry in list_entries(core, "tick") if "outage_s" in entry]
     assert 22 * 60 <= outage_s <= 24 * 60
     assert homes.get_value(core, state_keys.LAST_SCHEDULE_SLOT) == "2026-11-21T07:40"
 
@@ -110,7 +109,7 @@ def test_read_only_shared_folder_records_one_failure_per_scheduled_tick_not_per_
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
     harness.actions[5 * MINUTE_MS] = lambda: monkeypatch.setattr(phases, "_run_phases", refuse)
     harness.run_for(30 * MINUTE_MS)  # This covers the slots at 07:10, 07:20 and 07:30.
-    assert len(read_log(harness.peer, "failure")) == 3
+    assert len(list_entries(harness.peer, "failure")) == 3
 
 
 def test_daemon_restarted_during_an_outage_reports_only_newly_missed_ticks(
@@ -123,15 +122,17 @@ def test_daemon_restarted_during_an_outage_reports_only_newly_missed_ticks(
     assert list_failed_slots(harness.peer) == ["07:10"]
     harness.loop = harness.build_loop()
     harness.run_for(1 * MINUTE_MS)
-    assert len(read_log(harness.peer, "failure")) == len(read_log(harness.peer, "outage")) == 1
+    assert (
+        len(list_entries(harness.peer, "failure")) == len(list_entries(harness.peer, "outage")) == 1
+    )
     network.clock.advance(10 * MINUTE_MS)  # It is now 07:22, and no daemon ran at 07:20.
     harness.loop = harness.build_loop()
     harness.run_for(1 * MINUTE_MS)
-    assert len(read_log(harness.peer, "failure")) == 2
+    assert len(list_entries(harness.peer, "failure")) == 2
     make_share_mover(network, back=True)()
     harness.loop = harness.build_loop()
     assert [reason for reason, _ in harness.run_for(1 * MINUTE_MS)] == ["share"]
-    assert len(read_log(harness.peer, "failure")) == 2
+    assert len(list_entries(harness.peer, "failure")) == 2
 
 
 def simulate_hang(
@@ -154,14 +155,14 @@ def test_daemon_hang_between_ticks_is_recorded_once_per_scheduled_tick(
     )
     simulate_hang(core)
     simulate_hang(core)
-    (entry,) = read_log(core, "failure")
+    (entry,) = list_entries(core, "failure")
     assert (entry["error"], entry["exit"]) == ("Stalled", 5)
     assert build_status(core).last_tick_result == "failed"
     assert build_status(core).outage_since is not None
     network.clock.advance(10 * MINUTE_MS)
     simulate_hang(core)
     simulate_hang(core)
-    assert len(read_log(core, "failure")) == 2
+    assert len(list_entries(core, "failure")) == 2
 
 
 def test_killed_daemon_is_recorded_once_by_its_successor(network: FolderNetwork) -> None:
@@ -169,7 +170,7 @@ def test_killed_daemon_is_recorded_once_by_its_successor(network: FolderNetwork)
     record_killed_daemon(core, "no response for 60 s")
     record_killed_daemon(core, "no response for 60 s")
     simulate_hang(core)
-    (entry,) = read_log(core, "failure")
+    (entry,) = list_entries(core, "failure")
     assert (entry["error"], entry["text"]) == ("Silent", "no response for 60 s")
 
 
@@ -181,7 +182,9 @@ def test_hang_is_logged_even_if_home_is_unavailable(
 
     monkeypatch.setattr("peer.service.ticks.runner.open_home", fail_to_open)
     simulate_hang(network.peers["core"])
-    assert [entry["error"] for entry in read_log(network.peers["core"], "failure")] == ["Stalled"]
+    assert [entry["error"] for entry in list_entries(network.peers["core"], "failure")] == [
+        "Stalled"
+    ]
 
 
 def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_the_daemon_exits(
@@ -202,9 +205,9 @@ def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_the_daemon
 
     run_daemon(core, share, HangingWaiter(), lambda: bool(calls), lambda event, **fields: None)
     assert calls == ["waited"]
-    assert [entry["error"] for entry in read_log(core, "failure")] == ["Stalled"]
+    assert [entry["error"] for entry in list_entries(core, "failure")] == ["Stalled"]
     share.on_fatal_stall("the daemon has exited")
-    assert len(read_log(core, "failure")) == 1
+    assert len(list_entries(core, "failure")) == 1
 
 
 def test_supervisor_passes_kill_reason_to_next_daemon(tmp_path: Path) -> None:
@@ -263,7 +266,7 @@ def test_failed_scheduled_tick_without_daemon_records_outage(network: FolderNetw
     outage = homes.get_outage(core)
     assert outage is not None
     assert outage.logged_at - outage.since_ms == MINUTE_MS
-    assert len(read_log(core, "failure")) == 2
+    assert len(list_entries(core, "failure")) == 2
     make_share_mover(network, back=True)()
     run_monitored_tick(core)
     assert homes.get_outage(core) is None

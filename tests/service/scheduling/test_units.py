@@ -110,7 +110,7 @@ def test_windows_task_preserves_unusual_arguments(plan: SchedulePlan) -> None:
 def test_windows_task_uses_pythonw_to_avoid_a_console(
     plan: SchedulePlan, host: Host, tmp_path: Path
 ) -> None:
-    """The test command still uses a console, and the log hint names `peer status log`."""
+    """The test command still uses a console, and the log hint names the file."""
 
     def get_command(name: str) -> str | None:
         task = _parse_task_xml(replace(plan, command=(str(tmp_path / name), "-m", "peer")))
@@ -124,7 +124,7 @@ def test_windows_task_uses_pythonw_to_avoid_a_console(
     assert get_command("peer.exe") == str(tmp_path / "peer.exe")
     advice = select.get_scheduler("windows", host, plan.folder).build_advice(plan)
     assert _split_windows_command(advice.test) == list(plan.test_command)
-    assert "`peer status log --as core`" in advice.log
+    assert "log/peer.jsonl" in advice.log
     assert "TaskScheduler/Operational" in advice.log
 
 

@@ -49,7 +49,7 @@ def run_overview_commands(cli: PeerCli, item_id: str) -> list[dict[str, str]]:
         "agent briefing",
         "status",
         "status attention",
-        "message outbox",
+        "message trace",
     ):
         cli(*command.split(), "--as", "core")
     cli("message", "trace", item_id, "--as", "core")
@@ -68,8 +68,8 @@ def run_overview_commands(cli: PeerCli, item_id: str) -> list[dict[str, str]]:
     ("create", "withdraw"),
     [
         (("knowledge", "add", TEXT), ("knowledge", "retract")),
-        (("knowledge", "add", TEXT), ("message", "cancel")),
-        (("send", "scout", TEXT), ("message", "cancel")),
+        (("knowledge", "add", TEXT), ("message", "erase")),
+        (("send", "scout", TEXT), ("message", "erase")),
     ],
 )
 def test_withdrawn_item_is_listed_without_content_and_not_sent_after_approval(

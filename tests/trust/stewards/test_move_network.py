@@ -203,4 +203,4 @@ def test_outbox_explains_that_recipient_has_not_followed_the_move(cli: PeerCli) 
     cli("network", "move", "new")
     cli("tick", "--as", "core")
     cli("send", "scout", "hello", "--as", "core")
-    assert "scout had not moved" in cli("message", "outbox", "--as", "core").stdout
+    assert "scout had not moved" in cli("message", "trace", "--as", "core").stdout

@@ -63,7 +63,7 @@ from soma_protocol.records import record, replace
 
 if TYPE_CHECKING:
     from peer.extensions.sessions.hooks.session_lessons import SessionLessons
-    from peer.interfaces.api.inbox import InboxApi
+    from peer.interfaces.api.peer import Peer
 
 SYNC_INTERVAL_MS = 60_000
 _LOCK_WAIT_MS = 1_000
@@ -94,7 +94,7 @@ class HookResponse:
 class HookCall:
     """One hook call, with the program and the session that made it."""
 
-    peer: InboxApi
+    peer: Peer
     event: str
     payload: HookPayload
     waker: Waker
@@ -116,7 +116,7 @@ class HookCall:
         return bool(self.payload.get("agent_id"))
 
 
-def handle_hook(peer: InboxApi, event: str, payload: HookPayload) -> HookResponse:
+def handle_hook(peer: Peer, event: str, payload: HookPayload) -> HookResponse:
     """Return the response to a hook call, and record the state of its session.
 
     Args:
@@ -132,7 +132,7 @@ def handle_hook(peer: InboxApi, event: str, payload: HookPayload) -> HookRespons
     return EVENTS[event](call)
 
 
-def _find_session(peer: InboxApi, waker: Waker, payload: HookPayload) -> AgentSession | None:
+def _find_session(peer: Peer, waker: Waker, payload: HookPayload) -> AgentSession | None:
     if "PEER_TASK" in os.environ or not peer.home[AgentSessionStore].list_open():
         return None
     if waker.has_own_process:
@@ -144,7 +144,7 @@ def _find_session(peer: InboxApi, waker: Waker, payload: HookPayload) -> AgentSe
 
 
 @contextmanager
-def _best_effort(peer: InboxApi, action: str) -> Iterator[None]:
+def _best_effort(peer: Peer, action: str) -> Iterator[None]:
     """Run a step whose failure must not change or delay the hook's answer (AGENT-2)."""
     try:
         with peer.home.db.limit_lock_wait(_LOCK_WAIT_MS):
@@ -196,7 +196,7 @@ def _clear_ended_sessions(call: HookCall) -> None:
             registry.record_exit(call.peer.local, session.id)
 
 
-def _record_learning_consent(peer: InboxApi) -> None:
+def _record_learning_consent(peer: Peer) -> None:
     """Tell the fast hook whether to record failed commands."""
     is_learning = int(peer.local.settings[MEMORY].learn != "no")
     with _best_effort(peer, "record the setting memory.learn"):
@@ -261,7 +261,7 @@ def _identify_briefing(call: HookCall) -> str:
     return conversation and f"briefing {conversation}"
 
 
-def _process_new_knowledge(peer: InboxApi) -> None:
+def _process_new_knowledge(peer: Peer) -> None:
     """Make the insights and opinions that have just arrived count, without waiting for a tick."""
     from peer.kernel.tick.phases import process_only
 
@@ -564,7 +564,7 @@ def describe_halt(peer: LocalPeer) -> str | None:
     return message
 
 
-def _start_background_tick(peer: InboxApi) -> None:
+def _start_background_tick(peer: Peer) -> None:
     """Start a tick in the background unless one started within the last minute."""
     state = peer.home.state
     now_ms = peer.local.clock.wall_ms()

@@ -15,7 +15,7 @@ from typing import Any
 
 from peer.extensions.sessions.hooks.fast_hook import read_input
 from peer.extensions.sessions.hooks.hooks import handle_hook
-from peer.interfaces.api.inbox import InboxApi
+from peer.interfaces.api.peer import Peer
 from peer.interfaces.locator import Locator
 from soma_protocol.errors import SomaError
 
@@ -38,7 +38,7 @@ def answer_prompt_hook(argv: Sequence[str]) -> bool:
     try:
         identity = Locator(home=home, name=options["--as"], environment={}).identity()
         drop_inherited_settings()
-        peer = InboxApi(*identity, defer_key=True)
+        peer = Peer(*identity, defer_key=True)
         output = handle_hook(peer, argv[1], parse_payload(read_input())).output
         if output is not None:
             sys.stdout.write(f"{json.dumps(output)}\n")

@@ -12,7 +12,7 @@ from peer.extensions.sessions.runtime.registry import is_woken
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.kernel.mail.send import Sent
-from peer.knowledge.insights.feedback import find_insight, send_feedback
+from peer.knowledge.insights.feedback import find_insight
 from soma_protocol.errors import UsageError
 
 
@@ -31,9 +31,7 @@ def rate_insight(peer: Peer, id: str, verdict: str, reason: str = "") -> Iterato
         outcome = peer.retract(insight.id, reason=reason)
         state = outcome.state if isinstance(outcome, Sent) else "cancelled"
     else:
-        state = send_feedback(
-            peer.local, id, "helped" if verdict == "helped" else "wrong", reason
-        ).state
+        state = peer.rate(id, "helped" if verdict == "helped" else "wrong", reason=reason).state
     yield f"{short_id}  {verdict}: {state}"
 
 

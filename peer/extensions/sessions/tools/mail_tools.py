@@ -15,12 +15,13 @@ from peer.extensions.sessions.runtime.inbox import mark_shown
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message, is_urgent
+from peer.interfaces.mcp.operation_tools import format_tool_result
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolRunner, check_range
+from peer.interfaces.operations.send import send
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.kernel.mail.message import Message
 from peer.kernel.mail.send import Kind, Sent
-from peer.kernel.mail.wake_report import explain_sent
 from peer.trust.stewards.verify import list_signed_halts
 from soma_protocol.errors import UsageError
 from soma_protocol.page import ALL
@@ -128,16 +129,15 @@ def send_message(
     to: NAME, NAME/AGENT or NAME/SESSION (see status), or all to ask the team.
     kind: question if you need an answer; auto looks for a question mark.
     """
-    names = [name.strip() for name in to.split(",")]
     if kind == "auto":
         kind = "question" if topics or _QUESTION_MARK.search(text) else "note"
-    if names == [ALL] and kind == "question" and not urgent:
+    if to.strip() == ALL and kind == "question" and not urgent:
         yield from _ask_team(peer, text, topics)
         return
-    priority = 1 if urgent else 2
-    sent = peer.send(names, text, kind=kind, topics=topics.split(), priority=priority)
-    yield from format_sent(sent)
-    yield from (entry.describe() for entry in explain_sent(peer.local, sent))
+    arguments = {"to": to, "text": text, "kind": kind, "topics": topics.split()}
+    yield from format_tool_result(
+        send.run(peer.local, arguments | {"priority": 1 if urgent else 2})
+    )
 
 
 def _ask_team(peer: Peer, text: str, topics: str) -> Iterator[str]:
@@ -158,13 +158,6 @@ def read_message(peer: Peer, id: str, start: int = 0) -> Iterator[str]:
         message, check_range("start", start, 0, len(message.text)), MAX_PART_CHARS
     )
     peer.mark_read([message])
-
-
-def reply(peer: Peer, id: str, text: str) -> Iterator[str]:
-    """Answer a message."""
-    sent = peer.reply(id, text)
-    yield from format_sent(sent)
-    yield from (entry.describe() for entry in explain_sent(peer.local, sent, is_reply=True))
 
 
 def format_previews(messages: Iterable[Message]) -> Iterator[str]:

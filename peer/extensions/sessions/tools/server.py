@@ -26,7 +26,6 @@ from peer.extensions.sessions.tools.mail_tools import (
     InboxReader,
     format_sent,
     read_message,
-    reply,
     send_message,
 )
 from peer.extensions.sessions.tools.middleware import CALLING_SESSION
@@ -44,6 +43,8 @@ from peer.interfaces.mcp.runner import (
     check_range,
 )
 from peer.interfaces.mcp.toolbox import Toolbox
+from peer.interfaces.views.models import Status
+from peer.interfaces.views.status import build_status, list_approvals
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.insights.curation.similar import find_similar
 from peer.knowledge.insights.scope import describe_scope
@@ -67,7 +68,7 @@ def add_tools(toolbox: Toolbox) -> None:
     toolbox.name = identity.address
     toolbox.instructions = SESSION_INSTRUCTIONS
     toolbox.add(InboxReader(runner).read_inbox, ResultReader(runner).read_result)
-    toolbox.add(send_message, read_message, reply, share_insight, rate_insight, recall, status)
+    toolbox.add(send_message, read_message, share_insight, rate_insight, recall, status)
     with suppress(SomaError), Peer(folder, identity) as peer:  # Each call reports a broken home.
         if any(not is_owner_squad(peer.local, name) for name in list_own_squads(peer.local)):
             toolbox.notes[send_message.__name__] = " Address a squad as squad:NAME."
@@ -133,11 +134,11 @@ def format_recall(results: RecallResult) -> Iterator[str]:
 def status(peer: Peer) -> Iterator[str]:
     """Show machines, open sessions, health and signed orders."""
     sessions = Sessions(peer).list_live()
-    peer_status = peer.status()
+    peer_status = build_status(peer.local)
     yield from format_status(replace(peer_status, details=peer_status.details | {"sessions": []}))
     yield ""
     yield from _format_sessions(peer, sessions)
-    yield from format_signed_documents(peer)
+    yield from _format_signed_documents(peer, peer_status)
 
 
 def _format_sessions(peer: Peer, sessions: Sequence[Session]) -> Iterator[str]:
@@ -156,18 +157,17 @@ def _format_sessions(peer: Peer, sessions: Sequence[Session]) -> Iterator[str]:
     yield ""
 
 
-def format_signed_documents(peer: Peer) -> Iterator[str]:
+def _format_signed_documents(peer: Peer, peer_status: Status) -> Iterator[str]:
     """Yield the peer's halts, goals and recent approval decisions, each with its signers."""
-    peer_status = peer.status()
     for halt in peer_status.halts:
         yield f"halt of {halt['scope']}, {halt['signed']}"
         yield from format_quoted_text(halt["reason"])
     for goal in peer_status.goals:
         yield f"goal {goal.id}, {goal.signed}"
         yield from format_quoted_text(goal.text)
-    for approval in [approval for approval in peer.approvals() if approval.signed is not None][
-        -MAX_DECISIONS:
-    ]:
+    for approval in [
+        approval for approval in list_approvals(peer.local) if approval.signed is not None
+    ][-MAX_DECISIONS:]:
         yield (
             f"{approval.state}: {approval.id[: output.ID_CHARS]} "
             f"to {output.sanitize_line(approval.to)}, {approval.signed}"

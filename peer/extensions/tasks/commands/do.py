@@ -37,12 +37,13 @@ from peer.extensions.tasks.turns.tasks import add_task
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.questions import describe_early_acceptance
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
-from peer.interfaces.cli.arguments import TextCommand, number_option, parse_path, text_options
+from peer.interfaces.cli.arguments import TextCommand, number_option, text_options
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import print_operation_result
 from peer.interfaces.cli.options import allow_secret_option
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
+from peer.interfaces.parameters import parse_path
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.caller import TURN_PROGRAM, Caller, get_agent_name
 from peer.kernel.base.local_peer import LocalPeer

@@ -12,12 +12,12 @@ from peer.extensions.tasks.equipment.skill_approval import (
     approve_skill,
     read_skill_file,
 )
-from peer.interfaces.cli.arguments import parse_path
 from peer.interfaces.cli.commands.squad import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
+from peer.interfaces.parameters import parse_path
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import SomaError
 

@@ -61,6 +61,7 @@ from peer.interfaces.locator import Locator
 from peer.interfaces.mcp.operation_tools import list_operation_handlers
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolHandler, ToolRunner, check_range
 from peer.interfaces.mcp.toolbox import Toolbox
+from peer.interfaces.views.knowledge import search_knowledge
 from peer.kernel.base.caller import TASK_VARIABLE, CallingTask
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
@@ -360,12 +361,13 @@ class _OwnerRecall:
 
         `since` is an age such as 7d, or the cursor of an earlier result to get only newer items.
         """
-        results = peer.recall(
-            query,
+        request = Query(
+            text=query,
             since=since or None,
             limit=check_range("limit", limit, 1, MAX_ITEMS),
             private=may_read_other_tasks(peer.local, self._tools.task),
         )
+        results = search_knowledge(peer.local, request)
         hit_ids = _list_quoted_ids(results.hits)
         feedback.record_shown_insights(peer.local, self._tools.task, hit_ids)
         yield from server.format_recall(results)

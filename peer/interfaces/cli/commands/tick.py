@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.interfaces.api.runtime import RuntimeApi
+from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.progress import Progress
@@ -127,7 +127,7 @@ def _order_by_delay(identities: Identities, spread: bool) -> list[tuple[int, str
 def _run_tick(folder: str, identity: Identity) -> TickReport:
     """Run one tick, showing a progress line at a terminal."""
     with Progress() as progress:
-        return RuntimeApi(folder, identity, exit_on_hang=True).tick(
+        return Peer(folder, identity, exit_on_hang=True).tick(
             lambda done, total, unit: progress.update(
                 f"{identity.name}  {done:,} of {total:,} {unit}"
             )

@@ -7,9 +7,10 @@ import sys
 import click
 
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.cli.invocation import Invocation, fetch_updates
+from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
+from peer.interfaces.operations.status.show import fetch_updates
 from peer.interfaces.web import auth
 from peer.kernel.base import lock
 from peer.kernel.platform.terminal import is_terminal
@@ -46,7 +47,7 @@ def command(
     folder, identity = invocation.identity()
     with lock.try_acquire(folder, lock.WEB_LOCK) as is_server:
         with Peer(folder, identity) as peer:
-            fetch_updates(peer)
+            fetch_updates(peer.local)
             clock = peer.local.clock
             entropy = peer.local.entropy
             host = auth.get_dashboard_host(peer.home, entropy, identity.cluster)

@@ -11,7 +11,6 @@ from peer.interfaces.views.models import Neighbour
 from peer.interfaces.views.network import list_members
 from peer.interfaces.views.status import describe_invitations, list_neighbours
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
 from peer.trust.governance.authorization import get_authorization
 
 
@@ -21,7 +20,7 @@ from peer.trust.governance.authorization import get_authorization
     is_query=True,
     examples=["peer member list", "peer member list --as core --json"],
 )
-def show_members(peer: LocalPeer) -> Result[list[Row]]:
+def show_members(peer: LocalPeer) -> Result[list[Neighbour]]:
     """List the other members and whether they are alive.
 
     The states are those of your last tick, and open invitations follow them. A peer that misses its
@@ -34,7 +33,7 @@ def show_members(peer: LocalPeer) -> Result[list[Row]]:
     lines = [*_format_peers(neighbours)] if neighbours or not (notes or stewards) else []
     if stewards:
         lines.append(f"you can also message {', '.join(stewards)}, who can admit members")
-    return Result(rows, [*lines, *describe_invitations(peer), *notes, *tables])
+    return Result(neighbours, [*lines, *describe_invitations(peer), *notes, *tables], json=rows)
 
 
 def _format_peers(neighbours: list[Neighbour]) -> Iterator[str]:

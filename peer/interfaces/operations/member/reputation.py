@@ -2,26 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Topics
 from peer.interfaces.views.reputation import (
+    Expert,
     ReputationSummary,
     describe_reputation,
+    list_experts,
     list_reputations,
 )
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.validation import validate_topics
+from soma_protocol.errors import UsageError
 
 
 @operation(
     "member reputation",
     callers=("agent",),
     is_query=True,
-    examples=["peer member reputation", "peer member reputation librarian --json"],
+    examples=[
+        "peer member reputation",
+        "peer member reputation librarian",
+        "peer member reputation --topic metal",
+    ],
 )
-def reputation(peer: LocalPeer, name: str | None = None) -> Result[list[ReputationSummary]]:
-    """Show the other peers' reputation from 0 to 1, or all the evidence about NAME.
+def reputation(
+    peer: LocalPeer, name: str | None = None, *, topics: Topics = ()
+) -> Result[list[ReputationSummary] | ReputationSummary | list[Expert]]:
+    """Show other peers' reputation from 0 to 1, or the evidence about NAME.
 
     The evidence is your endorsements and disputes, your agents' feedback on insights, the accepted
     and rejected results of your tasks, proofs of cheating, and the opinions of trusted peers. Each
@@ -29,14 +40,51 @@ def reputation(peer: LocalPeer, name: str | None = None) -> Result[list[Reputati
     running time, and negative evidence one of 120. An unknown peer has 0.50. The insights of a
     discredited peer are not added to your agents' prompts.
 
+    The score for a topic counts recent endorsements, accepted answers and the results of work with
+    that label. It is a lower confidence bound, so a long record outweighs one lucky answer. An
+    unrated peer scores 0.05.
+
+    Args:
+        topics: Rank the peers by their expertise in this topic.
+
     Raises:
         NotFoundError: The name is unknown.
     """
+    if topics and name:
+        raise UsageError("--topic ranks all peers; remove the name")
+    if topics:
+        experts = list_experts(peer, validate_topics(topics))
+        return Result(experts, _format_experts(experts, topics))
     if name is None:
         reputations = list_reputations(peer)
         return Result(reputations, _format_table(reputations))
-    details = describe_reputation(peer, name)
-    return Result([details], _format_details(details, peer.name), json=details)
+    summary = describe_reputation(peer, name)
+    return Result(summary, _format_details(summary, peer.name))
+
+
+def _format_experts(ranking: list[Expert], topics: Iterable[str]) -> Iterator[str]:
+    """Yield a table of experts with their scores and records."""
+    if not ranking:
+        yield (
+            f"Nothing published about {' '.join(topics)}; ask all peers with `peer knowledge ask "
+            "TEXT`"
+        )
+        return
+    cells = [
+        (
+            expert.name,
+            f"{expert.score:.2f}",
+            str(expert.contributions),
+            str(expert.endorsed),
+            str(expert.accepted),
+            str(expert.disputed),
+            str(expert.asked),
+            expert.state,
+        )
+        for expert in ranking
+    ]
+    header = ("NAME", "SCORE", "PUBLISHED", "ENDORSED", "ACCEPTED", "DISPUTED", "ASKED", "STATE")
+    yield from output.format_table(header, cells)
 
 
 def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:

@@ -50,7 +50,8 @@ def make_standing(peer: LocalPeer, insight_id: str) -> Sent:
     if node.author != peer.address:
         short_id = node.id[:ID_CHARS]
         raise UsageError(
-            f"another peer wrote {short_id}; approve it with `peer knowledge endorse {short_id}`"
+            f"another peer wrote {short_id}; approve it with "
+            f"`peer knowledge rate {short_id} helped`"
         )
     triggers = replace(body.triggers or InsightTriggers(), always=True)
     return send_items(peer, [ALL], [replace(body, triggers=triggers)])

@@ -54,7 +54,7 @@ def share_rules(laptop: AgentAccount, desktop: AgentAccount) -> None:
     desktop("tick")
     with Peer.open(home=str(desktop.home)) as peer:
         for insight_id in ids:
-            peer.endorse(insight_id)
+            peer.rate(insight_id, "helped")
 
 
 def run_turn(agent: OpenAgent, prompt: str) -> str:

@@ -99,7 +99,7 @@ def test_steward_sees_the_local_and_remote_tasks_of_other_homes(
     assert get_costs(kay, "model") == {"claude sonnet": 4.5}
     printed = kay("status", "spend", "--by", "peer", "--json").json
     with Peer.open(home=kay.env["PEER_HOME"], name="kay") as peer:
-        assert peer.spending("peer")["groups"] == printed["groups"]
+        assert peer.spending(by="peer")["groups"] == printed["groups"]
     assert all(
         len(line) <= 80 for line in kay("status", "spend", "--by", "peer").stdout.splitlines()
     )

@@ -42,8 +42,8 @@ def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
         librarian.announce("I sort the alloys", topics=["metal"])
     peer("message", "alert", "--as", "librarian", "my disk is full", "--severity", "critical")
     peer.tick_all()
-    peer("knowledge", "endorse", "--as", "core", subject_id[:8])
-    peer("knowledge", "dispute", "--as", "scout", subject_id, "--reason", "not this alloy")
+    peer("knowledge", "rate", "--as", "core", subject_id[:8], "helped")
+    peer("knowledge", "rate", "--as", "scout", subject_id, "wrong", "--reason", "not this alloy")
     peer.tick_all()
     rows = peer("knowledge", "feed", "--as", "core", "--json").json
     kinds = [row["kind"] for row in rows]
@@ -83,16 +83,16 @@ def test_endorse_and_dispute_reject_own_private_or_unknown_items(peer: PeerCli) 
     own_id = peer(
         "knowledge", "add", "--as", "core", "iron rusts", "--topic", "metal"
     ).stdout.strip()
-    peer("knowledge", "endorse", "--as", "core", own_id, code=2)
+    peer("knowledge", "rate", "--as", "core", own_id, "helped", code=2)
     message = peer("send", "--as", "core", "librarian", "a secret").stdout.strip()
     peer.tick_all()
     assert (
         "peer message reply"
         in peer(
-            "knowledge", "dispute", "--as", "librarian", message, "--reason", "x", code=2
+            "knowledge", "rate", "--as", "librarian", message, "wrong", "--reason", "x", code=2
         ).stderr
     )
-    peer("knowledge", "endorse", "--as", "core", "zzzzzzzz", code=3)
+    peer("knowledge", "rate", "--as", "core", "zzzzzzzz", "helped", code=3)
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""CLI tests for `peer knowledge list`, `graph` and `retract`, and for `peer knowledge show`."""
+"""CLI tests for `peer knowledge show`, `rate` and `retract`, and for the graph of insights."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 
 from peer import Peer
+from peer.interfaces.views.knowledge import open_provenance
+from peer.knowledge.insights.graph import build_graph
 from soma_protocol.messages import Insight
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -21,7 +23,13 @@ def peer(tmp_path: Path) -> PeerCli:
 
 def read_graph(cli: PeerCli) -> dict[str, Any]:
     with Peer.open(home=str(cli.home), name="core") as core:
-        return core.graph("metal")
+        return build_graph(open_provenance(core.local), ["metal"], 200)
+
+
+def list_metal(cli: PeerCli) -> list[dict[str, Any]]:
+    options = ("--topic", "metal", "--kind", "insight", "--as", "core", "--json")
+    hits: list[dict[str, Any]] = cli("knowledge", "search", *options).json["hits"]
+    return hits
 
 
 @pytest.fixture
@@ -32,18 +40,18 @@ def insight(peer: PeerCli) -> str:
         *("--confidence", "0.9"),
     ).stdout.strip()
     peer.tick_all()
-    peer("knowledge", "endorse", "--as", "core", insight_id)
-    peer("knowledge", "dispute", "--as", "scout", insight_id, "--reason", "not this alloy")
+    peer("knowledge", "rate", "--as", "core", insight_id, "helped")
+    peer("knowledge", "rate", "--as", "scout", insight_id, "wrong", "--reason", "not this alloy")
     peer.tick_all(2)
     return insight_id
 
 
 @pytest.mark.integration
-def test_knowledge_list_shows_insight_with_certainty_endorsements_and_disputes(
+def test_insight_is_shown_with_certainty_endorsements_and_disputes(
     peer: PeerCli, insight: str
 ) -> None:
     """KNOW-8."""
-    (row,) = peer("knowledge", "list", "metal", "--as", "core", "--json").json
+    row = peer("knowledge", "show", insight, "--as", "core", "--json").json
     assert (row["id"], row["from"], row["supported_by"]) == (insight, "librarian", ["core"])
     assert [(dispute["from"], dispute["reason"]) for dispute in row["disputed_by"]] == [
         ("scout", "not this alloy")
@@ -51,20 +59,11 @@ def test_knowledge_list_shows_insight_with_certainty_endorsements_and_disputes(
     assert (row["contested"], row["state"], row["private"]) == (True, "current", False)
     assert row["confidence"] == 0.9
     assert row["belief"] + row["disbelief"] + row["uncertainty"] == pytest.approx(1, abs=0.002)
-    output = peer("knowledge", "list", "metal", "--as", "core").stdout
+    output = peer("knowledge", "show", insight, "--as", "core").stdout
     assert "disputed by scout: not this alloy" in output
     assert "endorsed by core" in output
     assert f"{row['certainty']:.2f}" in output
-    assert peer("knowledge", "--as", "core", "--json").json == [{"topic": "metal", "insights": 1}]
-    assert "`peer knowledge ask" in peer("knowledge", "list", "cheese", "--as", "core").stdout
-    peer("knowledge", "add", "--as", "core", "tin melts", "--topic", "metal")
-    assert (
-        "1 more insight"
-        in peer("knowledge", "list", "metal", "--as", "core", "--limit", "1").stdout
-    )
-    peer("knowledge", "add", "--as", "core", "oak floats", "--topic", "wood")
-    assert len(peer("knowledge", "list", "--as", "core", "--limit", "1", "--json").json) == 1
-    assert "1 more topic" in peer("knowledge", "list", "--as", "core", "--limit", "1").stdout
+    assert [hit["id"] for hit in list_metal(peer)] == [insight]
 
 
 @pytest.mark.integration
@@ -103,7 +102,7 @@ def test_why_command_shows_an_insights_sources_replacements_and_derived_insights
     peer.tick_all(2)
     row = peer("knowledge", "show", derived_id, "--as", "core", "--json").json
     assert [(entry["link"], entry["id"]) for entry in row["sources"]] == [("derived-from", insight)]
-    first, second = peer("knowledge", "list", "metal", "--as", "core", "--json").json
+    first, second = list_metal(peer)
     assert first["id"] == replacement_id
     assert (second["id"], second["state"]) == (insight, "superseded")
     row = peer("knowledge", "show", insight, "--as", "core", "--json").json
@@ -129,9 +128,9 @@ def test_insight_retracted_by_its_author_is_listed_as_retracted(
     peer("knowledge", "retract", "--as", "core", insight, code=2)
     peer("knowledge", "retract", "--as", "librarian", insight[:8], "--reason", "I measured wrongly")
     peer.tick_all(2)
-    (row,) = peer("knowledge", "list", "metal", "--as", "core", "--json").json
+    row = peer("knowledge", "show", insight, "--as", "core", "--json").json
     assert row["state"] == "retracted"
-    assert "retracted" in peer("knowledge", "list", "metal", "--as", "core").stdout
+    assert "retracted" in peer("knowledge", "show", insight, "--as", "core").stdout
     message = peer("send", "--as", "core", "scout", "hello").stdout.strip()
     assert "kind note" in peer("knowledge", "retract", "--as", "core", message, code=2).stderr
 
@@ -143,7 +142,7 @@ def test_erased_insight_disappears_from_the_knowledge_list_and_why_commands(
     """KNOW-9."""
     peer("message", "erase", "--as", "librarian", insight)
     peer.tick_all(2)
-    assert peer("knowledge", "list", "metal", "--as", "core", "--json").json == []
+    assert list_metal(peer) == []
     peer("knowledge", "show", insight, "--as", "core", code=3)
 
 
@@ -152,7 +151,7 @@ def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_sh
     peer: PeerCli, insight: str
 ) -> None:
     """KNOW-9."""
-    row = peer("knowledge", "list", "metal", "--as", "core", "--json").json[0]
+    row = peer("knowledge", "show", insight, "--as", "core", "--json").json
     peer("message", "erase", "--as", "scout", row["disputed_by"][0]["id"])
     opinions = peer("knowledge", "show", insight, "--as", "librarian", "--json").json["opinions"]
     peer(
@@ -163,7 +162,7 @@ def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_sh
         next(opinion["id"] for opinion in opinions if opinion["link"] == "supports"),
     )
     peer.tick_all(2)
-    (row,) = peer("knowledge", "list", "metal", "--as", "librarian", "--json").json
+    row = peer("knowledge", "show", insight, "--as", "librarian", "--json").json
     assert [(opinion["from"], opinion["reason"]) for opinion in row["disputed_by"]] == [
         ("scout", "")
     ]
@@ -206,7 +205,7 @@ def test_knowledge_graph_links_an_insight_to_its_author_topics_and_opinions(
 @pytest.mark.parametrize(
     "args",
     [
-        ("knowledge", "list", "Two Words"),
+        ("knowledge", "search", "--topic", "Two Words"),
         (
             "knowledge",
             "show",
@@ -228,6 +227,6 @@ def test_share_citing_unknown_insight_fails_and_publishes_nothing(peer: PeerCli)
 
 
 def test_empty_home_reports_no_knowledge_and_an_empty_graph(peer: PeerCli) -> None:
-    assert peer("knowledge", "--as", "core", "--json").json == []
+    assert peer("knowledge", "--as", "core", "--json").json["hits"] == []
     graph = read_graph(peer)
     assert graph == {"nodes": [], "edges": []}

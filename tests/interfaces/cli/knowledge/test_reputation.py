@@ -7,8 +7,12 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.interfaces.views.reputation import EvidenceSummary
-from soma_protocol.errors import UsageError
+from peer.interfaces.views.reputation import (
+    EvidenceSummary,
+    describe_reputation,
+    list_experts,
+    list_reputations,
+)
 from tests.support.peer_cli import PeerCli, make_network
 
 
@@ -20,7 +24,7 @@ def peer(tmp_path: Path) -> PeerCli:
         "knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"
     ).stdout.strip()
     cli.tick_all()
-    cli("knowledge", "endorse", "--as", "core", insight)
+    cli("knowledge", "rate", "--as", "core", insight, "helped")
     cli.tick_all()
     return cli
 
@@ -70,12 +74,17 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
 @pytest.mark.integration
 def test_ask_addresses_topic_experts_first(peer: PeerCli) -> None:
     """ASKED-1, ASKED-2."""
-    (row,) = peer("knowledge", "experts", "metal", "--as", "scout", "--json").json
+    (row,) = peer("member", "reputation", "--topic", "metal", "--as", "scout", "--json").json
     assert (row["name"], row["endorsed"], row["state"]) == ("librarian", 1, "alive")
-    assert "librarian" in peer("knowledge", "experts", "metal", "tin", "--as", "scout").stdout
-    assert peer("knowledge", "experts", "love", "--as", "scout", "--json").json == []
-    peer("knowledge", "experts", "Not A Topic", "--as", "scout", code=2)
-    peer("knowledge", "experts", code=2)
+    assert (
+        "librarian"
+        in peer(
+            "member", "reputation", "--topic", "metal", "--topic", "tin", "--as", "scout"
+        ).stdout
+    )
+    assert peer("member", "reputation", "--topic", "love", "--as", "scout", "--json").json == []
+    peer("member", "reputation", "--topic", "Not A Topic", "--as", "scout", code=2)
+    peer("member", "reputation", "core", "--topic", "metal", "--as", "scout", code=2)
     asked = peer("knowledge", "ask", "what conducts?", "--topic", "metal", "--as", "scout")
     assert "librarian" in asked.stderr
     assert peer("knowledge", "ask", "copper conducts what?", "--as", "scout", "--json").json[
@@ -98,28 +107,29 @@ def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accept
     assert "scout" in result.stderr, "the output names the recipient"
     peer.tick_all()
     (answer,) = peer("inbox", "--as", "scout", "--json").json
-    done = peer("knowledge", "endorse", answer["id"], "--as", "scout", "--json").json
+    done = peer("knowledge", "rate", answer["id"], "helped", "--as", "scout", "--json").json
     assert done["to"] == ["core"]
     (row,) = peer("member", "reputation", "core", "--as", "scout", "--json").json["evidence"]
     assert row["kind"] == "acceptance"
-    assert "--reason" in peer("knowledge", "dispute", answer["id"], "--as", "scout", code=2).stderr
+    assert (
+        "--reason"
+        in peer("knowledge", "rate", answer["id"], "wrong", "--as", "scout", code=2).stderr
+    )
 
 
-def test_python_api_returns_typed_reputation_and_expert_results(
+def test_views_return_typed_reputation_and_expert_results(
     peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """REP-1, ASKED-1."""
     monkeypatch.setenv("PEER_HOME", str(peer.home))
     with Peer.open(name="core") as core:
-        (librarian, scout) = core.reputation()
+        (librarian, scout) = list_reputations(core.local)
         assert librarian.reputation > scout.reputation == 0.5
-        (entry,) = core.reputation("librarian")
+        entry = describe_reputation(core.local, "librarian")
         (evidence,) = entry.evidence
         assert isinstance(evidence, EvidenceSummary)
         assert evidence.counts
-        (expert,) = core.who_knows("metal")
+        (expert,) = list_experts(core.local, ["metal"])
         assert (expert.name, expert.contributions) == ("librarian", 1)
-        with pytest.raises(UsageError):
-            core.who_knows([])
         assert core.ask("what conducts?", topics=["metal"]).preferred_peers == ("librarian",)
         assert core.ask("what conducts?", first=["scout"]).preferred_peers == ("scout",)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer import HumanNeededError, Peer
+from peer.interfaces.views.status import list_approvals
 from tests.support.governance.two_homes import TwoHomeNetwork
 
 
@@ -205,4 +206,4 @@ def test_forbidden_publication_names_its_rule_and_creates_no_request(
     with Peer.open(home=str(tmp_path / "cores")) as core:
         with pytest.raises(HumanNeededError, match="publish announcement"):
             core.announce("x")
-        assert core.approvals() == []
+        assert list_approvals(core.local) == []

@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 
-from peer.interfaces.cli.arguments import parse_path
 from peer.interfaces.cli.commands.charter import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import (
@@ -17,6 +16,7 @@ from peer.interfaces.cli.signing import (
     scope_option,
 )
 from peer.interfaces.formatting import output
+from peer.interfaces.parameters import parse_path
 from peer.kernel.platform.encoding import decode_text
 from peer.trust.stewards.charter_toml import CharterDraft, parse_draft, render_charter
 from peer.trust.stewards.charters import compare_charters, make_empty_charter, sign_draft

@@ -1,6 +1,6 @@
 """Share, search and evaluate insights.
 
-Without a subcommand, list the topics.
+Without a subcommand, list the newest knowledge.
 """
 
 from peer.interfaces.cli.groups import PackageGroup
@@ -9,6 +9,5 @@ group = PackageGroup(
     __name__,
     __doc__,
     examples=['peer knowledge add "The tests need Postgres 16"', "peer knowledge search postgres"],
-    default="list",
-    main_module="insights",
+    default="search",
 )

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from peer.interfaces.api.runtime import RuntimeApi
+from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
@@ -244,7 +244,7 @@ def _move_network(invocation: Invocation, signing: SigningSession, destination: 
     signing.unlock()  # A wrong passphrase must leave nothing at the destination.
     move_network(signing, destination)
     if mailbox := invocation.steward_mailbox():
-        with suppress(SomaError), closing(RuntimeApi(*mailbox)) as peer:  # Any tick follows.
+        with suppress(SomaError), closing(Peer(*mailbox)) as peer:  # Any tick follows.
             peer.tick()
 
 

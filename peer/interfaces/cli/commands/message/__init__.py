@@ -11,7 +11,6 @@ group = PackageGroup(
     examples=[
         "peer message show k3vab2c7",
         'peer message reply k3vab2c7 "agreed"',
-        "peer message outbox",
+        "peer message trace",
     ],
-    main_module="show",
 )

@@ -1,4 +1,4 @@
-"""Show a peer's health, pending work, costs and log.
+"""Show a peer's health, pending work and costs.
 
 Without a subcommand, show the peer's state on one screen.
 """

@@ -11,6 +11,7 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.views.models import Approval
+from peer.interfaces.views.status import build_status, list_approvals
 from peer.kernel.base.text import format_minute
 
 PREVIEW_LINES = 6
@@ -34,11 +35,13 @@ def command(invocation: Invocation, include_all: bool) -> None:
     peer = invocation.open_peer()
     approvals = [
         approval
-        for approval in peer.approvals()
+        for approval in list_approvals(peer.local)
         if include_all or approval.state in ("open", "invalid")
     ]
     output.print_result(
-        invocation, approvals, lambda: _format_approvals(approvals, peer.status().steward_summary)
+        invocation,
+        approvals,
+        lambda: _format_approvals(approvals, build_status(peer.local).steward_summary),
     )
 
 

@@ -4,12 +4,7 @@ from __future__ import annotations
 
 import click
 
-from peer.interfaces.cli.arguments import (
-    parse_directory,
-    parse_name,
-    parse_path,
-    parse_shared_folder,
-)
+from peer.interfaces.cli.arguments import parse_directory, parse_name, parse_shared_folder
 from peer.interfaces.cli.commands.steward import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import (
@@ -28,6 +23,7 @@ from peer.interfaces.cli.signing import (
     root_key_option,
 )
 from peer.interfaces.formatting import output
+from peer.interfaces.parameters import parse_path
 from peer.kernel.base import keys
 from peer.kernel.base.clock import SystemClock, SystemEntropy
 from peer.kernel.base.validation import parse_duration_ms

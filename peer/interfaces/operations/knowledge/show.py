@@ -1,14 +1,15 @@
-"""`peer knowledge show ID`: show the evidence for and against an insight."""
+"""`peer knowledge show`: show the evidence for and against an insight."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from peer.interfaces.cli.arguments import id_argument
-from peer.interfaces.cli.commands.knowledge import group
-from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import OPINION_LABELS, format_caveats, format_insight
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Id
+from peer.interfaces.views.knowledge import explain_insight
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row
 from peer.knowledge.insights.provenance import InsightExplanation
 
@@ -16,20 +17,25 @@ _SOURCE_LABELS = {"derived-from": "concluded from", "answers": "answers", "super
 _PREVIEW_CHARS = 200
 
 
-@group.command(
-    "show",
-    short_help="Show the evidence for and against an insight.",
+@operation(
+    "knowledge show",
+    callers=("agent",),
+    is_query=True,
     examples=["peer knowledge show k3vab2c7", "peer knowledge show k3vab2c7 --json"],
 )
-@id_argument
-def command(invocation: Invocation, id: str) -> None:
-    """Explain an insight's certainty: its endorsements, disputes and sources.
+def why(peer: LocalPeer, id: Id) -> Result[InsightExplanation]:
+    """Show the evidence for and against an insight.
 
-    Each opinion is weighted by its author's reputation (`peer member reputation`). Your own counts
-    fully, and an unknown peer's counts half.
+    Its certainty follows from its endorsements, disputes and sources. Each opinion is weighted by
+    its author's reputation (`peer member reputation`). Your own counts fully, and an unknown peer's
+    counts half.
+
+    Raises:
+        NotFoundError: No item matches.
+        UsageError: Several items match, or the item is not an insight.
     """
-    explanation = invocation.open_peer().why(id)
-    output.print_result(invocation, explanation, lambda: _format_explanation(explanation))
+    explanation = explain_insight(peer, id)
+    return Result(explanation, _format_explanation(explanation))
 
 
 def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from peer.interfaces.cli.commands.agent import group
-from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
+from peer.interfaces.operation import Result, operation
 from peer.interfaces.views.agents import list_agents
 from peer.interfaces.views.models import AgentSummary
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_minute, format_usd, truncate
 from peer.kernel.tick.receiving import fetch_presence
 
@@ -16,17 +16,20 @@ _WIDTH = 80
 _MIN_ROLE_CHARS = 12
 
 
-@group.command(
-    "list",
-    short_help="List your agents on all of your machines.",
+@operation(
+    "agent list",
+    callers=("agent",),
+    is_query=True,
     examples=["peer agent list", "peer agent list --json"],
 )
-def command(invocation: Invocation) -> None:
-    """List your agents on all of your machines, with their last turns and daily costs."""
-    peer = invocation.open_peer().local
+def list_own_agents(peer: LocalPeer) -> Result[Sequence[AgentSummary]]:
+    """List your agents on all of your machines.
+
+    Each is shown with its last turn and its daily cost.
+    """
     fetch_presence(peer)
     agents = list_agents(peer)
-    output.print_result(invocation, agents, lambda: _format_agents(agents))
+    return Result(agents, _format_agents(agents))
 
 
 def _format_agents(agents: Sequence[AgentSummary]) -> Iterator[str]:

@@ -5,16 +5,13 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-
-import click
+from typing import Annotated
 
 from peer.agents.turns import launcher
 from peer.agents.turns.limits import pause_agent, resume_agent
-from peer.interfaces.cli.arguments import number_option
-from peer.interfaces.cli.commands.agent import group
-from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
+from peer.interfaces.operation import Param, Result, operation
 from peer.interfaces.views.agents import TurnSummary, list_agent_turns, list_agents, read_turn_files
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.clock import sleep_ms
@@ -26,75 +23,83 @@ from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 _STOP_ATTEMPTS = 300
 _STOP_POLL_MS = 100
-_all_option = click.option("--all", "is_all", is_flag=True, help="All agents of this machine")
+All = Annotated[bool, Param("--all")]
 
 
-@group.command(
-    "log",
-    short_help="Show what an agent has done in its turns.",
-    examples=["peer agent log research", "peer agent log research 12"],
+@operation(
+    "agent log", is_query=True, examples=["peer agent log research", "peer agent log research 12"]
 )
-@click.argument("name")
-@click.argument("turn", type=int, required=False)
-@number_option("--limit", 1, 100_000, default=20, help="Number of turns to list")
-def show_log(invocation: Invocation, name: str, turn: int | None, limit: int) -> None:
-    """List an agent's latest turns, or show the briefing and the output of the one numbered TURN.
+def show_log(
+    peer: LocalPeer,
+    name: str,
+    turn: int | None = None,
+    *,
+    limit: Annotated[int, Param(bounds=(1, 100_000))] = 20,
+) -> Result[Sequence[TurnSummary] | Row]:
+    """Show what an agent has done in its turns.
 
-    The log is kept on the agent's machine.
+    With the number of a TURN, show its briefing and its output. The log is kept on the agent's
+    machine.
+
+    Args:
+        limit: Number of turns to list.
     """
-    [agent] = _open_agents(invocation.open_peer(defer_key=True).local, name, is_all=False)
+    [agent] = _open_agents(peer, name, is_all=False)
     if turn is not None:
         files = read_turn_files(agent, turn)
-        output.print_result(invocation, files, lambda: _format_files(files))
-        return
+        return Result(files, _format_files(files))
     turns = list_agent_turns(agent, limit)
-    output.print_result(invocation, turns, lambda: _format_turns(name, turns))
-    if turns and turns[0].id > 1 and len(turns) == limit:
-        output.print_note("there are earlier turns; raise --limit to see them")
+    has_more = turns and turns[0].id > 1 and len(turns) == limit
+    warnings = ["there are earlier turns; raise --limit to see them"] if has_more else []
+    return Result(turns, _format_turns(name, turns), warnings)
 
 
-@group.command(
-    "pause",
-    short_help="Stop an agent; its mail waits.",
+@operation(
+    "agent pause",
+    callers=("form",),
     examples=["peer agent pause research", "peer agent pause --all"],
 )
-@click.argument("name", required=False)
-@_all_option
-def pause(invocation: Invocation, name: str | None, is_all: bool) -> None:
-    """Stop an agent's turn, and start no other until `peer agent resume`. Its mail waits.
+def pause(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> Result[Row]:
+    """Stop an agent; its mail waits.
 
-    This needs neither a signature nor the shared folder.
+    Its turn ends, and no other starts until `peer agent resume`. This needs neither a signature
+    nor the shared folder.
+
+    Args:
+        is_all: All agents of this machine.
     """
-    agents = _open_agents(invocation.open_peer().local, name, is_all=is_all)
+    agents = _open_agents(peer, name, is_all=is_all)
     for agent in agents:
         pause_agent(agent)
     for agent in agents:
         _wait_for_stop(agent)
-    names = [agent.name for agent in agents]
-    lines = [f"{output.bold(name)} is paused" for name in names]
+    lines = [f"{output.bold(agent.name)} is paused" for agent in agents]
     lines.append(f"to continue: peer agent resume {name or '--all'}")
-    output.print_committed(invocation, {"paused": names}, lambda: lines)
-    _announce(agents)
+    value = {"paused": [agent.name for agent in agents]}
+    return Result(value, lines, on_shown=lambda: _announce(agents))
 
 
-@group.command(
-    "resume",
-    short_help="Let a paused or stopped agent continue.",
+@operation(
+    "agent resume",
+    callers=("form",),
     examples=["peer agent resume research", "peer agent resume --all"],
 )
-@click.argument("name", required=False)
-@_all_option
-def resume(invocation: Invocation, name: str | None, is_all: bool) -> None:
-    """End an agent's pause, retry the messages that it set aside, and continue stopped chains."""
-    host = invocation.open_peer().local
-    agents = _open_agents(host, name, is_all=is_all)
+def resume(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> Result[list[Row]]:
+    """Let a paused or stopped agent continue.
+
+    It also retries the messages that it set aside, and continues stopped chains of turns.
+
+    Args:
+        is_all: All agents of this machine.
+    """
+    agents = _open_agents(peer, name, is_all=is_all)
     counts = {agent.name: resume_agent(agent) for agent in agents}
     _announce(agents)
-    reasons = {agent.name: agent.reason for agent in list_agents(host)}
+    reasons = {agent.name: agent.reason for agent in list_agents(peer)}
     rows = [
         {"name": name, "retried": count, "reason": reasons[name]} for name, count in counts.items()
     ]
-    output.print_committed(invocation, rows, lambda: map(_format_resumed, rows))
+    return Result(rows, map(_format_resumed, rows))
 
 
 def _open_agents(host: LocalPeer, name: str | None, *, is_all: bool) -> list[LocalPeer]:

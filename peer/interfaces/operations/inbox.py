@@ -1,0 +1,78 @@
+"""`peer inbox`: list unread messages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated
+
+from peer.interfaces import reading
+from peer.interfaces.formatting import output
+from peer.interfaces.handle import PeerHandle
+from peer.interfaces.operation import Param, Result, operation
+from peer.kernel.base.text import format_count
+from peer.kernel.mail.message import Message
+
+
+@operation(
+    "inbox",
+    callers=("agent",),
+    is_query=True,
+    examples=["peer inbox", "peer inbox --as librarian --json", "peer inbox --all"],
+)
+def inbox(
+    peer: PeerHandle,
+    *,
+    include_read: Annotated[bool, Param("--all")] = False,
+    limit: Annotated[int, Param(bounds=(1, 1_000_000))] = 20,
+    mark_read: bool = False,
+    offline: bool = False,
+) -> Result[list[Message]]:
+    """List unread direct and broadcast messages: urgent ones first, then the oldest.
+
+    New messages are received first. Listing does not mark a message as read; `peer message show`,
+    `peer message reply` and --mark-read do. Published items are in `peer knowledge feed`. With
+    --json, the oldest comes first.
+
+    Args:
+        include_read: Include messages that were already read.
+        limit: Show only the newest N messages.
+        mark_read: Mark the listed messages as read.
+        offline: Do not check the shared folder for new messages.
+    """
+    messages = reading.list_inbox(peer, unread=not include_read, limit=limit, offline=offline)
+    warnings = [peer.warning]
+    omitted = 0
+    if len(messages) == limit and (
+        omitted := reading.count_inbox(peer, unread=not include_read) - limit
+    ):
+        warnings.append(f"{format_count(omitted, 'older message')} left out; see --limit")
+    lines = _format_inbox(messages, peer.name, include_read, omitted)
+    marked = messages if mark_read else []
+    return Result(messages, lines, warnings, on_shown=lambda: reading.mark_read(peer, marked))
+
+
+def _format_inbox(
+    messages: list[Message], name: str, include_read: bool, omitted: int
+) -> Iterator[str]:
+    """Yield a count, a preview of each message, and suggested commands."""
+    noun = "message" if include_read else "unread message"
+    if not messages:
+        yield f"No {noun}s for {name}"
+        return
+    from peer.interfaces.formatting.messages import PREVIEW_LINES, format_message, is_urgent
+
+    newest = f"; the {len(messages)} newest:" if omitted else ""
+    yield f"{format_count(len(messages) + omitted, noun)} for {name}{newest}"
+    for message in sorted(messages, key=lambda message: not is_urgent(message)):
+        yield ""
+        yield from format_message(message, PREVIEW_LINES)
+    first_id = messages[0].id[: output.ID_CHARS]
+    yield ""
+    if any(message.kind == "request" for message in messages):
+        yield output.dim("  peer steward approvals")
+    for suggestion in (
+        f"peer message show {first_id}",
+        f"peer message reply {first_id} -",
+        "peer inbox --mark-read",
+    ):
+        yield output.dim(f"  {suggestion}")

@@ -1,0 +1,230 @@
+"""`peer knowledge add`, `ask`, `rate` and `retract`: publish insights, questions and opinions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack
+from typing import Annotated
+
+from peer.interfaces.formatting.messages import format_quoted_text, format_similar_insights
+from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
+from peer.interfaces.operation import Param, Result, Tool, operation
+from peer.interfaces.parameters import Id, Reason, Text, Topics
+from peer.interfaces.sending import check_may_withdraw, report_cancelled, report_sent
+from peer.kernel.base.caller import get_agent_name
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.mail.cancel import Cancelled
+from peer.kernel.mail.publication import extend_superseded
+from peer.kernel.mail.replies import resolve_id_prefixes, resolve_opinion_target, retract_item
+from peer.kernel.mail.send import Sent, build_dispute, build_insight, send_items
+from peer.knowledge.hooks import KnowledgeHooks
+from peer.knowledge.insights.curation.editing import complete_replacement
+from peer.knowledge.insights.curation.similar import find_similar
+from peer.knowledge.insights.feedback import Verdict, send_feedback, withdraw_feedback
+from peer.knowledge.insights.scope import describe_scope, resolve_repository, resolve_squad
+from peer.knowledge.questions.asking import ask_question
+from soma_protocol.errors import UsageError
+from soma_protocol.messages import Endorsement
+from soma_protocol.page import ALL
+from soma_protocol.records import replace
+
+Squad = Annotated[str | None, Param(metavar="SQUAD")]
+
+
+@operation(
+    "knowledge add",
+    callers=("agent", "form"),
+    publishes=True,
+    examples=[
+        'peer knowledge add "copper conducts" --topic metal --confidence 0.9',
+        'peer knowledge add "pure copper conducts" --topic metal --supersedes k3vab2c7',
+        'peer knowledge add "the VPN drops at midnight" --everywhere',
+    ],
+)
+def share(
+    peer: LocalPeer,
+    text: Text,
+    *,
+    topics: Topics = (),
+    confidence: Annotated[float, Param(metavar="P")] = 0.5,
+    supersedes: Iterable[Id] = (),
+    repository: Annotated[str | None, Param(is_user_only=True, is_hidden=True)] = None,
+    everywhere: bool = False,
+    squad: Squad = None,
+) -> Result[Sent]:
+    """Publish what you learned.
+
+    Inside a git repository, the insight is added only to prompts in clones of that repository.
+    Agents also get it when they use a file that it names, or hit an error that it quotes.
+    Similar insights are listed, so that you can replace one with --supersedes. Replacing another
+    peer's insight counts as disputing it.
+
+    Args:
+        topics: Topic.
+        confidence: How sure you are, from 0 to 1.
+        supersedes: ID of an insight that this one replaces.
+        repository: A git URL or a directory, instead of the current repository.
+        everywhere: Apply it to all repositories, not only the current one.
+        squad: Apply it only to this squad of yours.
+
+    Returns:
+        The outcome, whose `repository` and `squad` are the insight's scope. In Python there is no
+        current repository.
+    """
+    superseded_ids = extend_superseded(peer, resolve_id_prefixes(peer, supersedes))
+    for item_id in superseded_ids:
+        check_may_withdraw(peer, item_id, "supersede")
+    body = build_insight(
+        text,
+        topics,
+        confidence,
+        supersedes=superseded_ids,
+        repository=resolve_repository(peer, repository, everywhere=everywhere),
+        squad=resolve_squad(peer, squad, superseded_ids),
+    )
+    if superseded_ids:
+        body = complete_replacement(peer, body)
+    with ExitStack() as stack:
+        for hooks in list_hooks(KnowledgeHooks):
+            body = stack.enter_context(hooks.prepare_insight(peer, body))
+        sent = replace(
+            send_items(peer, [ALL], [body]), repository=body.repository, squad=body.squad
+        )
+    result = report_sent(
+        sent, _format_shared(peer, sent), repository=sent.repository, squad=sent.squad
+    )
+    return result._replace(
+        json=lambda: result.to_json() | {"similar": find_similar(peer, sent.ids[0])}
+    )
+
+
+def _format_shared(peer: LocalPeer, sent: Sent) -> Iterator[str]:
+    yield describe_scope(sent.repository, sent.squad)
+    if similar := find_similar(peer, sent.ids[0]):
+        yield from format_similar_insights(similar)
+        short_id = similar[0].id[:ID_CHARS]
+        yield f"to replace {short_id}, repeat this command with --supersedes {short_id}"
+
+
+@operation(
+    "knowledge ask",
+    callers=("agent", "form"),
+    publishes=True,
+    examples=['peer knowledge ask "what conducts?" --topic metal'],
+)
+def ask(
+    peer: LocalPeer,
+    text: Text,
+    *,
+    topics: Topics = (),
+    first: Annotated[Iterable[str] | None, Param(is_hidden=True)] = None,
+    squad: Squad = None,
+) -> Result[Sent]:
+    """Ask all peers a question; answers arrive in your inbox.
+
+    An insight that answers it is shown at once, or sent when a peer shares it. The agent of the
+    peer most likely to know also researches it, unless you report first that an answer helped.
+
+    Args:
+        topics: Topic.
+        first: Up to three peers to ask first, instead of the likeliest to know.
+        squad: Ask only this squad of yours.
+
+    Returns:
+        The outcome. Its `preferred_peers` are asked first, and its `answer` is the answer that this
+        home already has, if any.
+    """
+    repository = resolve_repository(peer, None, everywhere=False)
+    sent = ask_question(
+        peer, text, topics=topics, preferred_peers=first, repository=repository, squad=squad
+    )
+    notes = []
+    if sent.answer is not None:
+        notes += ["this peer already has a possible answer:", *format_quoted_text(sent.answer)]
+    if sent.answer_id is not None:
+        notes.append(f"if it is right: `peer knowledge rate {sent.answer_id[:ID_CHARS]} helped`")
+    asked = f"asked first: {sanitize_line(', '.join(sent.preferred_peers))}; "
+    notes.append(f"{asked * bool(sent.preferred_peers)}answers will appear in `peer inbox`")
+    return report_sent(
+        sent,
+        notes,
+        preferred_peers=sent.preferred_peers,
+        answer=sent.answer,
+        answer_id=sent.answer_id,
+    )
+
+
+@operation(
+    "knowledge rate",
+    callers=("agent", "form"),
+    tools=[
+        Tool(
+            ["turn"],
+            "rate_insight",
+            "Report that an insight proved right or wrong, which sets its author's score. "
+            "reason: why it is wrong.",
+        )
+    ],
+    publishes=True,
+    examples=[
+        "peer knowledge rate k3vab2c7 helped",
+        'peer knowledge rate k3vab2c7 wrong --reason "measured twice, it is 58"',
+    ],
+)
+def rate(
+    peer: LocalPeer,
+    id: Id,
+    verdict: Annotated[Verdict, Param(metavar="helped|wrong")],
+    *,
+    reason: Reason = "",
+) -> Result[Sent]:
+    """Endorse or dispute another peer's item in public.
+
+    `helped` endorses it: an insight then becomes a convention, which agents are told to follow.
+    `wrong` disputes it, and needs a reason. If the item is an answer that was sent directly to you,
+    only its author is told.
+
+    An agent's rating is only feedback, which has less weight and makes nothing a convention.
+
+    Args:
+        reason: Why it is wrong.
+
+    Raises:
+        NotFoundError: The id is unknown.
+        UsageError: The item is neither an answer nor another peer's publication.
+    """
+    if get_agent_name(peer.caller):
+        return report_sent(send_feedback(peer, id, verdict, reason))
+    if (verdict == "wrong") != bool(reason.strip()):
+        raise UsageError("give --reason TEXT with the verdict `wrong`, and only with that")
+    recipients, target = resolve_opinion_target(peer, id)
+    body = build_dispute(reason) if verdict == "wrong" else Endorsement()
+    sent = send_items(peer, recipients, [body], re=target.id, thread=target.thread)
+    withdraw_feedback(peer, target.id)
+    return report_sent(sent)
+
+
+@operation(
+    "knowledge retract",
+    callers=("agent",),
+    publishes=True,
+    examples=['peer knowledge retract k3vab2c7 --reason "I measured wrongly"'],
+)
+def retract(peer: LocalPeer, id: Id, *, reason: Reason = "") -> Result[Sent | Cancelled]:
+    """Publicly retract an item that you published.
+
+    The item stays readable and is marked as retracted; `peer message erase` also removes its text.
+    A retracted endorsement or dispute no longer counts. An item that still needs an
+    approval is cancelled, and nothing is published.
+
+    Args:
+        reason: Why you retract the item.
+
+    Raises:
+        NotFoundError: The id is unknown.
+        UsageError: The item is a direct message or belongs to another peer.
+    """
+    check_may_withdraw(peer, id, "retract")
+    outcome = retract_item(peer, id, reason)
+    return report_cancelled(outcome) if isinstance(outcome, Cancelled) else report_sent(outcome)

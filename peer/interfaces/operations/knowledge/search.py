@@ -1,0 +1,84 @@
+"""`peer knowledge search`: search knowledge by its words."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator
+from typing import Annotated
+
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.messages import format_search_hit
+from peer.interfaces.operation import Note, Param, Result, operation
+from peer.interfaces.views.knowledge import search_knowledge
+from peer.kernel.base.caller import TASK_VARIABLE, get_agent_name
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.validation import validate_topics
+from peer.knowledge.insights.recall import Query, RecallResult
+from peer.trust.governance.muting import list_muted
+
+
+@operation(
+    "knowledge search",
+    callers=("agent",),
+    is_query=True,
+    examples=[
+        "peer knowledge search which metal conducts best",
+        "peer knowledge search --topic metal",
+        "peer knowledge search battery fire --topic power --from scout --since 30d",
+        "peer knowledge search --since k3vab2c7.1532",
+    ],
+)
+def recall(
+    peer: LocalPeer,
+    query: Iterable[str] = (),
+    *,
+    topic: Annotated[str | None, Param(metavar="T")] = None,
+    author: Annotated[str | None, Param("--from", "NAME|ADDRESS")] = None,
+    since: Annotated[str | None, Param(metavar="TIME|CURSOR")] = None,
+    kinds: Annotated[Iterable[str], Param("--kind", "K")] = (),
+    limit: Annotated[int, Param(bounds=(1, 1_000))] = 20,
+) -> Result[RecallResult]:
+    """Search the stored knowledge, or list the newest.
+
+    Not every word of QUERY has to match, and the best hit comes first. Each hit shows its author,
+    date and certainty; outdated hits come last. Certainty runs from 0 to 1. It combines the
+    author's confidence, endorsements and disputes, each weighted by the peer's local reputation.
+
+    The output ends with a cursor: --since CURSOR without a QUERY lists newer items.
+
+    Args:
+        topic: Only items about topic T.
+        author: Only items by this peer.
+        since: Only items newer than an age such as 7d, or than an earlier search's cursor.
+        kinds: Only insight, answer, question, announcement, or a private kind such as turn.
+        limit: Maximum number of results.
+    """
+    request = Query(
+        text=" ".join(query),
+        topic=None if topic is None else validate_topics(topic)[0],
+        author=author,
+        since=since,
+        kinds=tuple(kinds),
+        limit=limit,
+        private=not os.environ.get(TASK_VARIABLE),  # Other peers may read the task's result.
+    )
+    is_agent = peer.caller.is_agent or get_agent_name(peer.caller)
+    results = search_knowledge(peer, request, all_squads=not is_agent)
+    return Result(results, _format_results(peer, results))
+
+
+def _format_results(peer: LocalPeer, results: RecallResult) -> Iterator[str]:
+    """Yield the hits and the cursor for later searches."""
+    if not results.hits and not results.omitted:
+        yield "No matching knowledge found"
+        if muted := output.sanitize_line(", ".join(list_muted(peer.home))):
+            yield Note(
+                f"hidden because muted: {muted}; unmute with `peer knowledge mute WHAT --remove`"
+            )
+    for hit in results.hits:
+        yield from format_search_hit(hit)
+        yield ""
+    omitted = f"{results.omitted} more; " if results.omitted else ""
+    yield output.dim(
+        f"{omitted}to list newer items later: peer knowledge search --since {results.cursor}"
+    )

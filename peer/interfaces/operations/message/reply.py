@@ -1,0 +1,148 @@
+"""`peer message reply`, `alert` and `erase`: answer, raise an alarm, or take something back."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Annotated
+
+from peer.interfaces.operation import Note, Param, Result, Tool, operation
+from peer.interfaces.parameters import Id, Text
+from peer.interfaces.sending import check_may_withdraw, report_cancelled, report_sent
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.delivery.history import HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY
+from peer.kernel.mail.cancel import Cancelled, cancel_message
+from peer.kernel.mail.erase import Erased, erase_item
+from peer.kernel.mail.message import FYI_PRIORITY
+from peer.kernel.mail.replies import resolve_alert, send_reply
+from peer.kernel.mail.send import Sent, build_alert, send_items
+from peer.kernel.mail.wake_report import explain_sent
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.messages import Severity
+from soma_protocol.page import ALL
+
+
+@operation(
+    "message reply",
+    callers=("agent", "form"),
+    tools=[
+        Tool(["session"], "reply", "Answer a message.", "id text"),
+        Tool(
+            ["turn"],
+            "reply",
+            "Answer a message by its id. A question gets one reply, so send it when you have the "
+            "result. fyi: true if the recipient need not act on it, and so need not be woken.",
+            "id text fyi",
+        ),
+    ],
+    publishes=True,
+    examples=[
+        'peer message reply k3vab2c7 "thank you"',
+        "peer message reply k3va --file answer.txt",
+    ],
+)
+def reply(
+    peer: LocalPeer,
+    id: Id,
+    text: Text,
+    *,
+    only: bool = False,
+    squad: bool = False,
+    fyi: Annotated[bool, Param(is_hidden=True)] = False,
+) -> Result[Sent]:
+    """Reply to a message, and mark it as read.
+
+    If the sender forwarded another peer's question, the reply goes to both, unless you give --only.
+
+    Args:
+        only: Reply only to the sender of a forwarded question.
+        squad: Reply also to the squad that got the message.
+        fyi: Start no turn of an agent, unless this answers its question.
+
+    Raises:
+        NotFoundError: The id is unknown.
+        UsageError: The item is this peer's own, or is a publication from another cluster that is
+            not a question.
+    """
+    priority = FYI_PRIORITY if fyi else 2
+    sent = send_reply(peer, id, text, sender_only=only, to_squad=squad, priority=priority)
+    return report_sent(sent, explain=lambda: [] if fyi else explain_sent(peer, sent, is_reply=True))
+
+
+@operation(
+    "message alert",
+    callers=("agent",),
+    tools=[
+        Tool(
+            ["turn"],
+            "raise_alert",
+            "Tell everyone about a problem. critical wakes your teammates and notifies your owner.",
+            "text severity",
+            {"severity": "critical"},
+        )
+    ],
+    publishes=True,
+    examples=[
+        'peer message alert "my disk is full" --severity critical',
+        "peer message alert --resolve 3543pxfg",
+    ],
+)
+def alert(
+    peer: LocalPeer,
+    text: Text | None = None,
+    *,
+    severity: Severity = "warn",
+    resolve: Id | None = None,
+) -> Result[Sent]:
+    """Publish an alert about a problem, or resolve one.
+
+    Other peers see the alert in `peer status` until it is resolved; a critical alert needs a human.
+    Failed self-checks (settings `checks.*`) are published and resolved automatically.
+
+    Args:
+        severity: Severity of the problem.
+        resolve: Mark this earlier alert as resolved.
+    """
+    if resolve is not None:
+        check_may_withdraw(peer, resolve, "resolve")
+        return report_sent(resolve_alert(peer, resolve, text or "resolved"))
+    if text is None:
+        raise UsageError("no text given; describe the problem")
+    return report_sent(send_items(peer, [ALL], [build_alert(text, severity)]))
+
+
+@operation(
+    "message erase",
+    callers=("agent",),
+    examples=["peer message erase k3vab2c7", "peer message erase k3va --json"],
+)
+def erase(peer: LocalPeer, id: Id) -> Result[Erased | Cancelled]:
+    """Cancel a message, or delete something that you published.
+
+    An item that has not left this home, or has expired, is cancelled. A direct message that was
+    delivered may already have been read, and cannot be erased.
+
+    A published item is deleted from the shared folder. Other peers delete it at their next tick and
+    show "erased by its author". Copies that have already been read or saved cannot be recalled.
+
+    Raises:
+        NotFoundError: The id is unknown.
+        SomaError: The item belongs to another peer, or is a direct message that has been sent.
+    """
+    check_may_withdraw(peer, id, "erase")
+    is_published = peer.home.messages.get(id).audience == ALL
+    with suppress(*[SomaError] * is_published):
+        return report_cancelled(cancel_message(peer.home, id, peer.clock.wall_ms()))
+    erasure = erase_item(peer, id)
+    if erasure.history == "kept":
+        lines = [f"{erasure.id} is withdrawn; other peers delete it at their next tick"]
+        error = HumanNeededError(HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY)
+        return Result(erasure, lines, error=error)
+    if erasure.state == "queued":
+        lines = [f"{erasure.id} is erased locally, and from the shared folder as soon as possible"]
+    elif erasure.erasure_id is None:
+        lines = [f"{erasure.id} was already erased"]
+    else:
+        lines = [f"{erasure.id} is erased; other peers delete it at their next tick"]
+    if erasure.history == "truncated":
+        lines.append(Note("the git host keeps the content until it prunes unreachable objects"))
+    return Result(erasure, lines)

@@ -1,0 +1,128 @@
+"""`peer message trace`: show how far sent messages have got."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from peer.interfaces import reading
+from peer.interfaces.formatting import output
+from peer.interfaces.handle import PeerHandle
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Id
+from peer.kernel.base.text import format_count, format_minute, truncate
+from peer.kernel.mail.message import Message
+from peer.kernel.mail.trace import Event, Trace, build_full_trace, explain_trace
+from soma_protocol.records import replace
+
+PREVIEW_CHARS = 36
+_EVENT_LABELS = {
+    "woken": "session woken",
+    "withheld": "not woken",
+    "wake-failed": "wake failed",
+}
+
+
+@operation(
+    "message trace",
+    callers=("agent",),
+    is_query=True,
+    examples=["peer message trace", "peer message trace k3vab2c7"],
+)
+def trace(peer: PeerHandle, id: Id | None = None) -> Result[Trace | list[Message]]:
+    """Show a message's delivery history, or list the pending ones.
+
+    If an agent session received the message, the history says whether the session was woken, or why
+    not, and whether the message was read. If the recipient is in this home too, its side is shown
+    as well.
+
+    Without ID, list the messages that their recipients have not confirmed, oldest first, with
+    reasons. A "queued" message is still in this home, a "delivered" one is in the shared folder, a
+    "held" one needs an approval, and an "expired" one was not received in time.
+    """
+    if id is None:
+        messages = reading.list_outbox(peer)
+        return Result(messages, _format_outbox(messages, peer.name))
+    history = trace_message(peer, id, check_share=True)
+    return Result(history, _format_trace(history))
+
+
+def trace_message(peer: PeerHandle, id: str, *, check_share: bool = False) -> Trace:
+    """Return an item's delivery state and history, as known to the identities in this home.
+
+    Args:
+        peer: The sender or the recipient.
+        id: The item's id or a prefix of it.
+        check_share: Also inspect the shared folder, and add the result to `details`. A sent
+            message then also has the latest events in its recipient's sessions.
+
+    Raises:
+        NotFoundError: The id is unknown.
+    """
+    message = peer.home.messages.get(id, cancelled=True)
+    history = build_full_trace(
+        peer.home, peer.identity, peer.folder, message, check_folder=check_share
+    )
+    if not check_share or message.author != peer.address or message.auto:
+        return history
+    sent = reading.open_mailbox(peer).to_message(message)
+    to_session = sent.details.get("to_session", "")
+    if (sent.re and not to_session) or (history.share and history.share.error):
+        return history  # A reply to a person is not meant to wake anybody.
+    return replace(history, not_woken=explain_trace(peer.local, history, to_session))
+
+
+def _format_outbox(messages: list[Message], name: str) -> Iterator[str]:
+    """Yield the pending messages, grouped by recipient."""
+    if not messages:
+        yield f"All messages from {name} have been received"
+    for recipient in dict.fromkeys(message.to for message in messages):
+        pending = [message for message in messages if message.to == recipient]
+        yield f"{output.bold(recipient)}  {format_count(len(pending), 'message')}"
+        yield from _format_recipient_messages(pending)
+
+
+def _format_recipient_messages(messages: list[Message]) -> Iterator[str]:
+    """Yield one recipient's messages, showing each cause of delay once per run of messages."""
+    last_cause = None
+    for message in messages:
+        if (cause := (message.details["explanation"], message.details["next_step"])) != last_cause:
+            last_cause = cause
+            yield f"  {output.sanitize_line(cause[0])}"
+            yield output.dim(f"    → {output.sanitize_line(cause[1])}")
+        text = truncate(output.sanitize_line(message.text[:200]), PREVIEW_CHARS)
+        short_id = message.id[: output.ID_CHARS]
+        state = "en route" if message.state == "delivered" and "@" in message.to else message.state
+        yield f"  {short_id}  {state:<9}  {format_minute(message.at)}  {message.kind}  {text}"
+
+
+def _format_trace(trace: Trace) -> Iterator[str]:
+    """Yield the route, each side's events and the state of the shared folder."""
+    route = " → ".join(map(output.sanitize_line, trace.route or (trace.sender, trace.to)))
+    state = _EVENT_LABELS.get(trace.state, trace.state)
+    yield f"{trace.id}  {route}  {output.bold(state)}"
+    yield from _format_events(trace.events)
+    if trace.not_woken:
+        yield from trace.not_woken.describe().splitlines()
+    if trace.wake_problem:
+        problem = output.sanitize_line(trace.wake_problem)
+        yield f"The session cannot be woken while it is idle: {problem}"
+    for side in trace.other_peers:
+        yield f"{output.bold(side.peer)} reports" + ("" if side.events else ": not received yet")
+        yield from _format_events(side.events)
+    if trace.share is None:
+        return
+    if trace.share.error:
+        error = output.sanitize_line(trace.share.error)
+        yield output.dim(f"Cannot read the shared folder: {error}")
+    elif trace.share.facts:
+        yield output.bold("shared folder") + " now"
+        yield from (
+            f"  {fact.what:<13} {output.sanitize_line(fact.text)}" for fact in trace.share.facts
+        )
+
+
+def _format_events(events: tuple[Event, ...]) -> Iterator[str]:
+    for event in events:
+        timestamp = event.at.replace("T", " ").removesuffix("Z")
+        label = _EVENT_LABELS.get(event.what, event.what)
+        yield f"  {output.dim(timestamp)}  {label:<13} {output.sanitize_line(event.where)}"

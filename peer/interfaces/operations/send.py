@@ -1,0 +1,108 @@
+"""`peer send`: send a message to named peers or to all."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Annotated
+
+from peer.interfaces.operation import Param, Result, operation
+from peer.interfaces.parameters import Id, Topics, parse_path
+from peer.interfaces.sending import report_sent
+from peer.kernel.base.caller import require_user
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.validation import parse_duration_ms
+from peer.kernel.mail.send import Kind, Sent, build_message_body, send_items, validate_body
+from peer.kernel.mail.wake_report import explain_sent
+from soma_protocol.errors import UsageError
+from soma_protocol.messages import Body
+
+
+@operation(
+    "send",
+    callers=("agent", "form"),
+    publishes=True,
+    examples=[
+        'peer send librarian "hello"',
+        'peer send --as core librarian,scout "hello" --priority 3',
+        'peer send scout "the nightly build is broken" --expires 12h --priority 0',
+        'peer send librarian/shop "is the migration merged?" --kind question',
+        "peer send all --file news.txt",
+        'peer send librarian "the figures" --attach figures.csv',
+    ],
+)
+def send(
+    peer: LocalPeer,
+    to: str | Iterable[str],
+    text: Annotated[str | Body | Sequence[str | Body], Param(is_text=True)],
+    *,
+    kind: Kind = "note",
+    topics: Topics = (),
+    reply_to: Id | None = None,
+    priority: Annotated[int, Param(bounds=(0, 4))] = 2,
+    expires: Annotated[str | None, Param(metavar="TIME")] = None,
+    attach: Annotated[Sequence[str], Param(metavar="FILE", parse=parse_path)] = (),
+    encrypt: bool = False,
+) -> Result[Sent]:
+    """Send TEXT to the comma-separated peers TO, or to `all`.
+
+    Address a peer in a linked cluster as `core@plant.eu`, and one open agent session of a peer as
+    `core/shop`. `squad:dev` sends a copy to each other member of the squad dev.
+
+    The message is delivered at once if the shared folder is reachable, and otherwise by a later
+    tick; it is never lost. The ID of each message is printed. You are notified if it is not
+    received within a week or before it expires. If it will wake no agent, the reason is printed.
+
+    Args:
+        kind: Kind of message.
+        topics: Topic of a question.
+        reply_to: ID of the message to reply to.
+        priority: From 0 (most urgent) to 4.
+        expires: Time to live, such as 12h, instead of 30d.
+        attach: Attach a file.
+        encrypt: Allow credentials, but only to named peers on an encrypted network.
+
+    Returns:
+        The outcome. In Python, `text` may also be a body such as `Note`, or a list of texts or
+        bodies, which is much faster than one call for each. `ids` has one entry for each copy.
+
+    Raises:
+        NotFoundError: A recipient, or a session of this peer, is unknown.
+        HumanNeededError: The peer is paused or halted.
+        UsageError: An argument is invalid, or a file cannot be attached. Nothing is stored then.
+    """
+    names = [name.strip() for name in to.split(",")] if isinstance(to, str) else list(to)
+    if not all(names):
+        raise UsageError("a recipient's name is empty; use the form core,librarian")
+    if "all" in names and len(names) > 1:
+        raise UsageError("`all` already includes every peer; remove the other recipients")
+    if topics and kind != "question":
+        raise UsageError(
+            "--topic requires --kind question; to publish an insight, use `peer knowledge add`"
+        )
+    texts = text if isinstance(text, Sequence) and not isinstance(text, str) else [text]
+    if not texts:
+        raise UsageError("no message to send; pass at least one text")
+    if not all(isinstance(each, str) for each in texts):
+        require_user(peer.caller, "send a prepared body instead of a text")
+    bodies = [
+        build_message_body(kind, each, topics) if isinstance(each, str) else validate_body(each)
+        for each in texts
+    ]
+    files = []
+    if attach:
+        from peer.kernel.mail.attachments import make_file_source
+
+        files = [make_file_source(path) for path in attach]
+    parent = peer.home.messages.get(reply_to) if reply_to else None
+    sent = send_items(
+        peer,
+        names,
+        bodies,
+        priority=priority,
+        expires_ms=None if expires is None else parse_duration_ms(expires, "--expires"),
+        re=parent.id if parent else None,
+        thread=parent.thread if parent else None,
+        files=files,
+        encrypt=encrypt,
+    )
+    return report_sent(sent, explain=lambda: explain_sent(peer, sent, is_reply=bool(parent)))

@@ -1,0 +1,83 @@
+"""The steps that the operations which send or withdraw items have in common."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+from peer.interfaces.formatting.output import Verbatim, describe_delivery
+from peer.interfaces.operation import IdLine, Note, Result
+from peer.kernel.base.caller import require_user
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.mail.send import Sent
+from soma_protocol import canonical
+from soma_protocol.errors import HumanNeededError
+
+if TYPE_CHECKING:
+    from peer.kernel.mail.cancel import Cancelled
+    from peer.kernel.mail.wake_report import NotWoken
+
+
+class VerbatimNote(Note, Verbatim):
+    """A note whose commands get no local options, because they are for another machine."""
+
+    __slots__ = ()
+
+
+def report_sent(
+    sent: Sent,
+    notes: Iterable[str] = (),
+    explain: Callable[[], Sequence[NotWoken]] = tuple,
+    **fields: object,
+) -> Result[Sent]:
+    """Return the result that shows the IDs of sent items and their delivery state.
+
+    Args:
+        sent: The outcome of sending. If the items await an approval, that is the result's error.
+        notes: Further lines that explain it.
+        explain: Returns the recipients whose agents the items do not wake.
+        **fields: Further fields of the JSON document.
+    """
+    explain = cache(explain)
+    delivery = describe_delivery(sent)
+    is_held = sent.state == "held"
+
+    def format_lines() -> Iterator[str]:
+        yield from map(IdLine, sent.ids)
+        if not is_held:
+            yield from [] if sent.warnings else [Note(delivery)]
+            yield from (VerbatimNote(entry.describe()) for entry in explain())
+            yield from map(Note, notes)
+
+    def build_json() -> Row:
+        problems = {"error": sent.error, "not_woken": explain()}
+        problems = {name: value for name, value in problems.items() if value}
+        return {"ids": sent.ids, "to": sent.to, "state": sent.state, **fields, **problems}
+
+    warnings = [delivery] if sent.warnings and not is_held else []
+    error = HumanNeededError(delivery) if is_held else None
+    return Result(sent, format_lines(), warnings, build_json, error)
+
+
+def check_may_withdraw(peer: LocalPeer, id: str, verb: str) -> None:
+    """Refuse an agent that wants to withdraw an item of its user. Lessons are agents' work."""
+    from peer.knowledge.hooks import KnowledgeHooks
+
+    message = peer.home.messages.get(id)
+    for hooks in list_hooks(KnowledgeHooks):
+        if reason := hooks.protected_kinds.get(message.kind):
+            require_user(peer.caller, f"{verb} {message.id[:8]}, {reason}")
+    if message.is_local and message.has_content and not message.agent:
+        body = canonical.decode(message.data).get("body") or {}
+        if not (message.kind == "insight" and body.get("task")):
+            require_user(peer.caller, f"{verb} {message.id[:8]}, which no agent wrote")
+
+
+def report_cancelled(cancelled: Cancelled) -> Result[Any]:
+    """Return the result that confirms that an item will not be sent."""
+    if cancelled.previous_state == "expired":
+        return Result(cancelled, [f"{cancelled.id} had expired and was removed from the outbox"])
+    return Result(cancelled, [f"{cancelled.id} is cancelled and will not be sent"])

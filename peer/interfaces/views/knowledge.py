@@ -1,0 +1,107 @@
+"""Search and explain the knowledge that a peer's caller may see."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from functools import partial
+
+from peer.kernel.base.agent_config import list_agent_folders
+from peer.kernel.base.caller import get_agent_name
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.storage import open_home_in
+from peer.kernel.storage.paths import read_identity
+from peer.knowledge.hooks import KnowledgeHooks, PathHistory, PrivateRecord
+from peer.knowledge.insights.curation.similar import find_caveats
+from peer.knowledge.insights.private_search import convert_turn
+from peer.knowledge.insights.provenance import InsightExplanation, Provenance
+from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallResult
+from peer.knowledge.insights.scope import describe_caller
+from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy
+from peer.knowledge.insights.visibility import build_owner_beliefs
+from peer.trust.governance.squads import load_own_squads
+from soma_protocol.errors import HomeError
+from soma_protocol.records import replace
+
+_MAX_SUMMARIES = 10  # Of each agent, in one search.
+
+
+def search_knowledge(
+    peer: LocalPeer, query: Query, *, hybrid: bool = True, all_squads: bool = False
+) -> RecallResult:
+    """Search the stored knowledge, best match first.
+
+    Args:
+        peer: The local peer.
+        query: The request. An agent finds no private records while it acts for another peer. Of the
+            summaries of turns, the user finds those of this machine's agents, and an agent its own.
+        hybrid: Add semantic search if it is installed. If it fails, a warning is logged.
+        all_squads: Also search the items of squads that this peer is not in. Never set it for an
+            agent.
+
+    Raises:
+        UsageError: The request is invalid.
+    """
+    home = peer.home
+    if (context := describe_caller(home, peer.caller)) and not context.may_read_private:
+        query = replace(query, private=False)
+    squads = load_own_squads(home, peer.identity) if home.knowledge.has_squad_items() else ()
+    # A simulated peer must not depend on the models of this machine.
+    searches = (
+        hooks.open_semantic_search(home, peer.folder, peer.identity)
+        for hooks in list_hooks(KnowledgeHooks)
+        if hybrid and peer.folder
+    )
+    search = KnowledgeSearch(
+        home,
+        peer.address,
+        peer.clock.wall_ms(),
+        partial(filter_for_agent, peer) if peer.caller.is_agent else None,
+        squads=None if all_squads else squads,
+        trustworthy=partial(filter_trustworthy, peer),
+        semantic=next(filter(None, searches), None),
+        history=_open_history(peer),
+        summaries=partial(_search_summaries, peer),
+    )
+    return search.run(query, peer.progress)
+
+
+def _search_summaries(peer: LocalPeer, words: Sequence[str]) -> list[PrivateRecord]:
+    """Return the caller's readable summaries of turns that have all words, newest first."""
+    turns = peer.home.turns.search_turns(words, _MAX_SUMMARIES)
+    records = [convert_turn(turn, peer.address, words) for turn in turns]
+    is_user = not (peer.caller.is_agent or get_agent_name(peer.caller))
+    for folder in list_agent_folders(peer.folder) if is_user else ():
+        with suppress(HomeError), closing(open_home_in(folder)) as home:
+            address = read_identity(folder).address
+            turns = home.turns.search_turns(words, _MAX_SUMMARIES)
+            records += [convert_turn(turn, address, words) for turn in turns]
+    return sorted((entry for entry in records if entry.text), key=lambda entry: -entry.at)
+
+
+def _open_history(peer: LocalPeer) -> PathHistory | None:
+    """Return the history of the repository in which the caller works, if there is one."""
+    histories = (
+        hooks.open_history(peer.caller, lambda: peer) for hooks in list_hooks(KnowledgeHooks)
+    )
+    return next(filter(None, histories), None)
+
+
+def open_provenance(peer: LocalPeer) -> Provenance:
+    """Return the queries of the insights that the caller may see."""
+    agent = peer if peer.caller.is_agent else None
+    return Provenance(build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms(), agent))
+
+
+def explain_insight(peer: LocalPeer, id: str) -> InsightExplanation:
+    """Return an insight with its origin, its ratings and any reasons to doubt it.
+
+    Raises:
+        NotFoundError: No item's id starts with `id`.
+        UsageError: Several items match, or the item is not an insight.
+    """
+    explanation = open_provenance(peer).explain_insight(id)
+    if explanation.state != "current":
+        return explanation
+    return replace(explanation, caveats=find_caveats(peer, explanation.id, _open_history(peer)))
