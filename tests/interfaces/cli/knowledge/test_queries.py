@@ -23,7 +23,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 def read_graph(cli: PeerCli) -> dict[str, Any]:
     with Peer.open(home=str(cli.home), name="core") as core:
-        return build_graph(open_provenance(core.local), ["metal"], 200)
+        return build_graph(open_provenance(core.local), ("metal",), 200)
 
 
 def list_metal(cli: PeerCli) -> list[dict[str, Any]]:
